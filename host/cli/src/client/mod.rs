@@ -3,6 +3,7 @@
 //! It knows how `/v1` says things (paths, headers, problems), not what they mean. It does not
 //! retry: whether a repeat is harmless is known by the caller alone.
 
+mod decode;
 mod events;
 mod limits;
 mod pages;
@@ -24,6 +25,9 @@ use ureq::http;
 use problem::problem;
 use unanswered::RequestTarget;
 
+pub(crate) use decode::decode;
+#[cfg(test)]
+pub(crate) use decode::sample;
 pub(crate) use request::{Request, decode_header, property_header};
 
 /// How long a connection may take to come about.

@@ -1,54 +1,44 @@
 //! `alarms`: what a person should know of.
 
+use oncue_api_types::client::AlarmsView;
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{format_number, format_timestamp};
-use oncue_terminal::render::values::{at, items, plain};
-use serde_json::Value;
 
 use super::Context;
 use crate::client::Request;
 
 /// Lists the alarms that are raised.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
-    let answer = context.client.ask(Request::get(&["alarms"]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
-    context
-        .screen
-        .table(&table(&answer), "no alarm is raised")?;
-    let active = at(&answer, "active").as_u64().unwrap_or_default();
-    let listed = items(at(&answer, "alarms")).len() as u64;
-    if active > listed {
-        let more = format_number(active - listed);
-        context
-            .screen
-            .line(&format!("\n{more} more are not listed"))?;
-    }
-    Ok(())
+    let screen = &context.screen;
+    context.show(Request::get(&["alarms"]), |view: AlarmsView| {
+        screen.table(&table(&view), "no alarm is raised")?;
+        match view.active.saturating_sub(view.alarms.len() as u64) {
+            0 => Ok(()),
+            more => screen.line(&format!("\n{} more are not listed", format_number(more))),
+        }
+    })
 }
 
-fn table(answer: &Value) -> Table {
+fn table(view: &AlarmsView) -> Table {
     let mut table = Table::new(&["SINCE", "ALARM", "WHAT", "CURE"]);
-    for alarm in items(at(answer, "alarms")) {
-        let tone = match at(alarm, "needs-a-person").as_bool() {
-            Some(true) => Tone::Bad,
-            _ => Tone::Warn,
+    for alarm in &view.alarms {
+        let tone = match alarm.needs_a_person {
+            true => Tone::Bad,
+            false => Tone::Warn,
         };
-        let since = at(alarm, "since").as_u64().map(format_timestamp);
-        table.row(vec![
-            Cell::new(since.unwrap_or_default()),
-            Cell::new(plain(at(alarm, "alarm"))).tone(tone),
-            Cell::new(plain(at(alarm, "detail"))),
-            Cell::new(plain(at(alarm, "cure"))),
-        ]);
+        let since = format_timestamp(alarm.since);
+        let name = Cell::new(&alarm.alarm).tone(tone);
+        table.row(cells![since, name, alarm.detail, alarm.cure]);
     }
     table
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -59,7 +49,7 @@ mod tests {
             "alarm": "queue-full", "queue": "q", "plugin": null, "since": 1_000,
             "detail": "queue \"q\" is full", "cure": "drain it", "needs-a-person": false,
         }]});
-        let text = table(&answer).render(None, false);
+        let text = table(&sample(answer)).render(None, false);
         assert!(
             text.contains("queue-full  queue \"q\" is full  drain it"),
             "{text}"

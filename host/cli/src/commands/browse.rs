@@ -1,15 +1,18 @@
 //! `browse`: the messages of a queue, left where they are.
 
+use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
 use oncue_core::cause::words_first;
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::text::fit_line;
-use oncue_terminal::render::values::{at, cell, items, plain};
+use oncue_terminal::render::time::{bytes_cell, format_timestamp};
+use oncue_terminal::render::values::items;
 use serde_json::Value;
 
 use super::Context;
 use crate::args::messages::{BrowseArgs, SearchArgs};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Longest text of a putter in a column, in characters.
 const TEXT_LENGTH: usize = 40;
@@ -23,37 +26,32 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     let page = read(context, args.cursor.clone(), args.max, || {
         request(context, name, args.search.as_deref()).query("ready", args.ready.then_some(true))
     })?;
-    if context.screen.is_json() {
-        return context.screen.json(&page);
-    }
     let none = match (&args.cursor, args.ready) {
         _ if args.search.is_some() => format!("queue \"{name}\" has no message with that text"),
         (Some(_), _) => format!("queue \"{name}\" has no more messages"),
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
         (None, false) => format!("queue \"{name}\" is empty"),
     };
-    show(context, &page, &table(&page), &none)
+    show(context, &page, false, &none)
 }
 
 /// Shows the messages of all queues that contain a text.
 pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure> {
     let request = || Request::get(&["messages"]).query("search", Some(&args.text));
     let page = read(context, args.cursor.clone(), args.max, request)?;
-    if context.screen.is_json() {
-        return context.screen.json(&page);
-    }
     let none = "no message on a queue that you may browse contains that text";
-    show(context, &page, &table_with(&page, true), none)
+    show(context, &page, true, none)
 }
 
-fn show(context: &Context, page: &Value, table: &Table, none: &str) -> Result<(), Failure> {
-    context.screen.table(table, none)?;
-    if let Some(next) = at(page, "next").as_str() {
-        context
-            .screen
-            .say(&format!("more messages: --cursor {next}"));
-    }
-    Ok(())
+fn show(context: &Context, page: &Value, has_queues: bool, none: &str) -> Result<(), Failure> {
+    let screen = &context.screen;
+    context.present(page, |page: PageJson| {
+        screen.table(&table(&page.messages, has_queues), none)?;
+        if let Some(next) = page.next {
+            screen.say(&format!("more messages: --cursor {next}"));
+        }
+        Ok(())
+    })
 }
 
 /// A browse of `queue`; for people, with previews.
@@ -70,23 +68,22 @@ fn read(
     max: u32,
     request: impl Fn() -> Request,
 ) -> Result<Value, Failure> {
-    let (mut found, mut scanned, max) = (Vec::new(), 0_u64, max as usize);
+    let (mut found, mut total, max) = (Vec::new(), 0_usize, max as usize);
     loop {
         let request = request()
             .query("max", Some(max - found.len()))
             .query("cursor", cursor.as_ref());
         let mut page = context.client.ask(request)?;
-        let more = at(&page, "scanned").as_u64();
-        scanned = scanned.saturating_add(more.unwrap_or_default());
-        found.extend_from_slice(items(&page));
-        let next = at(&page, "next").as_str().map(str::to_owned);
         if !page.is_object() {
             return Ok(page);
         }
+        let PageJson { scanned, next, .. } = decode(&page)?;
+        total = total.saturating_add(scanned.unwrap_or_default());
+        found.extend_from_slice(items(&page));
         if next.is_none() || found.len() >= max {
             page["messages"] = found.into();
-            if more.is_some() {
-                page["scanned"] = scanned.into();
+            if scanned.is_some() {
+                page["scanned"] = total.into();
             }
             return Ok(page);
         }
@@ -96,90 +93,73 @@ fn read(
         cursor = next;
         context
             .screen
-            .progress(|| format!("{} found in {scanned} ...", found.len()));
+            .progress(|| format!("{} found in {total} ...", found.len()));
     }
 }
 
 /// Messages as a table; columns that nobody fills are left out.
-pub(super) fn table(page: &Value) -> Table {
-    table_with(page, false)
-}
-
-fn table_with(page: &Value, has_queues: bool) -> Table {
-    let messages = items(page);
-    let has = |field: &str| messages.iter().any(|message| !at(message, field).is_null());
-    let (groups, correlations) = (has("group"), has("correlation-id"));
-    let dead = has("dead-letter");
-    let mut titles = vec!["MESSAGE", "STATE", ">PRI", "PUT", ">SIZE", ">BACKOUTS"];
-    if has_queues {
-        titles.insert(0, "QUEUE");
-    }
+pub(super) fn table(messages: &[MessageJson], has_queues: bool) -> Table {
+    let groups = messages.iter().any(|it| it.group.is_some());
+    let correlations = messages.iter().any(|it| it.correlation_id.is_some());
+    let dead = messages.iter().any(|it| it.dead_letter.is_some());
+    let errors = messages.iter().any(|it| it.last_error.is_some());
+    let bodies = messages.iter().any(|it| it.preview.is_some());
+    let mut titles = Vec::from_iter(has_queues.then_some("QUEUE"));
+    titles.extend(["MESSAGE", "STATE", ">PRI", "PUT", ">SIZE", ">BACKOUTS"]);
     titles.extend(groups.then_some("GROUP"));
     titles.extend(correlations.then_some("CORRELATION-ID"));
-    titles.extend(dead.then_some("REASON"));
-    titles.extend(dead.then_some("FROM"));
-    titles.extend(dead.then_some("DETAIL"));
-    let errors = has("last-error");
+    if dead {
+        titles.extend(["REASON", "FROM", "DETAIL"]);
+    }
     titles.extend(errors.then_some("LAST ERROR"));
-    let bodies = has("preview");
     titles.extend(bodies.then_some("BODY"));
     let mut table = Table::new(&titles);
     if dead {
         table.set_minor(&["STATE", "PRI", "SIZE", "BACKOUTS"]);
     }
-    for message in messages {
-        let cut = |path: &str| Cell::new(fit_line(&plain(at(message, path)), TEXT_LENGTH));
-        let mut row = vec![
-            cell(message, "id"),
-            state(at(message, "state")),
-            cell(message, "priority"),
-            cell(message, "put-time"),
-            cell(message, "size"),
-            cell(message, "backout-count"),
-        ];
-        if has_queues {
-            row.insert(0, cell(message, "queue"));
+    let cut = |text: Option<&str>, length| Cell::new(fit_line(text.unwrap_or_default(), length));
+    for it in messages {
+        let mut row = Vec::from_iter(has_queues.then(|| Cell::new(&it.queue)));
+        row.extend(cells![it.id, state(it.state.as_deref()), it.priority]);
+        let (put, size) = (format_timestamp(it.put_time), bytes_cell(it.size));
+        row.extend(cells![put, size, it.backout_count]);
+        row.extend(groups.then(|| cut(it.group.as_deref(), TEXT_LENGTH)));
+        row.extend(correlations.then(|| cut(it.correlation_id.as_deref(), TEXT_LENGTH)));
+        if dead {
+            let record = it.dead_letter.clone().unwrap_or_default();
+            let detail = fit_line(&words_first(&record.detail), DETAIL_LENGTH);
+            row.extend(cells![reason(&record), record.queue, detail]);
         }
-        row.extend(groups.then(|| cut("group")));
-        row.extend(correlations.then(|| cut("correlation-id")));
-        row.extend(dead.then(|| reason(message)));
-        row.extend(dead.then(|| cell(message, "dead-letter.queue")));
-        row.extend(dead.then(|| detail(message)));
-        let error = plain(at(message, "last-error.detail"));
-        row.extend(errors.then(|| Cell::new(fit_line(&error, DETAIL_LENGTH))));
-        let preview = at(message, "preview").as_str().unwrap_or("(binary)");
-        row.extend(bodies.then(|| Cell::new(fit_line(preview, DETAIL_LENGTH))));
+        let error = it.last_error.as_ref().map(|error| error.detail.as_str());
+        row.extend(errors.then(|| cut(error, DETAIL_LENGTH)));
+        let preview = it.preview.as_deref().or(Some("(binary)"));
+        row.extend(bodies.then(|| cut(preview, DETAIL_LENGTH)));
         table.row(row);
     }
     table
 }
 
-fn state(state: &Value) -> Cell {
-    match state.as_str() {
+fn state(state: Option<&str>) -> Cell {
+    match state {
         Some("ready") => Cell::new("ready"),
         Some("parked") => Cell::new("parked").tone(Tone::Bad),
         other => Cell::new(other.unwrap_or_default()).tone(Tone::Warn),
     }
 }
 
-/// Why the last attempt at a dead letter failed.
-fn detail(message: &Value) -> Cell {
-    let detail = plain(at(message, "dead-letter.detail"));
-    Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH))
-}
-
 /// The reason of a dead letter, with the last attempt's outcome and its marks.
-fn reason(message: &Value) -> Cell {
-    let record = at(message, "dead-letter");
-    let words = ["reason", "outcome"].into_iter();
-    let words = words.filter_map(|field| at(record, field).as_str());
-    let marks = ["expired", "resent"].into_iter();
-    let marks = marks.filter(|mark| at(record, mark) == true);
-    Cell::new(words.chain(marks).collect::<Vec<_>>().join(", "))
+fn reason(record: &DeadLetterJson) -> String {
+    let mut words = vec![record.reason.as_str()];
+    words.extend(record.outcome.as_deref());
+    words.extend(record.expired.then_some("expired"));
+    words.extend(record.resent.then_some("resent"));
+    words.join(", ")
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -190,7 +170,7 @@ mod tests {
             "id": "a1", "state": "ready", "priority": 5, "put-time": 0, "size": 12,
             "backout-count": 0,
         });
-        let text = table(&json!({ "messages": [plain] })).render(None, false);
+        let text = table(&[sample(plain)], false).render(None, false);
         assert_eq!(
             text,
             "MESSAGE  STATE  PRI  PUT                       SIZE  BACKOUTS\n\
@@ -207,7 +187,7 @@ mod tests {
                 "detail": "unreachable\u{1b}",
             },
         });
-        let text = table(&json!({ "messages": [dead], "next": "c" })).render(None, false);
+        let text = table(&[sample(dead)], false).render(None, false);
         assert!(
             text.ends_with("backout, trapped  orders  unreachable\\u{1b}\n"),
             "{text}"

@@ -8,12 +8,12 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oncue_api_types::client::QueueView;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::values::at;
 use serde_json::Value;
 
 use super::{Context, messages};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// The longest wait for the work.
 const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -63,7 +63,7 @@ pub(super) fn ask(
         };
         match context.client.ask(look) {
             Ok(view) if may_see_queue => {
-                let left = messages(at(&view, "depth"));
+                let left = messages(decode::<QueueView>(&view).unwrap_or_default().depth);
                 show(context, looks, format!("{doing}: {left} left"));
             }
             Err(failure) if failure.exit == Exit::Unreachable => {

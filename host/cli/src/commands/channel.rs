@@ -1,16 +1,19 @@
 //! `channel`: the ways to other queue managers.
 
+use oncue_api_types::client::{ChannelView, ChannelsView, PingView, ResetView, SenderView};
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, dropped_parts};
 use oncue_core::quantity::parse_millis;
+use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::values::{at, cell, items, plain, shown};
+use oncue_terminal::render::time::{duration_cell, format_timestamp};
+use oncue_terminal::render::values::{items, plain, shown};
 use serde_json::Value;
 
 use super::{Context, attributes, done, messages};
 use crate::args::channel::{ChannelCommand, DefineArgs, ResetArgs};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Failure> {
     let act = |name: &str, verb| Request::post(&["channels", name, verb]);
@@ -62,84 +65,62 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
 
 /// Alters a channel, and warns of the addresses that a new list drops.
 fn alter(context: &Context, name: &str, patch: &Value) -> Result<(), Failure> {
-    let urls = |view: &Value| {
-        let urls = items(at(view, "attributes.url")).iter();
-        [(
-            "url",
-            Raw::List(urls.map(|url| Raw::Text(plain(url))).collect()),
-        )]
+    let urls = |view: ChannelView| {
+        let urls = items(&view.attributes["url"]).iter();
+        let urls = urls.map(|url| Raw::Text(plain(url)));
+        [("url", Raw::List(urls.collect()))]
     };
-    let before = urls(&look(context, name)?);
-    let view = context
-        .client
-        .ask(Request::patch(&["channels", name], patch))?;
-    for warning in dropped_parts(&before, &urls(&view), |_| true) {
+    let before = urls(look(context, name)?);
+    let request = Request::patch(&["channels", name], patch);
+    let answer = context.client.ask(request)?;
+    for warning in dropped_parts(&before, &urls(decode(&answer)?), |_| true) {
         context.screen.say(&format!("warning: {warning}"));
     }
-    done(context, &view, &format!("channel \"{name}\" is altered"))
+    done(context, &answer, &format!("channel \"{name}\" is altered"))
 }
 
-fn look(context: &Context, name: &str) -> Result<Value, Failure> {
-    context.client.ask(Request::get(&["channels", name]))
+fn look(context: &Context, name: &str) -> Result<ChannelView, Failure> {
+    context.client.read(Request::get(&["channels", name]))
 }
 
 /// A channel's state in a sentence.
-fn headline(view: &Value) -> String {
-    let is = format!(
-        "channel \"{}\" is {}",
-        plain(at(view, "name")),
-        plain(at(view, "state"))
-    );
+fn headline(view: &ChannelView) -> String {
+    let is = format!("channel \"{}\" is {}", view.name, view.state);
     // The detail of a stopped or retrying channel already names the channel and its state.
-    let is_down = !at(view, "cause").is_null() || !at(view, "next-try").is_null();
-    match at(view, "detail").as_str() {
-        Some(detail) if is_down => detail.to_owned(),
+    let is_down = view.cause.is_some() || view.next_try.is_some();
+    match &view.detail {
+        Some(detail) if is_down => detail.clone(),
         Some(detail) => format!("{is}: {detail}"),
         None => is,
     }
 }
 
 /// A sentence for each channel of the list that is stopped, retrying or held.
-pub(super) fn troubles(list: &Value) -> impl Iterator<Item = String> {
-    let channels = items(at(list, "channels")).iter();
+pub(super) fn troubles(list: &ChannelsView) -> impl Iterator<Item = String> {
+    let channels = list.channels.iter();
     channels
-        .filter(|view| {
-            !at(view, "detail").is_null() && (at(view, "state") != "idle" || at(view, "depth") != 0)
-        })
+        .filter(|view| view.detail.is_some() && (view.state != "idle" || view.depth != 0))
         .map(headline)
 }
 
-fn lag(view: &Value) -> Cell {
-    Cell::new(shown("age", at(view, "lag")))
-}
-
-fn time(view: &Value, field: &str) -> Cell {
-    Cell::new(shown("time", at(view, field)))
-}
-
 fn list(context: &Context) -> Result<(), Failure> {
-    let (answer, screen) = (
-        context.client.ask(Request::get(&["channels"]))?,
-        &context.screen,
-    );
-    if screen.is_json() {
-        return screen.json(&answer);
-    }
-    let empty = "no channel is defined; see \"oncue channel --help\"";
-    screen.table(&sending(items(at(&answer, "channels"))), empty)?;
-    let senders = items(at(&answer, "senders"));
-    if !senders.is_empty() {
-        screen.line("")?;
-        screen.table(&receiving(senders), "")?;
-    }
-    for sentence in troubles(&answer) {
-        screen.line("")?;
-        screen.text(&sentence)?;
-    }
-    Ok(())
+    let screen = &context.screen;
+    context.show(Request::get(&["channels"]), |list: ChannelsView| {
+        let empty = "no channel is defined; see \"oncue channel --help\"";
+        screen.table(&sending(&list.channels), empty)?;
+        if !list.senders.is_empty() {
+            screen.line("")?;
+            screen.table(&receiving(&list.senders), "")?;
+        }
+        for sentence in troubles(&list) {
+            screen.line("")?;
+            screen.text(&sentence)?;
+        }
+        Ok(())
+    })
 }
 
-fn sending(channels: &[Value]) -> Table {
+fn sending(channels: &[ChannelView]) -> Table {
     let mut table = Table::new(&[
         "TO",
         "STATE",
@@ -151,26 +132,26 @@ fn sending(channels: &[Value]) -> Table {
         "URL",
     ]);
     for view in channels {
-        let tone = match at(view, "state").as_str() {
-            Some("stopped") => Tone::Bad,
-            Some("retrying") => Tone::Warn,
+        let tone = match view.state.as_str() {
+            "stopped" => Tone::Bad,
+            "retrying" => Tone::Warn,
             _ => Tone::Good,
         };
-        table.row(vec![
-            cell(view, "name"),
-            cell(view, "state").tone(tone),
-            cell(view, "depth"),
-            lag(view),
-            cell(view, "in-doubt.messages"),
-            cell(view, "dead-letters"),
-            cell(view, "last-batch"),
-            cell(view, "attributes.url"),
+        table.row(cells![
+            view.name,
+            Cell::new(&view.state).tone(tone),
+            view.depth,
+            view.lag.map(duration_cell),
+            view.in_doubt.as_ref().map(|batch| batch.messages),
+            view.dead_letters,
+            view.last_batch,
+            plain(&view.attributes["url"])
         ]);
     }
     table
 }
 
-fn receiving(senders: &[Value]) -> Table {
+fn receiving(senders: &[SenderView]) -> Table {
     let mut table = Table::new(&[
         "FROM",
         "TOKEN",
@@ -180,46 +161,45 @@ fn receiving(senders: &[Value]) -> Table {
         "RECEIVED",
     ]);
     for view in senders {
-        let fields = ["name", "identity", "messages", "dead-letters", "last-batch"];
-        let mut row = Vec::from(fields.map(|field| cell(view, field)));
-        row.push(time(view, "last-received"));
+        let mut row = cells![view.name, view.identity, view.messages, view.dead_letters];
+        row.extend(cells![
+            view.last_batch,
+            format_timestamp(view.last_received)
+        ]);
         table.row(row);
     }
     table
 }
 
-fn in_doubt(view: &Value) -> String {
-    match at(view, "in-doubt") {
-        Value::Null => "no batch".to_owned(),
-        batch => format!(
-            "batch {} with {}",
-            at(batch, "number"),
-            messages(at(batch, "messages"))
-        ),
+fn in_doubt(view: &ChannelView) -> String {
+    match &view.in_doubt {
+        None => "no batch".to_owned(),
+        Some(batch) => format!("batch {} with {}", batch.number, messages(batch.messages)),
     }
 }
 
 fn show(context: &Context, name: &str) -> Result<(), Failure> {
-    let (view, screen) = (look(context, name)?, &context.screen);
-    if screen.is_json() {
-        return screen.json(&view);
-    }
-    screen.headline(&headline(&view))?;
-    let mut facts = Table::new(&["", ""]);
-    let fields = view.as_object().into_iter().flatten();
-    for (field, _) in fields.filter(|(_, value)| !value.is_null()) {
-        let value = match field.as_str() {
-            "name" | "detail" | "attributes" | "origins" => continue,
-            "lag" => lag(&view),
-            "next-try" => time(&view, field),
-            "in-doubt" => Cell::new(in_doubt(&view)),
-            _ => cell(&view, field),
-        };
-        facts.row(vec![Cell::new(field), value]);
-    }
-    screen.table(&facts, "")?;
-    screen.line("")?;
-    screen.table(&attributes(&view), "")
+    let json = context.client.ask(Request::get(&["channels", name]))?;
+    let screen = &context.screen;
+    context.present(&json, |view: ChannelView| {
+        screen.headline(&headline(&view))?;
+        let mut facts = Table::new(&["", ""]);
+        // Every field is listed, including those of a newer host.
+        let fields = json.as_object().into_iter().flatten();
+        for (field, value) in fields.filter(|(_, value)| !value.is_null()) {
+            let text = match field.as_str() {
+                "name" | "detail" | "attributes" | "origins" => continue,
+                "lag" => shown("age", value),
+                "next-try" => shown("time", value),
+                "in-doubt" => in_doubt(&view),
+                _ => shown(field, value),
+            };
+            facts.row(cells![*field, text]);
+        }
+        screen.table(&facts, "")?;
+        screen.line("")?;
+        screen.table(&attributes(&view.attributes, &view.origins), "")
+    })
 }
 
 fn patch(args: &DefineArgs, resets: &[String]) -> Result<Value, Failure> {
@@ -231,7 +211,7 @@ fn patch(args: &DefineArgs, resets: &[String]) -> Result<Value, Failure> {
 fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let (name, patch) = (args.channel.as_str(), patch(args, &[])?);
     // Checked here: who wrote --url for --to would send this host's token to the other one.
-    if at(&patch, "url").is_null() {
+    if patch["url"].is_null() {
         let message = format!("channel \"{name}\" has no address; give it with --to URL");
         return Err(Failure::new(Exit::Usage, message));
     }
@@ -244,17 +224,14 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
 
 /// The answer, and a sentence. Fails also if the two ends disagree, or one address fails.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
-    let view = look(context, name).unwrap_or_default();
-    let wait = parse_millis(&plain(at(&view, "attributes.timeout"))).unwrap_or_default();
-    let tries = 1 + items(at(&view, "attributes.url")).len() as u64;
+    let attributes = look(context, name).unwrap_or_default().attributes;
+    let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();
+    let tries = 1 + items(&attributes["url"]).len() as u64;
     let request = Request::post(&["channels", name, "ping"]).wait(wait * tries);
     let answer = context.client.ask(request)?;
-    let answered = format!(
-        "channel \"{name}\" was answered in {} ms",
-        at(&answer, "round-trip")
-    );
-    let faults = std::iter::once(at(&answer, "mismatch")).chain(items(at(&answer, "failing")));
-    let faults: Vec<_> = faults.filter_map(Value::as_str).collect();
+    let ping: PingView = decode(&answer)?;
+    let answered = format!("channel \"{name}\" was answered in {} ms", ping.round_trip);
+    let faults: Vec<_> = ping.mismatch.into_iter().chain(ping.failing).collect();
     if faults.is_empty() {
         return Ok((answer, answered));
     }
@@ -265,17 +242,14 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
 fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let name = args.channel.as_str();
     let view = look(context, name)?;
-    if at(&view, "state") != "stopped" {
+    if view.state != "stopped" {
         let message = format!("{}; only a stopped one can be reset", headline(&view));
         return Err(Failure::coded(Code::ChannelNotStopped, message));
     }
-    let queue = plain(at(&view, "transmission-queue"));
+    let (queue, waiting) = (&view.transmission_queue, messages(view.depth));
     let mut stakes = vec![
         headline(&view),
-        format!(
-            "waiting: {}; see \"oncue browse {queue}\"",
-            messages(at(&view, "depth"))
-        ),
+        format!("waiting: {waiting}; see \"oncue browse {queue}\""),
         format!("in doubt: {}", in_doubt(&view)),
     ];
     if !args.resend && !args.set_aside {
@@ -298,7 +272,7 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let answer = context.client.ask(request)?;
     let mut sentence = format!("channel \"{name}\" goes on");
     if args.set_aside {
-        let count = messages(at(&answer, "set-aside"));
+        let count = messages(decode::<ResetView>(&answer)?.set_aside);
         sentence += &format!("; {count} set aside, see \"oncue dlq list\"");
     }
     done(context, &answer, &sentence)

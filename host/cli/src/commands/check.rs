@@ -3,11 +3,11 @@
 //! The exit codes are theirs and not those of the other commands: 0 ok, 1 warning, 2 critical,
 //! 3 unknown. So nothing here ends as a [`Failure`] does, but for an output that cannot be written.
 
+use oncue_api_types::client::{AlarmView, AlarmsView, QueueView, StatusView};
 use oncue_core::alarm::Alarm;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::{format_duration, number_of};
-use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -89,8 +89,8 @@ pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failu
     let verdict = match command {
         CheckCommand::Ready => ready(context),
         CheckCommand::Live => live(context),
-        CheckCommand::Alarms => match context.client.ask(Request::get(&["alarms"])) {
-            Ok(answer) => judge_alarms(&answer),
+        CheckCommand::Alarms => match context.client.read(Request::get(&["alarms"])) {
+            Ok(answer) => judge_alarms(answer),
             Err(failure) => failed(&failure),
         },
         CheckCommand::Queue(args) => queue(context, args),
@@ -147,30 +147,36 @@ fn failed(failure: &Failure) -> Verdict {
 fn ready(context: &Context) -> Verdict {
     let answered = context.client.probe(&context.config, "readyz");
     // Another client has no token, and each refusal would be a line of the audit log.
-    let status = |client: Client| {
+    let status = |client: Client| -> Option<StatusView> {
         let is_ours = client.base() == context.client.base();
-        is_ours.then(|| client.ask(Request::get(&["status"])))?.ok()
+        is_ours
+            .then(|| client.read(Request::get(&["status"])))?
+            .ok()
     };
     match answered.map(status) {
         Ok(Some(status)) => Verdict {
             state: CheckState::Ok,
             text: format!(
                 "{} {} takes work, {}, {} running",
-                plain(at(&status, "name")),
-                plain(at(&status, "version")),
-                number_of(at(&status, "queues").as_u64().unwrap_or_default(), "queue"),
-                plain(at(&status, "running"))
+                status.name,
+                status.version,
+                number_of(status.queues, "queue"),
+                status.running
             ),
-            data: ["depth", "running", "dead-letters", "alarms"]
-                .into_iter()
-                .map(|label| Measure {
-                    label,
-                    value: at(&status, label).as_f64().unwrap_or_default(),
-                    unit: "",
-                    warning: None,
-                    critical: None,
-                })
-                .collect(),
+            data: [
+                ("depth", status.depth),
+                ("running", status.running),
+                ("dead-letters", status.dead_letters),
+                ("alarms", status.alarms),
+            ]
+            .map(|(label, value)| Measure {
+                label,
+                value: value as f64,
+                unit: "",
+                warning: None,
+                critical: None,
+            })
+            .into(),
         },
         // Not ready is critical, whatever the reason's code is.
         Err(failure) => Verdict {
@@ -205,15 +211,12 @@ fn severity(needs_a_person: bool) -> CheckState {
     }
 }
 
-fn judge_alarms(answer: &Value) -> Verdict {
-    let active = at(answer, "active").as_u64().unwrap_or_default();
-    let state_of = |alarm: &Value| severity(at(alarm, "needs-a-person") == true);
-    let mut alarms: Vec<&Value> = items(at(answer, "alarms")).iter().collect();
+fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
+    let state_of = |alarm: &AlarmView| severity(alarm.needs_a_person);
     alarms.sort_by_key(|alarm| std::cmp::Reverse(state_of(alarm)));
     let mut text = number_of(active, "alarm");
     for alarm in alarms.iter().take(NAMED_ALARMS) {
-        let (name, detail) = (plain(at(alarm, "alarm")), plain(at(alarm, "detail")));
-        text.push_str(&format!("; {detail} [{name}]"));
+        text.push_str(&format!("; {} [{}]", alarm.detail, alarm.alarm));
     }
     let measure = Measure {
         label: "alarms",
@@ -223,20 +226,20 @@ fn judge_alarms(answer: &Value) -> Verdict {
         critical: None,
     };
     Verdict {
-        state: alarms.first().map_or(measure.state(), |it| state_of(it)),
+        state: alarms.first().map_or(measure.state(), state_of),
         text,
         data: vec![measure],
     }
 }
 
 /// Adds a queue's dead letters and alarms to its verdict.
-fn add_troubles(verdict: &mut Verdict, view: &Value) {
-    if let Some(count @ 1..) = at(view, "failures.dead-letters").as_u64() {
+fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
+    if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
         let letters = number_of(count, "dead letter");
         verdict.text.push_str(&format!(", {letters}"));
         verdict.state = verdict.state.max(CheckState::Warning);
     }
-    for name in items(at(view, "alarms")).iter().filter_map(Value::as_str) {
+    for name in &view.alarms {
         let is_critical = |alarm: &Alarm| alarm.as_str() == name && alarm.needs_a_person();
         let state = severity(Alarm::ALL.iter().any(is_critical));
         verdict.text.push_str(&format!(", alarm {name}"));
@@ -247,16 +250,17 @@ fn add_troubles(verdict: &mut Verdict, view: &Value) {
 fn queue(context: &Context, args: &CheckQueueArgs) -> Verdict {
     match context
         .client
-        .ask(Request::get(&["queues", args.queue.as_str()]))
+        .read(Request::get(&["queues", args.queue.as_str()]))
     {
         Ok(view) => judge(&view, args),
         Err(failure) => failed(&failure),
     }
 }
 
-fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
-    if at(view, "reason") == "home-elsewhere" {
-        let (name, why) = (plain(at(view, "name")), plain(at(view, "reason-text")));
+fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
+    let (name, depth, reason) = (&view.name, view.depth, view.reason_text.as_deref());
+    if view.reason.as_deref() == Some("home-elsewhere") {
+        let why = reason.unwrap_or_default();
         return Verdict {
             state: CheckState::Unknown,
             text: format!("queue {name}: {why}; check it there"),
@@ -265,10 +269,8 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
     }
     let whole = |number: Option<u64>| number.map(|number| number as f64);
     let seconds = |millis: Option<u64>| millis.map(|millis| millis as f64 / 1_000.0);
-    let depth = at(view, "depth").as_u64().unwrap_or_default();
     // `oldest-age` covers ready messages only, not those that are retried or in flight.
-    let age = at(view, "oldest-age").as_u64();
-    let age = age.max(at(view, "stalled-for").as_u64());
+    let age = view.oldest_age.max(view.stalled_for);
     let data = vec![
         Measure {
             label: "depth",
@@ -286,15 +288,10 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
         },
     ];
     let worst = data.iter().map(Measure::state).max();
-    let mut text = format!(
-        "queue {}: {}",
-        plain(at(view, "name")),
-        number_of(depth, "message")
-    );
+    let mut text = format!("queue {name}: {}", number_of(depth, "message"));
     if let Some(age) = age {
         text.push_str(&format!(", oldest {}", format_duration(age)));
     }
-    let reason = at(view, "reason-text").as_str();
     if let Some(reason) = reason.filter(|_| depth > 0) {
         text.push_str(&format!(", held: {reason}"));
     }
@@ -309,6 +306,8 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use super::*;
 
     fn args(bounds: [Option<u64>; 4]) -> CheckQueueArgs {
@@ -322,9 +321,11 @@ mod tests {
         }
     }
 
-    fn view(depth: u64, age: Option<u64>) -> Value {
-        json!({ "name": "q", "depth": depth, "oldest-age": age, "reason": "paused",
-                "reason-text": "paused | by hand" })
+    fn view(depth: u64, age: Option<u64>) -> QueueView {
+        sample(
+            json!({ "name": "q", "depth": depth, "oldest-age": age, "reason": "paused",
+                "reason-text": "paused | by hand" }),
+        )
     }
 
     #[test]
@@ -361,21 +362,24 @@ mod tests {
         for alarm in Alarm::ALL {
             let (name, is_critical) = (alarm.as_str(), alarm.needs_a_person());
             let listed = json!({ "alarm": name, "needs-a-person": is_critical });
-            let of_host = judge_alarms(&json!({ "active": 1, "alarms": [listed] }));
-            let of_queue = judge(&json!({ "name": "q", "alarms": [name] }), &args([None; 4]));
+            let of_host = judge_alarms(sample(json!({ "active": 1, "alarms": [listed] })));
+            let of_queue = judge(
+                &sample(json!({ "name": "q", "alarms": [name] })),
+                &args([None; 4]),
+            );
             for verdict in [of_host, of_queue] {
                 assert_eq!(verdict.state as u8, 1 + u8::from(is_critical), "{name}");
                 assert!(verdict.text.contains(name), "{}", verdict.text);
             }
         }
-        let none = judge_alarms(&json!({ "active": 0, "alarms": [] }));
+        let none = judge_alarms(sample(json!({ "active": 0, "alarms": [] })));
         assert_eq!(none.state, CheckState::Ok);
     }
 
     #[test]
     fn messages_that_wait_for_a_retry_have_an_age() {
         let view = json!({ "name": "q", "depth": 5, "oldest-age": null, "stalled-for": 3_000 });
-        let verdict = judge(&view, &args([None, None, None, Some(2_000)]));
+        let verdict = judge(&sample(view), &args([None, None, None, Some(2_000)]));
         assert_eq!(verdict.state, CheckState::Critical);
     }
 

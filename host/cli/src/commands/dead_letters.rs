@@ -3,15 +3,19 @@
 mod export;
 mod holders;
 
+use oncue_api_types::client::{
+    DeadLetterJson, DeadLettersView, Discarded, MessageJson, PageJson, Redriven,
+};
 use oncue_core::cause::words_first;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::api::MAX_REDRIVE;
+use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{duration_cell, format_number};
-use oncue_terminal::render::values::{at, cell, items, plain};
+use oncue_terminal::render::values::{at, items};
 use serde_json::{Map, Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};
@@ -21,7 +25,7 @@ use crate::args::dead_letters::{
     ShowArgs,
 };
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Single messages that are listed when no number is asked for.
 const LISTED: usize = 100;
@@ -70,26 +74,13 @@ fn none_in(holders: &[String], is_filtered: bool) -> String {
     }
 }
 
-/// A dead letter's reason in one word: of a backout, how the last attempt ended.
-fn word<'a>(outcome: &'a Value, reason: &'a Value) -> &'a str {
-    outcome.as_str().or(reason.as_str()).unwrap_or_default()
-}
-
-/// Whether a group or a dead-letter record is meant.
-fn is_meant(record: &Value, filter: &FilterArgs) -> bool {
-    let has = |field: &str, wanted: &str| at(record, field).as_str() == Some(wanted);
-    filter
-        .from
-        .as_ref()
-        .is_none_or(|from| has("queue", from.as_str()))
-        && filter
-            .reason
-            .as_deref()
-            .is_none_or(|reason| has("reason", reason) || has("outcome", reason))
-        && filter
-            .detail
-            .as_deref()
-            .is_none_or(|text| plain(at(record, "detail")).contains(text))
+/// Returns whether a dead-letter record matches the filter.
+fn is_meant(record: &DeadLetterJson, filter: &FilterArgs) -> bool {
+    let is_reason = |it: &String| *it == record.reason || Some(it) == record.outcome.as_ref();
+    let (from, detail) = (filter.from.as_ref(), filter.detail.as_deref());
+    from.is_none_or(|from| from.as_str() == record.queue)
+        && filter.reason.as_ref().is_none_or(is_reason)
+        && detail.is_none_or(|text| record.detail.contains(text))
 }
 
 fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
@@ -103,82 +94,66 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
         let mut view = context.client.ask(request)?;
         if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
-            groups.retain(|group| is_meant(group, &args.filter));
+            // A group has the fields of a record that filters look at.
+            groups.retain(|group| decode(group).is_ok_and(|it| is_meant(&it, &args.filter)));
             for group in groups.iter_mut().filter_map(Value::as_object_mut) {
                 group.insert("holder".to_owned(), queue.as_str().into());
             }
         }
-        holders::add(&mut total, view.clone());
-        views.push(view);
+        views.push(decode(&view)?);
+        holders::add(&mut total, view);
     }
     let screen = &context.screen;
     if screen.is_json() {
         return screen.json(&total);
     }
-    screen.table(&groups(&total), &none_in(&holders, args.filter.is_some()))?;
-    for (queue, view) in holders.iter().zip(&views) {
-        say_what_is_missing(context, queue, view);
+    screen.table(&groups(&views), &none_in(&holders, args.filter.is_some()))?;
+    for view in &views {
+        say_what_is_missing(context, view);
     }
     Ok(())
 }
 
 /// Reports the messages of a holder that its groups do not count.
-fn say_what_is_missing(context: &Context, queue: &str, view: &Value) {
-    let screen = &context.screen;
-    let by_hand = at(view, "without-record").as_u64().unwrap_or_default();
-    if by_hand > 0 {
+fn say_what_is_missing(context: &Context, view: &DeadLettersView) {
+    let (screen, queue) = (&context.screen, &view.queue);
+    if view.without_record > 0 {
         screen.say(&format!(
             "{} more without a dead-letter record, put there by somebody: \"oncue browse {queue}\"",
-            format_number(by_hand)
+            format_number(view.without_record)
         ));
     }
-    if at(view, "more").as_bool() == Some(true) {
-        let scanned = at(view, "scanned").as_u64().unwrap_or_default();
+    if view.more {
+        let scanned = match view.scanned {
+            1 => "message was".to_owned(),
+            count => format!("{} were", messages(count)),
+        };
         screen.say(&format!(
-            "queue \"{queue}\": only the first {} looked at",
-            if scanned == 1 {
-                "message was".to_owned()
-            } else {
-                format!("{} messages were", format_number(scanned))
-            }
+            "queue \"{queue}\": only the first {scanned} looked at"
         ));
     }
 }
 
-fn groups(view: &Value) -> Table {
-    let now = at(view, "now").as_u64().unwrap_or_default();
-    let age = |group: &Value, field: &str| {
-        let time = at(group, field).as_u64();
-        Cell::new(
-            time.map(|time| duration_cell(now.saturating_sub(time)))
-                .unwrap_or_default(),
-        )
+fn groups(views: &[DeadLettersView]) -> Table {
+    let is_backed_out = |view: &DeadLettersView| {
+        !view.groups.is_empty() && view.queue != QueueName::dead_letter().as_str()
     };
-    let is_backed_out = |group: &Value| {
-        let holder = at(group, "holder").as_str();
-        holder.is_some_and(|holder| holder != QueueName::dead_letter().as_str())
-    };
-    let shows_holder = items(at(view, "groups")).iter().any(is_backed_out);
+    let shows_holder = views.iter().any(is_backed_out);
     let mut titles = vec![">COUNT", "REASON", "FROM"];
     titles.extend(shows_holder.then_some("IN"));
     titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LAST ONE", "ITS DETAIL"]);
     let mut table = Table::new(&titles);
-    for group in items(at(view, "groups")) {
-        let detail = plain(at(group, "detail"));
-        let mut row = vec![
-            cell(group, "count"),
-            Cell::new(word(at(group, "outcome"), at(group, "reason"))).tone(Tone::Bad),
-            cell(group, "queue"),
-        ];
-        row.extend(shows_holder.then(|| cell(group, "holder")));
-        row.extend([
-            cell(group, "process"),
-            age(group, "oldest"),
-            age(group, "last"),
-            cell(group, "message"),
-            Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH)),
-        ]);
-        table.row(row);
+    for view in views {
+        let age = |time: u64| duration_cell(view.now.saturating_sub(time));
+        for it in &view.groups {
+            // A backout is named by how its last attempt ended.
+            let reason = Cell::new(it.outcome.as_ref().unwrap_or(&it.reason)).tone(Tone::Bad);
+            let mut row = cells![it.count, reason, it.queue];
+            row.extend(shows_holder.then(|| Cell::new(&view.queue)));
+            row.extend(cells![it.process, age(it.oldest), age(it.last), it.message]);
+            row.push(Cell::new(fit_line(&words_first(&it.detail), DETAIL_LENGTH)));
+            table.row(row);
+        }
     }
     table
 }
@@ -190,50 +165,43 @@ fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     let mut more = false;
     holders::each(context, &holders, |queue| {
         let request = || browse::request(context, queue, args.search.as_deref());
-        each(context, request, |message| {
-            if is_meant(at(&message, "dead-letter"), &args.filter) {
-                more = found.len() == most;
-                if !more {
-                    found.push(message);
-                }
+        each(context, request, &args.filter, |json, _| {
+            more = found.len() == most;
+            if !more {
+                found.push(json.clone());
             }
             Ok(!more)
         })
     })?;
     let list = json!({ "messages": found, "more": more });
-    if context.screen.is_json() {
-        return context.screen.json(&list);
-    }
-    let none = none_in(&holders, true);
-    context.screen.table(&browse::table(&list), &none)?;
-    if more {
-        context.screen.say("there are more: raise --max");
-    }
-    Ok(())
+    context.present(&list, |page: PageJson| {
+        let table = browse::table(&page.messages, false);
+        context.screen.table(&table, &none_in(&holders, true))?;
+        if more {
+            context.screen.say("there are more: raise --max");
+        }
+        Ok(())
+    })
 }
 
-/// Goes through the dead letters of a queue, page by page, until `take` has enough: it answers
-/// whether to go on.
+/// Passes each dead letter that matches `filter` to `take`, page by page, until `take` returns
+/// false.
 fn each(
     context: &Context,
     request: impl Fn() -> Request,
-    mut take: impl FnMut(Value) -> Result<bool, Failure>,
+    filter: &FilterArgs,
+    mut take: impl FnMut(&Value, &MessageJson) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let mut cursor: Option<String> = None;
     loop {
         let request = request()
             .query("max", Some(PAGE))
             .query("cursor", cursor.as_ref());
-        let mut page = context.client.ask(request)?;
-        let next = at(&page, "next").as_str().map(str::to_owned);
-        let list = page.get_mut("messages").map(Value::take);
-        for message in list
-            .as_ref()
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-        {
-            if at(message, "dead-letter").is_object() && !take(message.clone())? {
+        let page = context.client.ask(request)?;
+        let PageJson { messages, next, .. } = decode(&page)?;
+        for (json, message) in items(&page).iter().zip(&messages) {
+            let record = message.dead_letter.as_ref();
+            if record.is_some_and(|it| is_meant(it, filter)) && !take(json, message)? {
                 return Ok(());
             }
         }
@@ -351,12 +319,14 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
 fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<Value, Failure> {
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
-    context.screen.say(&at_the_limit(&answer, "redriven"));
-    let count = messages(at(&answer, "redriven"));
+    let result: Redriven = decode(&answer)?;
+    let meant = result.redriven.saturating_add(result.stayed);
+    context.screen.say(&at_the_limit(meant));
+    let count = messages(result.redriven);
     say_done(context, &format!("queue \"{queue}\": {count} went back"));
-    for mark in ["expired", "resent"] {
-        let skipped = at(&answer, &format!("skipped-{mark}"));
-        if !skipped.is_null() {
+    let (expired, resent) = (result.skipped_expired, result.skipped_resent);
+    for (mark, skipped) in [("expired", expired), ("resent", resent)] {
+        if let Some(skipped) = skipped {
             context.screen.say(&format!(
                 "{} skipped as {mark}; --include-{mark} redrives such messages too",
                 messages(skipped)
@@ -365,15 +335,14 @@ fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<Value, F
     }
     stayed(
         context,
-        &answer,
+        result.stayed,
         "their queue is gone or being cleared, or somebody has them in hand, or they need \
          --reason not-permitted",
     );
-    for plugin in items(at(&answer, "compiling")) {
-        context.screen.say(&still_compiling(&plain(plugin)));
+    for plugin in &result.compiling {
+        context.screen.say(&still_compiling(plugin));
     }
-    for plugin in items(at(&answer, "quarantined")) {
-        let plugin = plain(plugin);
+    for plugin in &result.quarantined {
         context.screen.say(&format!(
             "plugin \"{plugin}\": its latest file was refused, so the version before it gets these \
              messages; \"oncue plugin show {plugin}\" says why"
@@ -399,11 +368,7 @@ fn still_compiling(plugin: &str) -> String {
 }
 
 /// What to say when the host has stopped at the most that one request may mean; else nothing.
-fn at_the_limit(answer: &Value, done: &str) -> String {
-    let meant: u64 = [done, "stayed"]
-        .iter()
-        .filter_map(|field| at(answer, field).as_u64())
-        .sum();
+fn at_the_limit(meant: u64) -> String {
     if meant < MAX_REDRIVE as u64 {
         return String::new();
     }
@@ -411,13 +376,11 @@ fn at_the_limit(answer: &Value, done: &str) -> String {
 }
 
 /// Says how many are still there, and why.
-fn stayed(context: &Context, answer: &Value, why: &str) {
-    let stayed = at(answer, "stayed");
-    if stayed.as_u64().unwrap_or_default() > 0 {
-        let stay = if stayed == 1 { "stays" } else { "stay" };
-        context
-            .screen
-            .say(&format!("{} {stay}: {why}", messages(stayed)));
+fn stayed(context: &Context, count: u64, why: &str) {
+    if count > 0 {
+        let stay = if count == 1 { "stays" } else { "stay" };
+        let sentence = format!("{} {stay}: {why}", messages(count));
+        context.screen.say(&sentence);
     }
 }
 
@@ -436,10 +399,12 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
     settle_all(context, &holders, meant, "discarded", |queue, filter| {
         let request = Request::post(&["queues", queue, "discard"]).json(&filter);
         let answer = bulk::ask(context, request, "discarding from", queue)?;
-        context.screen.say(&at_the_limit(&answer, "discarded"));
-        let count = messages(at(&answer, "discarded"));
+        let result: Discarded = decode(&answer)?;
+        let meant = result.discarded.saturating_add(result.stayed);
+        context.screen.say(&at_the_limit(meant));
+        let count = messages(result.discarded);
         say_done(context, &format!("queue \"{queue}\": {count} discarded"));
-        stayed(context, &answer, "somebody has them in hand");
+        stayed(context, result.stayed, "somebody has them in hand");
         Ok(answer)
     })?;
     for queue in spared {
@@ -451,30 +416,27 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use super::*;
 
     #[test]
     fn a_redrive_that_stops_at_its_limit_says_so() {
-        let said = |stayed: u64| {
-            at_the_limit(
-                &serde_json::json!({"redriven": MAX_REDRIVE - 1, "stayed": stayed}),
-                "redriven",
-            )
-        };
+        let said = |stayed: u64| at_the_limit(MAX_REDRIVE as u64 - 1 + stayed);
         assert_eq!(said(0), "");
         assert!(said(1).contains("repeat it"));
     }
 
     #[test]
     fn a_group_is_a_line_with_its_cause() {
-        let view = json!({ "now": 10_000_000, "groups": [
+        let view = json!({ "queue": "oncue.dead-letter", "now": 10_000_000, "groups": [
             { "reason": "backout", "outcome": "trapped", "queue": "orders", "process": "p",
               "count": 1_200, "oldest": 0, "newest": 0, "last": 9_999_000, "message": "a1",
               "detail": "thread 'main' (1) panicked at src/lib.rs:1:2: no\u{1b}" },
             { "reason": "hop-limit", "queue": "loop", "count": 1, "oldest": 1, "newest": 1,
               "message": "a2", "detail": "17 of 16" },
         ]});
-        let text = groups(&view).render(None, false);
+        let text = groups(&[sample(view)]).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
         assert!(
             lines[1].starts_with("1 200  trapped    orders  p        2h 46m    1.0s  a1"),
@@ -496,7 +458,11 @@ mod tests {
                 detail: detail.map(str::to_owned),
                 ..FilterArgs::default()
             };
-            assert_eq!(is_meant(&record, &filter), wanted, "{filter:?}");
+            assert_eq!(
+                is_meant(&sample(record.clone()), &filter),
+                wanted,
+                "{filter:?}"
+            );
         };
         check(None, None, true);
         check(Some("backout"), None, true);

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use oncue_api_types::client::{HostView, HostsView, WorkersView};
 use oncue_core::placement::HOST;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::values::{at, items};
-use serde_json::Value;
 
 use super::{Context, done, workers};
 use crate::args::drain::DrainArgs;
@@ -20,8 +19,7 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     }
     let answer = context.client.ask(Request::post(&path))?;
     let view = wait(context, name, Duration::from_millis(args.wait))?;
-    let mut machines = items(at(&view, "workers")).iter();
-    if !machines.any(|machine| at(machine, "state") == "ready") {
+    if !view.workers.iter().any(|machine| machine.state == "ready") {
         context
             .screen
             .say("no machine is left to run tasks: messages will wait");
@@ -34,12 +32,12 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
 }
 
 /// The machines, once that one is out.
-fn wait(context: &Context, name: &str, limit: Duration) -> Result<Value, Failure> {
+fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, Failure> {
     let (begun, mut said) = (Instant::now(), String::new());
     loop {
         // In this order: only an owner that serves answers the second.
-        let hosts = context.client.ask(Request::get(&["hosts"]))?;
-        let view = context.client.ask(Request::get(&["workers"]))?;
+        let hosts: HostsView = context.client.read(Request::get(&["hosts"]))?;
+        let view: WorkersView = context.client.read(Request::get(&["workers"]))?;
         let Some(obstacle) = obstacle(name, &view, &hosts)? else {
             return Ok(view);
         };
@@ -59,28 +57,21 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<Value, Failure
 }
 
 /// What still depends on the machine. A worker and a host may share its name.
-fn obstacle(name: &str, view: &Value, hosts: &Value) -> Result<Option<String>, Failure> {
-    let drained_hosts = items(at(view, "drained-hosts"));
-    let is_host = drained_hosts.iter().any(|host| host == name);
-    let mut all = items(at(view, "workers")).iter();
-    let worker = all
-        .find(|it| at(it, "name") == name)
-        .unwrap_or(&Value::Null);
-    if at(worker, "state") == "draining" {
+fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<String>, Failure> {
+    let is_host = view.drained_hosts.iter().any(|host| host == name);
+    let worker = view.workers.iter().find(|it| it.name == name);
+    if let Some(worker) = worker.filter(|it| it.state == "draining") {
         return Ok(Some(format!("it runs {}", workers::tasks(worker))));
     }
-    if !is_host && at(worker, "state") != "drained" {
+    if !is_host && worker.is_none_or(|it| it.state != "drained") {
         let fact = format!("the drain of \"{name}\" was undone meanwhile; see \"oncue audit\"");
         return Err(Failure::new(Exit::Failed, fact));
     }
-    let owner = at(hosts, "owner").as_str();
-    if !is_host || owner.is_some_and(|owner| owner != name) {
+    if !is_host || hosts.owner.as_ref().is_some_and(|owner| owner != name) {
         return Ok(None);
     }
-    let can_succeed = |host: &Value| {
-        at(host, "can-take-over") == true && !drained_hosts.contains(at(host, "name"))
-    };
-    let obstacle = match owner.is_none() || items(at(hosts, "hosts")).iter().any(can_succeed) {
+    let can_succeed = |it: &HostView| it.can_take_over && !view.drained_hosts.contains(&it.name);
+    let obstacle = match hosts.owner.is_none() || hosts.hosts.iter().any(can_succeed) {
         true => "it has not handed the store over yet",
         false => "it owns the store, and no host that is not drained can take over",
     };

@@ -1,11 +1,12 @@
 //! `explain`: the verdict on top, then each condition of the trigger rule with its present value
 //! and where the value comes from; the one that decides is marked.
 
+use oncue_api_types::client::Explanation;
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{format_duration, format_timestamp};
-use oncue_terminal::render::values::{at, cell, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::join;
 
 use super::Context;
 use crate::args::operations::ExplainArgs;
@@ -17,89 +18,66 @@ const MARK: &str = "->";
 /// Explains a queue.
 pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> {
     let request = Request::get(&["queues", args.queue.as_str(), "explain"]);
-    let explanation = context.client.ask(request)?;
-    if context.screen.is_json() {
-        return context.screen.json(&explanation);
-    }
-    context
-        .screen
-        .headline(&plain(at(&explanation, "sentence")))?;
-    context.screen.line("")?;
-    context.screen.table(&conditions(&explanation), "")?;
-    context.screen.line("")?;
-    context.screen.text(&footer(&explanation))
+    context.show(request, |explanation: Explanation| {
+        context.screen.headline(&explanation.sentence)?;
+        context.screen.line("")?;
+        context.screen.table(&conditions(&explanation), "")?;
+        context.screen.line("")?;
+        context.screen.text(&footer(&explanation))
+    })
 }
 
-fn conditions(explanation: &Value) -> Table {
+fn conditions(explanation: &Explanation) -> Table {
     let mut table = Table::new(&["", "CONDITION", "", "VALUE", "FROM"]);
-    for condition in at(explanation, "conditions")
-        .as_array()
-        .into_iter()
-        .flatten()
-    {
-        let holds = at(condition, "holds").as_bool() == Some(true);
+    for it in &explanation.conditions {
         // At the verdict "fire" a condition may decide too: only what holds the queue is marked.
-        let is_marked = at(condition, "decides").as_bool() == Some(true) && !holds;
-        let tone = if is_marked { Tone::Bad } else { Tone::Plain };
-        let verdict = match (holds, is_marked) {
-            (true, _) => Cell::new("ok").tone(Tone::Good),
-            (false, true) => Cell::new("no").tone(Tone::Bad),
-            (false, false) => Cell::new("no").tone(Tone::Warn),
+        let (mark, tone, verdict) = match (it.holds, it.decides) {
+            (true, _) => ("", Tone::Plain, Cell::new("ok").tone(Tone::Good)),
+            (false, true) => (MARK, Tone::Bad, Cell::new("no").tone(Tone::Bad)),
+            (false, false) => ("", Tone::Plain, Cell::new("no").tone(Tone::Warn)),
         };
-        table.row(vec![
-            Cell::new(if is_marked { MARK } else { "" }).tone(tone),
-            cell(condition, "name").tone(tone),
-            verdict,
-            cell(condition, "value").tone(tone),
-            cell(condition, "source"),
-        ]);
+        let [mark, name, value] = [mark, &it.name, &it.value].map(|it| Cell::new(it).tone(tone));
+        table.row(cells![mark, name, verdict, value, it.source]);
     }
     table
 }
 
 /// When it last fired and by which steps, and when it is looked at again.
-fn footer(explanation: &Value) -> String {
-    let now = at(explanation, "now").as_u64();
-    let mut lines = Vec::new();
-    match at(explanation, "last-fired").as_u64() {
+fn footer(view: &Explanation) -> String {
+    let fired = match view.last_fired {
         Some(fired) => {
-            let ago = now
-                .map(|now| now.saturating_sub(fired))
-                .map(format_duration);
-            let ago = ago.map(|ago| format!(" ({ago} ago)")).unwrap_or_default();
-            lines.push(format!("last fired: {}{ago}", format_timestamp(fired)));
+            let ago = format_duration(view.now.saturating_sub(fired));
+            format!("{} ({ago} ago)", format_timestamp(fired))
         }
-        None => lines.push("last fired: never since the host started".to_owned()),
+        None => "never since the host started".to_owned(),
+    };
+    let mut lines = vec![format!("last fired: {fired}")];
+    if !view.last_trace.is_empty() {
+        lines.push(format!("last steps: {}", join(&view.last_trace)));
     }
-    let steps = plain(at(explanation, "last-trace"));
-    if !steps.is_empty() {
-        lines.push(format!("last steps: {steps}"));
-    }
-    for (field, what, local) in [
-        ("next-check", "next check", String::new()),
-        (
-            "next-scheduled",
-            "next scheduled put",
-            super::schedule::beside_utc(explanation),
-        ),
+    let local = super::schedule::beside_utc(view.next_scheduled_local.as_deref());
+    for (next, what, local) in [
+        (view.next_check, "next check", String::new()),
+        (view.next_scheduled, "next scheduled put", local),
     ] {
-        if let Some(next) = at(explanation, field).as_u64() {
-            let left = now.map(|now| next.saturating_sub(now)).map(format_duration);
-            let left = left.map(|left| format!(" (in {left})")).unwrap_or_default();
-            lines.push(format!("{what}: {}{local}{left}", format_timestamp(next)));
-        }
+        let Some(next) = next else { continue };
+        let left = format_duration(next.saturating_sub(view.now));
+        let time = format_timestamp(next);
+        lines.push(format!("{what}: {time}{local} (in {left})"));
     }
     lines.join("\n")
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
 
-    fn explanation() -> Value {
-        json!({
+    fn explanation() -> Explanation {
+        sample(json!({
             "queue": "orders", "verdict": "hold", "reason": "paused",
             "sentence": "queue \"orders\" is held: the host is paused",
             "conditions": [
@@ -111,7 +89,7 @@ mod tests {
                   "value": "none", "source": "manifest" },
             ],
             "last-trace": [10, 16], "last-fired": 60_000, "next-check": 62_000, "now": 61_000,
-        })
+        }))
     }
 
     #[test]
@@ -133,7 +111,7 @@ mod tests {
              next check: 1970-01-01 00:01:02.000Z (in 1.0s)"
         );
         assert_eq!(
-            footer(&json!({})),
+            footer(&Explanation::default()),
             "last fired: never since the host started"
         );
     }

@@ -6,17 +6,17 @@
 use std::io::{self, IsTerminal};
 use std::time::Instant;
 
+use oncue_api_types::client::{LeaseJson, MessageJson};
 use oncue_core::code::Code;
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
-use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::Context;
 use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
-use crate::client::{HttpAnswer, Request};
+use crate::client::{HttpAnswer, Request, decode};
 
 /// Longest wait of one request, in milliseconds: the host's own bound.
 const MAX_WAIT: u64 = 60_000;
@@ -40,16 +40,16 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
             fetch_omitted_body(context, args.queue.as_str(), message)?;
         }
     }
-    let got: Vec<&Value> = match &json {
-        Value::Array(list) => list.iter().collect(),
-        one => vec![one],
+    let got: Vec<MessageJson> = match json.is_array() {
+        true => decode(&json)?,
+        false => vec![decode(&json)?],
     };
     if context.screen.is_json() {
         context.screen.json(&json)?;
         context.screen.flush()?;
     }
     let mut first_failure = Ok(());
-    for message in got {
+    for message in &got {
         if !context.screen.is_json() {
             print(context, args, message)?;
             context.screen.flush()?;
@@ -120,22 +120,18 @@ fn nothing(args: &GetArgs) -> Failure {
 }
 
 /// Prints one message for people: its token if it is kept, and its body.
-fn print(context: &Context, args: &GetArgs, message: &Value) -> Result<(), Failure> {
-    let screen = &context.screen;
-    let id = plain(at(message, "id"));
-    let body = if at(message, "body-omitted").as_bool() == Some(true) {
+fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(), Failure> {
+    let (screen, id) = (&context.screen, &message.id);
+    let body = if message.body_omitted {
         // The list was too long; the message is ours under its lease, and can be read alone.
-        let path = ["queues", args.queue.as_str(), "messages", &id];
+        let path = ["queues", args.queue.as_str(), "messages", id];
         context.client.send(Request::get(&path).raw_answer())?.body
     } else {
         body_of(message)?
     };
-    let token = plain(at(message, "lease.token"));
     if args.keep {
-        let until = at(message, "lease.until")
-            .as_u64()
-            .map(format_timestamp)
-            .unwrap_or_default();
+        let LeaseJson { token, until } = message.lease.clone().unwrap_or_default();
+        let until = format_timestamp(until);
         if args.raw {
             screen.say(&format!("message {id}: lease {token} until {until}"));
         } else {
@@ -150,18 +146,18 @@ fn print(context: &Context, args: &GetArgs, message: &Value) -> Result<(), Failu
         // Only text: a line end could not tell binary bodies apart.
         screen.line(text)
     } else {
-        print_body(screen, &id, &body)
+        print_body(screen, id, &body)
     }
 }
 
-fn acknowledge(context: &Context, message: &Value) -> Result<(), Failure> {
-    let token = plain(at(message, "lease.token"));
+fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> {
+    let token = message.lease.clone().unwrap_or_default().token;
     context
         .client
         .send(Request::post(&["leases", &token, "ack"]))
         .map(drop)
         .map_err(|failure| {
-            let id = plain(at(message, "id"));
+            let id = &message.id;
             let text = format!(
                 "message \"{id}\" was printed, not acknowledged: {}",
                 failure.message

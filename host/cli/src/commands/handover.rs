@@ -1,11 +1,11 @@
 //! `handover`: another host becomes the owner of a shared store.
 
+use oncue_api_types::client::Handover;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::{at, plain};
 
 use super::{Context, done};
 use crate::args::serve::HandoverArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Milliseconds beyond the timeout: the owner waits for its tasks first.
 const TASKS_TIME: u64 = 300_000;
@@ -15,7 +15,7 @@ pub(super) fn run(context: &Context, args: &HandoverArgs) -> Result<(), Failure>
         .query("to", args.to.as_ref())
         .wait(TASKS_TIME);
     let answer = context.client.ask(request)?;
-    let (from, to) = (plain(at(&answer, "from")), plain(at(&answer, "to")));
+    let Handover { from, to } = decode(&answer)?;
     let sentence = if from == to {
         format!("host \"{to}\" owns the store already")
     } else {

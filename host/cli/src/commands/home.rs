@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use oncue_api_types::client::HomeView;
 use oncue_core::code::Code;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::{at, plain};
 use serde_json::{Value, json};
 
 use super::{Context, done};
 use crate::args::home::MoveQueueArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// The time between two looks at a move doubles between these.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -17,12 +17,8 @@ const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 /// Milliseconds beyond the timeout: the host asks the new home first.
 const CHECK_TIME: u64 = 60_000;
 
-fn sentence(view: &Value) -> String {
-    format!(
-        "queue \"{}\": {}",
-        plain(at(view, "queue")),
-        plain(at(view, "sentence"))
-    )
+fn sentence(view: &HomeView) -> String {
+    format!("queue \"{}\": {}", view.queue, view.sentence)
 }
 
 fn look(context: &Context, queue: &str) -> Result<Value, Failure> {
@@ -30,11 +26,8 @@ fn look(context: &Context, queue: &str) -> Result<Value, Failure> {
 }
 
 pub(super) fn show(context: &Context, queue: &str) -> Result<(), Failure> {
-    let view = look(context, queue)?;
-    match context.screen.is_json() {
-        true => context.screen.json(&view),
-        false => context.screen.text(&sentence(&view)),
-    }
+    let json = look(context, queue)?;
+    context.present(&json, |view| context.screen.text(&sentence(&view)))
 }
 
 pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), Failure> {
@@ -54,12 +47,13 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     let request = Request::post(&["queues", name, "move"])
         .json(&order)
         .wait(CHECK_TIME);
-    let mut view = context.client.ask(request)?;
+    let mut json = context.client.ask(request)?;
+    let mut view: HomeView = decode(&json)?;
     if args.no_wait {
-        return done(context, &view, &sentence(&view));
+        return done(context, &json, &sentence(&view));
     }
     let (mut said, mut pause) = (String::new(), LOOKS.0);
-    while !at(&view, "moving").is_null() {
+    while view.moving.is_some() {
         if said != sentence(&view) {
             said = sentence(&view);
             context.screen.say(&said);
@@ -67,13 +61,14 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         std::thread::sleep(pause);
         pause = (pause * 2).min(LOOKS.1);
         let goes_on = format!("the move goes on; see \"oncue queue home {name}\"");
-        view = look(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
+        json = look(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
+        view = decode(&json)?;
     }
-    if at(&view, "home") != to {
+    if view.home != to {
         let message = format!("somebody has ended the move; {}", sentence(&view));
         return Err(Failure::coded(Code::MoveRefused, message));
     }
     let text =
         format!("queue \"{name}\" has its home at \"{to}\"; say so in your definitions files");
-    done(context, &view, &text)
+    done(context, &json, &text)
 }

@@ -1,14 +1,14 @@
 //! `lease`: settle messages that were got with `get --keep`.
 
+use oncue_api_types::client::Extended;
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::time::format_timestamp;
-use oncue_terminal::render::values::first;
 use serde_json::{Map, Value};
 
 use super::{Context, done};
 use crate::args::messages::{ExtendArgs, LeaseCommand, NackArgs, TokenArgs};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Runs a command about leases. Each token is settled for itself, in the order given.
 pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failure> {
@@ -60,10 +60,12 @@ fn extend(context: &Context, args: &ExtendArgs) -> Result<(), Failure> {
     for token in &args.tokens.token {
         let request = Request::post(&["leases", token, "extend"]).json(&fields);
         let answer = context.client.ask(request)?;
-        let until = first(&answer, &["until", "lease.until"]).as_u64();
-        let until = until.map(|until| format!(" until {}", format_timestamp(until)));
-        let until = until.unwrap_or_default();
-        done(context, &answer, &format!("lease {token}: extended{until}"))?;
+        let until = format_timestamp(decode::<Extended>(&answer)?.until);
+        done(
+            context,
+            &answer,
+            &format!("lease {token}: extended until {until}"),
+        )?;
     }
     Ok(())
 }

@@ -3,17 +3,19 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use oncue_api_types::client::TaskRecord;
 use oncue_core::cause::words_first;
+use oncue_core::outcome::Outcome;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::text::{escape_line, fit_line};
 use oncue_terminal::render::time::{format_bytes, format_timestamp};
-use oncue_terminal::render::values::{at, items, plain};
+use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::args::operations::LogsArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Tasks that are looked through for those that are meant.
 const LOOKED_AT: u32 = 1_000;
@@ -23,6 +25,18 @@ const DETAIL_LENGTH: usize = 100;
 
 /// Time between the end of a stream of events and the next one.
 const RECONNECT: Duration = Duration::from_millis(500);
+
+/// A task's record, with the host's JSON for `-o json`.
+struct Record {
+    json: Value,
+    task: TaskRecord,
+}
+
+impl Record {
+    fn new(json: Value) -> Result<Self, Failure> {
+        decode(&json).map(|task| Self { json, task })
+    }
+}
 
 /// Shows logs of tasks that have ended, and follows those that end.
 pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
@@ -53,8 +67,8 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
                     .screen
                     .say("connected again; some tasks may be missing");
                 let records = ended(context, args)?;
-                for record in items(&records).iter().rev() {
-                    if at(record, "id").as_u64() > newest && is_meant(record, args) {
+                for record in records.iter().rev() {
+                    if Some(record.task.id) > newest && is_meant(&record.task, args) {
                         show(&context.screen, record)?;
                     }
                 }
@@ -76,26 +90,24 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
         }
         let id = at(&event, "task");
         newest = newest.max(id.as_u64());
-        if !might_be_meant(&event, args) || id.as_u64().is_some_and(|id| known.remove(&id)) {
+        let queue = plain(at(&event, "queue"));
+        if !might_be_meant(&queue, args) || id.as_u64().is_some_and(|id| known.remove(&id)) {
             continue;
         }
         let record = match context.client.ask(Request::get(&["tasks", &plain(id)])) {
             // So many tasks have ended since that it is forgotten.
             Err(failure) if failure.exit == Exit::NotFound => continue,
-            record => record?,
+            record => Record::new(record?)?,
         };
-        if is_meant(&record, args) {
+        if is_meant(&record.task, args) {
             show(&context.screen, &record)?;
         }
     }
 }
 
-fn ids_of_ended(records: &Value) -> HashSet<u64> {
-    items(records)
-        .iter()
-        .filter(|record| at(record, "outcome").is_string())
-        .filter_map(|record| at(record, "id").as_u64())
-        .collect()
+fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
+    let ended = records.iter().filter(|it| it.task.outcome.is_some());
+    ended.map(|it| it.task.id).collect()
 }
 
 fn nothing(args: &LogsArgs) -> &'static str {
@@ -107,93 +119,69 @@ fn nothing(args: &LogsArgs) -> &'static str {
 }
 
 /// Shows those that have ended, the oldest first. Answers whether there was any.
-fn show_ended(context: &Context, args: &LogsArgs, records: &Value) -> Result<bool, Failure> {
-    let meant: Vec<&Value> = items(records)
-        .iter()
-        .filter(|record| is_meant(record, args))
-        .take(args.max as usize)
-        .collect();
+fn show_ended(context: &Context, args: &LogsArgs, records: &[Record]) -> Result<bool, Failure> {
+    let meant = records.iter().filter(|it| is_meant(&it.task, args));
+    let meant: Vec<_> = meant.take(args.max as usize).collect();
     for record in meant.iter().rev() {
         show(&context.screen, record)?;
     }
     Ok(!meant.is_empty())
 }
 
-fn ended(context: &Context, args: &LogsArgs) -> Result<Value, Failure> {
+fn ended(context: &Context, args: &LogsArgs) -> Result<Vec<Record>, Failure> {
     let request = Request::get(&["tasks"])
         .query("queue", args.queue.as_ref())
         .query("failed", args.failed.then_some(true))
         .query("max", Some(LOOKED_AT));
-    context.client.ask(request)
+    let records: Vec<Value> = context.client.read(request)?;
+    records.into_iter().map(Record::new).collect()
 }
 
-fn might_be_meant(event: &Value, args: &LogsArgs) -> bool {
-    let queue = args.queue.as_ref();
-    queue.is_none_or(|queue| at(event, "queue").as_str() == Some(queue.as_str()))
+fn might_be_meant(queue: &str, args: &LogsArgs) -> bool {
+    args.queue.as_ref().is_none_or(|it| it.as_str() == queue)
 }
 
 /// Whether it has ended, wrote something, and is one of those that are wanted.
-fn is_meant(record: &Value, args: &LogsArgs) -> bool {
-    let has_failed = || {
-        let outcome = at(record, "outcome").as_str().unwrap_or_default();
-        let outcome: Option<oncue_core::outcome::Outcome> =
-            serde_json::from_value(outcome.into()).ok();
-        let failed = at(record, "failed").as_u64().unwrap_or(0);
-        outcome.is_some_and(|outcome| outcome.fails_task(failed))
+fn is_meant(task: &TaskRecord, args: &LogsArgs) -> bool {
+    let is_failure = |outcome: &Outcome| {
+        task.outcome.as_deref() == Some(outcome.as_str()) && outcome.fails_task(task.failed)
     };
-    at(record, "outcome").is_string()
-        && !plain(at(record, "cost.log-tail")).is_empty()
-        && might_be_meant(record, args)
-        && args
-            .plugin
-            .as_ref()
-            .is_none_or(|plugin| at(record, "plugin").as_str() == Some(plugin))
-        && (!args.failed || has_failed())
+    task.outcome.is_some()
+        && !task.cost.log_tail.is_empty()
+        && might_be_meant(&task.queue, args)
+        && args.plugin.as_ref().is_none_or(|it| *it == task.plugin)
+        && (!args.failed || Outcome::ALL.iter().any(is_failure))
 }
 
-fn show(screen: &Screen, record: &Value) -> Result<(), Failure> {
+fn show(screen: &Screen, Record { json, task }: &Record) -> Result<(), Failure> {
     if screen.is_json() {
-        return screen.json(record);
+        return screen.json(json);
     }
-    screen.headline(&headline(record))?;
-    let cut = at(record, "cost.log-cut").as_u64().unwrap_or_default();
-    if cut > 0 {
+    screen.headline(&headline(task))?;
+    if let cut @ 1.. = task.cost.log_cut {
         screen.line(&format!("  ({} cut before this)", format_bytes(cut)))?;
     }
-    for line in plain(at(record, "cost.log-tail")).lines() {
+    for line in task.cost.log_tail.lines() {
         screen.line(&format!("  {}", escape_line(line)))?;
     }
     Ok(())
 }
 
-fn headline(record: &Value) -> String {
-    let text = |path: &str| plain(at(record, path));
-    let ended = at(record, "ended").as_u64().map(format_timestamp);
-    let (queue, plugin) = (text("queue"), text("plugin"));
-    let mut line = format!(
-        "{} task {} of queue {queue}",
-        ended.unwrap_or_default(),
-        text("id")
-    );
-    if plugin != queue {
-        line.push_str(&format!(", plugin {plugin}"));
-    }
-    if let Some(worker) = at(record, "worker").as_str() {
-        line.push_str(&format!(", on {worker}"));
-    }
-    line.push_str(&format!(": {}", text("outcome")));
-    let detail = text("detail");
-    if !detail.is_empty() {
-        line.push_str(&format!(
-            ", {}",
-            fit_line(&words_first(&detail), DETAIL_LENGTH)
-        ));
-    }
+fn headline(task: &TaskRecord) -> String {
+    let ended = task.ended.map(format_timestamp).unwrap_or_default();
+    let mut line = format!("{ended} task {} of queue {}", task.id, task.queue);
+    line.extend((task.plugin != task.queue).then(|| format!(", plugin {}", task.plugin)));
+    line.extend(task.worker.as_ref().map(|worker| format!(", on {worker}")));
+    line.extend(task.outcome.as_ref().map(|outcome| format!(": {outcome}")));
+    let detail = task.detail.as_ref().filter(|detail| !detail.is_empty());
+    line.extend(detail.map(|it| format!(", {}", fit_line(&words_first(it), DETAIL_LENGTH))));
     line
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -222,7 +210,7 @@ mod tests {
     fn a_log_has_a_line_of_its_task_and_cannot_move_the_cursor() {
         let shared = Captured::default();
         let screen = Screen::buffer(Format::Table, Box::new(shared.clone()));
-        show(&screen, &record()).expect("printed");
+        show(&screen, &Record::new(record()).expect("a task")).expect("printed");
         assert_eq!(
             shared.text(),
             "1970-01-01 00:00:01.000Z task 17 of queue orders, plugin route-orders: trapped, \
@@ -235,7 +223,7 @@ mod tests {
         let check = |change: fn(&mut LogsArgs), wanted: bool| {
             let mut args = args();
             change(&mut args);
-            assert_eq!(is_meant(&record(), &args), wanted, "{args:?}");
+            assert_eq!(is_meant(&sample(record()), &args), wanted, "{args:?}");
         };
         check(|_| {}, true);
         check(|args| args.failed = true, true);
@@ -246,9 +234,9 @@ mod tests {
         );
         let mut quiet = record();
         quiet["cost"]["log-tail"] = json!("");
-        assert!(!is_meant(&quiet, &args()));
+        assert!(!is_meant(&sample(quiet), &args()));
         let mut running = record();
         running["outcome"] = Value::Null;
-        assert!(!is_meant(&running, &args()));
+        assert!(!is_meant(&sample(running), &args()));
     }
 }

@@ -1,9 +1,10 @@
 //! `message`: one message of a queue.
 
+use oncue_api_types::client::MessageJson;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::text::{BodyText, from_base64, to_base64};
-use oncue_terminal::render::values::{at, fields, plain};
+use oncue_terminal::render::values::fields;
 use serde_json::Value;
 
 use super::task::section;
@@ -11,7 +12,7 @@ use super::{Context, done};
 use crate::args::messages::{
     IdArg, MessageArgs, MessageCommand, RemoveMessageArgs, ShowMessageArgs,
 };
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// What a dead letter keeps of the log.
 const LOG_TAIL: &str = "dead-letter.log-tail";
@@ -46,34 +47,28 @@ fn show(context: &Context, args: &ShowMessageArgs) -> Result<(), Failure> {
 
 fn find(context: &Context, args: &IdArg) -> Result<(), Failure> {
     let id = args.id.to_string();
-    let found = context.client.ask(Request::get(&["messages", &id]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&found);
-    }
-    show_one(context, &plain(at(&found, "queue")), &id, false)
+    context.show(Request::get(&["messages", &id]), |found: MessageJson| {
+        show_one(context, &found.queue, &id, false)
+    })
 }
 
 /// Shows one message: fields, what a dead letter left behind, body.
 pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> Result<(), Failure> {
+    let (client, screen) = (&context.client, &context.screen);
     let request = Request::get(&["queues", queue, "messages", id]);
     if raw {
-        return context
-            .screen
-            .raw(&context.client.send(request.raw_answer())?.body);
+        return screen.raw(&client.send(request.raw_answer())?.body);
     }
-    let message = context
-        .client
-        .ask(request.header("accept", "application/json"))?;
-    if context.screen.is_json() {
-        return context.screen.json(&message);
-    }
-    context.screen.table(&fields(&message, APART), "")?;
-    let text = |path: &str| plain(at(&message, path));
-    section(context, "log of the last attempt:", &text(LOG_TAIL))?;
-    section(context, "backtrace of the last attempt:", &text(BACKTRACE))?;
-    context.screen.line("")?;
-    context.screen.headline("body:")?;
-    print_body(&context.screen, id, &body_of(&message)?)
+    let json = client.ask(request.header("accept", "application/json"))?;
+    context.present(&json, |mut message: MessageJson| {
+        screen.table(&fields(&json, APART), "")?;
+        let record = message.dead_letter.take().unwrap_or_default();
+        section(context, "log of the last attempt:", record.log_tail)?;
+        section(context, "backtrace of the last attempt:", record.backtrace)?;
+        screen.line("")?;
+        screen.headline("body:")?;
+        print_body(screen, id, &body_of(&message)?)
+    })
 }
 
 /// Completes a message whose body was too long for the host's JSON.
@@ -82,10 +77,11 @@ pub(super) fn fetch_omitted_body(
     queue: &str,
     message: &mut Value,
 ) -> Result<(), Failure> {
-    if at(message, "body-omitted").as_bool() != Some(true) {
+    let known: MessageJson = decode(message)?;
+    if !known.body_omitted {
         return Ok(());
     }
-    let request = Request::get(&["queues", queue, "messages", &plain(at(message, "id"))]);
+    let request = Request::get(&["queues", queue, "messages", &known.id]);
     let body = context.client.send(request.raw_answer())?.body;
     if let Some(fields) = message.as_object_mut() {
         fields.shift_remove("body-omitted");
@@ -95,17 +91,13 @@ pub(super) fn fetch_omitted_body(
 }
 
 /// The body in a message's JSON.
-pub(super) fn body_of(message: &Value) -> Result<Vec<u8>, Failure> {
-    if let Some(text) = at(message, "body").as_str() {
+pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
+    if let Some(text) = &message.body {
         return Ok(text.as_bytes().to_vec());
     }
-    let written = at(message, "body-base64").as_str().unwrap_or_default();
-    from_base64(written).ok_or_else(|| {
-        let id = plain(at(message, "id"));
-        Failure::new(
-            Exit::Failed,
-            format!("message \"{id}\": its body came as broken base64"),
-        )
+    from_base64(message.body_base64.as_deref().unwrap_or_default()).ok_or_else(|| {
+        let fact = format!("message \"{}\": its body came as broken base64", message.id);
+        Failure::new(Exit::Failed, fact)
     })
 }
 
@@ -149,6 +141,8 @@ fn release(context: &Context, args: &MessageArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -158,15 +152,15 @@ mod tests {
     #[test]
     fn bodies_come_as_text_or_base64() {
         assert_eq!(
-            body_of(&json!({ "body": "ö" })).expect("text"),
+            body_of(&sample(json!({ "body": "ö" }))).expect("text"),
             "ö".as_bytes()
         );
         assert_eq!(
-            body_of(&json!({ "body-base64": "/wA=" })).expect("bytes"),
+            body_of(&sample(json!({ "body-base64": "/wA=" }))).expect("bytes"),
             [0xff, 0]
         );
-        assert_eq!(body_of(&json!({})).expect("empty"), b"");
-        assert!(body_of(&json!({ "body-base64": "?" })).is_err());
+        assert_eq!(body_of(&sample(json!({}))).expect("empty"), b"");
+        assert!(body_of(&sample(json!({ "body-base64": "?" }))).is_err());
     }
 
     #[test]

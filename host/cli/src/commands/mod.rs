@@ -50,15 +50,19 @@ mod trigger;
 mod verify;
 mod workers;
 
+use std::collections::BTreeMap;
+
 use oncue_daemon::config::Config;
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::table::Table;
 use oncue_terminal::render::time::number_of;
 use oncue_terminal::render::values::plain;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::client::Client;
+use crate::client::{Client, Request, decode};
 
 /// What a command has at hand.
 pub(crate) struct Context {
@@ -70,9 +74,32 @@ pub(crate) struct Context {
     pub(crate) config: Config,
 }
 
+impl Context {
+    /// Sends a request and presents the response.
+    fn show<T: DeserializeOwned + Default>(
+        &self,
+        request: Request,
+        print: impl FnOnce(T) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.present(&self.client.ask(request)?, print)
+    }
+
+    /// Prints a response unchanged with `-o json`, and otherwise decodes it for `print`.
+    fn present<T: DeserializeOwned + Default>(
+        &self,
+        json: &Value,
+        print: impl FnOnce(T) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match self.screen.is_json() {
+            true => self.screen.json(json),
+            false => print(decode(json)?),
+        }
+    }
+}
+
 /// So many messages, in words.
-fn messages(count: &Value) -> String {
-    number_of(count.as_u64().unwrap_or_default(), "message")
+fn messages(count: u64) -> String {
+    number_of(count, "message")
 }
 
 /// Shows an answer that says what was changed: JSON as it is, or a sentence on stderr.
@@ -89,21 +116,26 @@ fn done(context: &Context, answer: &Value, sentence: &str) -> Result<(), Failure
 }
 
 /// The attributes of a definition with their origins.
-fn attributes(view: &Value) -> Table {
+fn attributes(values: &Value, origins: &BTreeMap<String, String>) -> Table {
     let mut table = Table::new(&["ATTRIBUTE", "VALUE", "FROM"]);
-    let Some(entries) = view.get("attributes").and_then(Value::as_object) else {
-        return table;
+    let mut row = |name: &str, value: &Value| {
+        let origin = origins.get(name).map_or("default", String::as_str);
+        let text = match value {
+            // An attribute's value is written as in a manifest.
+            Value::Bool(_) => value.to_string(),
+            _ => plain(value),
+        };
+        table.row(cells![name, text, origin]);
     };
-    let origins = view.get("origins").unwrap_or(&Value::Null);
-    for (name, value) in entries {
+    for (name, value) in values.as_object().into_iter().flatten() {
         match value.as_object() {
             // A table of attributes, such as retry; a table of the user's own has no such origins.
             Some(inner) if is_group(name) => {
                 for (member, value) in inner {
-                    attribute(&mut table, &format!("{name}.{member}"), value, origins);
+                    row(&format!("{name}.{member}"), value);
                 }
             }
-            _ => attribute(&mut table, name, value, origins),
+            _ => row(name, value),
         }
     }
     table
@@ -120,19 +152,6 @@ fn is_group(name: &str) -> bool {
     })
 }
 
-fn attribute(table: &mut Table, name: &str, value: &Value, origins: &Value) {
-    let origin = origins
-        .get(name)
-        .and_then(Value::as_str)
-        .unwrap_or("default");
-    let text = match value {
-        // An attribute's value is written as in a manifest.
-        Value::Bool(_) => value.to_string(),
-        _ => plain(value),
-    };
-    table.row(vec![Cell::new(name), Cell::new(text), Cell::new(origin)]);
-}
-
 /// A digest, short enough for a table.
 pub(crate) fn short_digest(digest: &str) -> String {
     const SHOWN: usize = 12;
@@ -141,21 +160,25 @@ pub(crate) fn short_digest(digest: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
+    use oncue_api_types::client::QueueView;
+
     use serde_json::json;
 
     use super::*;
 
     #[test]
     fn attributes_are_shown_with_their_origins() {
-        let view = json!({
+        let view: QueueView = sample(json!({
             "attributes": {
                 "trigger": "first", "retry": { "initial": "1s", "jitter": 20 }, "max-tasks": 4,
                 "config": { "region": "eu" }, "grants": { "put": ["a", "b"] },
             },
             "origins": { "retry.jitter": "manifest", "max-tasks": "operator" },
-        });
+        }));
         assert_eq!(
-            attributes(&view).render(None, false),
+            attributes(&view.attributes, &view.origins).render(None, false),
             "ATTRIBUTE      VALUE      FROM\n\
              trigger        first      default\n\
              retry.initial  1s         default\n\

@@ -69,9 +69,8 @@ impl DefinitionPatch {
     }
 
     /// Prints the warnings of the host's answer, except for parts that were removed by name.
-    pub(super) fn warn(&self, context: &Context, view: &Value) {
-        let warnings = at(view, "warnings").as_array().into_iter().flatten();
-        for warning in warnings.filter_map(Value::as_str) {
+    pub(super) fn warn(&self, context: &Context, warnings: &[String]) {
+        for warning in warnings {
             let is_about = |name: &&str| warning.starts_with(&dropped_parts_prefix(name));
             if !self.by_parts.iter().any(is_about) {
                 context.screen.say(&format!("warning: {warning}"));

@@ -2,18 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use oncue_api_types::client::{PluginView, PluginsPage, RolledBack};
+use oncue_api_types::{NEXT_VERSION, PINNED};
 use oncue_core::definition::NEXT_FAULT;
 use oncue_core::quantity::number_of;
-use oncue_manager::contract::plugin::NEXT_VERSION;
+use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::values::{at, cell, items, plain};
-use serde_json::Value;
 
 use super::{Context, done, failures, rollout, short_digest, workers};
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::args::values::millis;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// How long `plugin wait` waits unless told.
 const USUAL_WAIT: &str = "5m";
@@ -41,66 +41,50 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
 
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("plugins", &[], None)?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
-    context.screen.table(
-        &table(&answer),
-        "no plugin is known yet; drop one into the plugins directory",
-    )
+    let none = "no plugin is known yet; drop one into the plugins directory";
+    context.present(&answer, |page| context.screen.table(&table(page), none))
 }
 
-fn table(answer: &Value) -> Table {
+fn table(mut page: PluginsPage) -> Table {
     let mut titles = vec!["PLUGIN", "STATE", "DIGEST", "STYLE", "QUEUES", "FILE"];
-    let has_failures = items(answer).iter().any(failures::has_any);
+    let has_failures = page.plugins.iter().any(|it| it.failures.is_some());
     if has_failures {
         titles.extend(failures::COUNTS);
     }
     titles.push("REASON");
     let mut table = Table::new(&titles);
     // An ignored file has no other name.
-    if has_failures && items(at(answer, "ignored")).is_empty() {
+    if has_failures && page.ignored.is_empty() {
         table.set_minor(&["STYLE", "FILE"]);
     }
-    let mut plugins: Vec<_> = items(answer).iter().collect();
-    plugins.sort_by_key(|plugin| {
-        (
-            !failures::is_failing(plugin),
-            at(plugin, "state") == "ready",
-            !failures::has_any(plugin),
-        )
+    page.plugins.sort_by_key(|it| {
+        let is_failing = failures::is_failing(&it.failures);
+        (!is_failing, it.state == "ready", it.failures.is_none())
     });
-    for plugin in plugins {
-        let mut row = vec![
-            cell(plugin, "name"),
-            state(plugin),
-            Cell::new(short_digest(&plain(at(plugin, "digest")))),
-            cell(plugin, "style"),
-            cell(plugin, "queues"),
-            cell(plugin, "file"),
-        ];
+    for it in &page.plugins {
+        let digest = it.digest.as_deref().map(short_digest);
+        let mut row = cells![it.name, state(it), digest, it.style, it.queues, it.file];
+        let failures = it.failures.clone().unwrap_or_default();
         if has_failures {
-            row.extend(failures::counts(plugin));
+            row.extend(failures::counts(&failures));
         }
-        let refusal = Some(reason(plugin)).filter(|text| !text.is_empty());
-        row.push(refusal.map_or_else(|| failures::cause(plugin), Cell::new));
+        let refusal = Some(reason(it)).filter(|text| !text.is_empty());
+        row.push(refusal.map_or_else(|| failures::cause(&failures), Cell::new));
         table.row(row);
     }
-    for file in items(at(answer, "ignored")) {
-        let none = || Cell::new("");
+    for file in &page.ignored {
         let state = Cell::new("ignored").tone(Tone::Bad);
-        let mut row = vec![none(), state, none(), none(), none(), cell(file, "file")];
-        row.resize_with(titles.len() - 1, none);
-        row.push(cell(file, "reason"));
+        let mut row = cells!["", state, "", "", "", file.file];
+        row.resize(titles.len() - 1, Cell::new(""));
+        row.push(Cell::new(&file.reason));
         table.row(row);
     }
     table
 }
 
 /// Why it does not serve, in a line: of several faults the first, and where the others are.
-fn reason(plugin: &Value) -> String {
-    let reason = plain(at(plugin, "reason"));
-    let name = plain(at(plugin, "name"));
+fn reason(plugin: &PluginView) -> String {
+    let reason = plugin.reason.clone().unwrap_or_default();
     if has_fact(plugin, NEXT_VERSION) {
         // What was wrong with the file before needs no cure any more.
         return String::new();
@@ -111,17 +95,17 @@ fn reason(plugin: &Value) -> String {
     let mut faults = reason.split(NEXT_FAULT);
     let first = faults.next().unwrap_or_default();
     match faults.count() {
-        0 if reason.is_empty() && at(plugin, "state") == "missing" => {
+        0 if reason.is_empty() && plugin.state == "missing" => {
             "its file is not there; drop it".to_owned()
         }
         0 => reason,
-        more => format!("{first}; {more} more: oncue plugin show {name}"),
+        more => format!("{first}; {more} more: oncue plugin show {}", plugin.name),
     }
 }
 
-fn state(plugin: &Value) -> Cell {
-    let tone = match plain(at(plugin, "state")).as_str() {
-        _ if failures::is_failing(plugin) => Tone::Bad,
+fn state(plugin: &PluginView) -> Cell {
+    let tone = match plugin.state.as_str() {
+        _ if failures::is_failing(&plugin.failures) => Tone::Bad,
         "ready" => Tone::Good,
         "quarantined" => Tone::Bad,
         _ => Tone::Warn,
@@ -129,63 +113,47 @@ fn state(plugin: &Value) -> Cell {
     Cell::new(state_text(plugin)).tone(tone)
 }
 
-fn state_text(plugin: &Value) -> String {
-    let state = plain(at(plugin, "state"));
-    let mut text = state;
-    if text == "quarantined" && !at(plugin, "digest").is_null() {
-        // The version before the bad one goes on.
-        text.push_str(", serving on");
-    }
-    if !at(plugin, "rollout").is_null() {
-        text.push_str(", rolling out");
-    }
-    if failures::is_failing(plugin) {
-        text.push_str(", failing");
-    }
-    for (fact, told) in [("pinned", "pinned"), (NEXT_VERSION, "compiling the next")] {
-        if has_fact(plugin, fact) {
-            text.push_str(", ");
-            text.push_str(told);
-        }
-    }
+fn state_text(plugin: &PluginView) -> String {
+    // The version before a bad one goes on.
+    let serves_on = plugin.state == "quarantined" && plugin.digest.is_some();
+    let mut text = plugin.state.clone();
+    text.extend(serves_on.then_some(", serving on"));
+    text.extend(plugin.rollout.is_some().then_some(", rolling out"));
+    text.extend(failures::is_failing(&plugin.failures).then_some(", failing"));
+    text.extend(has_fact(plugin, PINNED).then_some(", pinned"));
+    text.extend(has_fact(plugin, NEXT_VERSION).then_some(", compiling the next"));
     text
 }
 
-fn has_fact(plugin: &Value, name: &str) -> bool {
-    let mut facts = at(plugin, "facts").as_array().into_iter().flatten();
-    facts.any(|fact| fact.get(0).and_then(Value::as_str) == Some(name))
+fn has_fact(plugin: &PluginView, name: &str) -> bool {
+    let mut names = plugin.facts.iter().filter_map(|fact| fact.first());
+    names.any(|it| it == name)
 }
 
 fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
-    let view = context
-        .client
-        .ask(Request::get(&["plugins", &args.plugin]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&view);
-    }
-    let name = plain(at(&view, "name"));
-    let state = state_text(&view);
-    context
-        .screen
-        .headline(&format!("plugin \"{name}\": {state}"))?;
-    for fault in plain(at(&view, "reason")).split(NEXT_FAULT) {
-        if !fault.is_empty() {
-            context.screen.text(&format!("  {fault}"))?;
+    let (request, screen) = (Request::get(&["plugins", &args.plugin]), &context.screen);
+    context.show(request, |view: PluginView| {
+        screen.headline(&format!("plugin \"{}\": {}", view.name, state_text(&view)))?;
+        let faults = view.reason.as_deref().unwrap_or_default().split(NEXT_FAULT);
+        for fault in faults.filter(|fault| !fault.is_empty()) {
+            screen.text(&format!("  {fault}"))?;
         }
-    }
-    if let Some(line) = failures::line(&view) {
-        context.screen.text(&line)?;
-    }
-    rollout::show(context, &view)?;
-    let mut facts = Table::new(&["", ""]);
-    for name in ["file", "digest", "style", "process", "queues", "previous"] {
-        facts.row(vec![Cell::new(name), cell(&view, name)]);
-    }
-    for fact in at(&view, "facts").as_array().into_iter().flatten() {
-        let part = |index: usize| fact.get(index).map(plain).unwrap_or_default();
-        facts.row(vec![Cell::new(part(0)), Cell::new(part(1))]);
-    }
-    context.screen.table(&facts, "")
+        if let Some(failures) = &view.failures {
+            screen.text(&failures::line(failures))?;
+        }
+        rollout::show(context, &view)?;
+        let mut facts = Table::new(&["", ""]);
+        facts.row(cells!["file", view.file]);
+        facts.row(cells!["digest", view.digest]);
+        facts.row(cells!["style", view.style]);
+        facts.row(cells!["process", view.process]);
+        facts.row(cells!["queues", view.queues]);
+        facts.row(cells!["previous", view.previous]);
+        for fact in &view.facts {
+            facts.row(fact.iter().take(2).map(Cell::new).collect());
+        }
+        screen.table(&facts, "")
+    })
 }
 
 fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
@@ -200,45 +168,41 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
         .screen
         .progress(|| "waiting for the plugins directory ...".to_owned());
     if let Some(name) = &args.plugin {
-        let plugin = waited(&["plugins", name])?;
+        let answer = waited(&["plugins", name])?;
+        let plugin: PluginView = decode(&answer)?;
         demand_ready(std::slice::from_ref(&plugin))?;
         workers::await_loading(context, Some(name), end)?;
-        let digest = short_digest(&plain(at(&plugin, "digest")));
-        let facts = items(at(&plugin, "facts"));
-        let is_pinned = facts
-            .iter()
-            .any(|fact| fact.get(0).is_some_and(|name| name == "pinned"));
-        let pinned = if is_pinned {
+        let digest = short_digest(plugin.digest.as_deref().unwrap_or_default());
+        let pinned = if has_fact(&plugin, PINNED) {
             ", pinned by a rollback until its file has other bytes"
         } else {
             ""
         };
         let next = rollout::summary(&plugin).map_or(String::new(), |text| format!("; {text}"));
-        return done(
-            context,
-            &plugin,
-            &format!("plugin \"{name}\" serves version {digest}{pinned}{next}"),
-        );
+        let sentence = format!("plugin \"{name}\" serves version {digest}{pinned}{next}");
+        return done(context, &answer, &sentence);
     }
     waited(&["plugins"])?;
     let all = context.client.list("plugins", &[], None)?;
-    demand_ready(items(&all))?;
+    let PluginsPage { plugins, .. } = decode(&all)?;
+    demand_ready(&plugins)?;
     workers::await_loading(context, None, end)?;
-    let count = number_of(items(&all).len() as u64, "plugin");
+    let count = number_of(plugins.len() as u64, "plugin");
     done(context, &all, &format!("{count} ready"))
 }
 
 /// Fails with a line for each plugin whose files do not serve.
-fn demand_ready(plugins: &[Value]) -> Result<(), Failure> {
-    let unready = plugins
-        .iter()
-        .filter(|plugin| at(plugin, "state") != "ready");
-    let faults: Vec<_> = unready
-        .map(|plugin| {
-            let (name, state) = (plain(at(plugin, "name")), state_text(plugin));
-            format!("plugin \"{name}\" is {state}: {}", reason(plugin))
-        })
-        .collect();
+fn demand_ready(plugins: &[PluginView]) -> Result<(), Failure> {
+    let fault = |it: &PluginView| {
+        format!(
+            "plugin \"{}\" is {}: {}",
+            it.name,
+            state_text(it),
+            reason(it)
+        )
+    };
+    let unready = plugins.iter().filter(|plugin| plugin.state != "ready");
+    let faults: Vec<_> = unready.map(fault).collect();
     match faults.as_slice() {
         [] => Ok(()),
         [only] => Err(Failure::new(Exit::Refused, only.as_str())),
@@ -251,13 +215,15 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let answer = context
         .client
         .ask(Request::post(&["plugins", name, "rollback"]))?;
-    let digest = short_digest(&plain(at(&answer, "digest")));
+    let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
     let sentence = format!("plugin \"{name}\" serves version {digest} until its file changes");
     done(context, &answer, &sentence)
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -272,7 +238,7 @@ mod tests {
             { "name": "c", "file": "c.wasm", "state": "quarantined", "digest": null,
               "style": null, "queues": [], "reason": "no" },
         ]);
-        let text = table(&answer).render(None, false);
+        let text = table(sample(json!({ "plugins": answer }))).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[3].starts_with("a       ready                    0123456789ab  message"));
         assert!(lines[1].contains("quarantined, serving on"), "{text}");
@@ -284,11 +250,14 @@ mod tests {
         let held = json!({
             "state": "ready", "facts": [["size", "1"], ["pinned", "by"], ["next version", "is"]],
         });
-        assert_eq!(state_text(&held), "ready, pinned, compiling the next");
-        let mended = json!({
+        assert_eq!(
+            state_text(&sample(held)),
+            "ready, pinned, compiling the next"
+        );
+        let mended: PluginView = sample(json!({
             "state": "quarantined", "digest": "ff", "reason": "of the file before",
             "facts": [["next version", "is"]],
-        });
+        }));
         assert_eq!(
             state_text(&mended),
             "quarantined, serving on, compiling the next"
@@ -300,7 +269,7 @@ mod tests {
     fn a_list_tells_the_first_fault() {
         let check = |state: &str, text: Option<&str>, told: &str| {
             let plugin = json!({ "name": "a", "state": state, "reason": text });
-            assert_eq!(reason(&plugin), told);
+            assert_eq!(reason(&sample(plugin)), told);
         };
         check("ready", None, "");
         check("missing", None, "its file is not there; drop it");

@@ -1,14 +1,15 @@
 //! `process`: list, show, define, alter, delete.
 
+use oncue_api_types::client::{ProcessView, ProcessesPage};
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::values::{at, cell, items, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::plain;
 
 use super::parts::DefinitionPatch;
 use super::{Context, attributes, done, short_digest};
 use crate::args::definitions::{AlterProcessArgs, DefineProcessArgs, ProcessArg, ProcessCommand};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Runs a command about processes.
 pub(super) fn run(context: &Context, command: &ProcessCommand) -> Result<(), Failure> {
@@ -23,15 +24,11 @@ pub(super) fn run(context: &Context, command: &ProcessCommand) -> Result<(), Fai
 
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("processes", &[], None)?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
-    context
-        .screen
-        .table(&table(&answer), "no process is defined")
+    let none = "no process is defined";
+    context.present(&answer, |page| context.screen.table(&table(&page), none))
 }
 
-fn table(answer: &Value) -> Table {
+fn table(page: &ProcessesPage) -> Table {
     let mut table = Table::new(&[
         "PROCESS",
         "COMPONENT",
@@ -40,62 +37,48 @@ fn table(answer: &Value) -> Table {
         "QUEUES",
         "DESCRIPTION",
     ]);
-    for process in items(answer) {
-        table.row(vec![
-            cell(process, "name"),
-            component(process),
-            Cell::new(short_digest(&plain(at(process, "digest")))),
-            cell(process, "running"),
-            cell(process, "queues"),
-            cell(process, "attributes.description"),
-        ]);
+    for it in &page.processes {
+        let digest = it.digest.as_deref().map(short_digest);
+        let mut row = cells![it.name, component(it), digest, it.running, it.queues];
+        row.push(Cell::new(plain(&it.attributes["description"])));
+        table.row(row);
     }
     table
 }
 
-fn component(process: &Value) -> Cell {
-    let state = plain(at(process, "component"));
-    if at(process, "paused").as_bool() == Some(true) {
-        return Cell::new(format!("{state}, paused")).tone(Tone::Warn);
+fn component(process: &ProcessView) -> Cell {
+    let state = &process.component;
+    match state.as_str() {
+        _ if process.paused => Cell::new(format!("{state}, paused")).tone(Tone::Warn),
+        "ready" => Cell::new(state).tone(Tone::Good),
+        "quarantined" => Cell::new(state).tone(Tone::Bad),
+        _ => Cell::new(state).tone(Tone::Warn),
     }
-    let tone = match state.as_str() {
-        "ready" => Tone::Good,
-        "quarantined" => Tone::Bad,
-        _ => Tone::Warn,
-    };
-    Cell::new(state).tone(tone)
 }
 
 fn show(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
-    let view = context
-        .client
-        .ask(Request::get(&["processes", args.process.as_str()]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&view);
-    }
-    let name = plain(at(&view, "name"));
-    let reason = match at(&view, "component-reason").as_str() {
-        Some(reason) => format!(": {reason}"),
-        None => String::new(),
-    };
-    let state = plain(at(&view, "component"));
-    context
-        .screen
-        .headline(&format!("process \"{name}\": component {state}{reason}"))?;
-    let mut facts = Table::new(&["", ""]);
-    for name in ["digest", "running", "queues", "paused"] {
-        facts.row(vec![Cell::new(name), cell(&view, name)]);
-    }
-    context.screen.table(&facts, "")?;
-    warn(context, &view);
-    context.screen.line("")?;
-    context.screen.table(&attributes(&view), "")
+    let request = Request::get(&["processes", args.process.as_str()]);
+    let screen = &context.screen;
+    context.show(request, |view: ProcessView| {
+        let mut headline = format!("process \"{}\": component {}", view.name, view.component);
+        headline.extend(view.component_reason.map(|reason| format!(": {reason}")));
+        screen.headline(&headline)?;
+        let mut facts = Table::new(&["", ""]);
+        facts.row(cells!["digest", view.digest]);
+        facts.row(cells!["running", view.running]);
+        facts.row(cells!["queues", view.queues]);
+        facts.row(cells!["paused", view.paused]);
+        screen.table(&facts, "")?;
+        warn(context, &view.warnings);
+        screen.line("")?;
+        screen.table(&attributes(&view.attributes, &view.origins), "")
+    })
 }
 
 /// Says what is accepted and probably not meant.
-pub(super) fn warn(context: &Context, view: &Value) {
-    for warning in at(view, "warnings").as_array().into_iter().flatten() {
-        context.screen.say(&format!("warning: {}", plain(warning)));
+pub(super) fn warn(context: &Context, warnings: &[String]) {
+    for warning in warnings {
+        context.screen.say(&format!("warning: {warning}"));
     }
 }
 
@@ -110,7 +93,7 @@ fn define(context: &Context, args: &DefineProcessArgs) -> Result<(), Failure> {
         "was defined; it is as asked now"
     };
     let view = answer.json()?;
-    patch.warn(context, &view);
+    patch.warn(context, &decode::<ProcessView>(&view)?.warnings);
     done(context, &view, &format!("process \"{name}\" {what}"))
 }
 
@@ -119,7 +102,7 @@ fn alter(context: &Context, args: &AlterProcessArgs) -> Result<(), Failure> {
     let (path, whom) = (["processes", name], format!("process \"{name}\""));
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
     let view = context.client.ask(Request::patch(&path, &patch.body))?;
-    patch.warn(context, &view);
+    patch.warn(context, &decode::<ProcessView>(&view)?.warnings);
     done(context, &view, &format!("process \"{name}\" is altered"))
 }
 

@@ -5,19 +5,19 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
+use oncue_api_types::client::{PutAnswerJson, UnitAnswerJson};
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::text::utf8_start;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
 use oncue_terminal::render::text::to_base64;
 use oncue_terminal::render::time::{format_number, number_of};
-use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value, json};
 
 use super::Context;
 use super::batch_limit::BatchLimit;
 use crate::args::messages::PutArgs;
-use crate::client::{Request, decode_header, property_header};
+use crate::client::{Request, decode, decode_header, property_header};
 
 /// Most messages of one unit.
 const MAX_UNIT_MESSAGES: usize = 500;
@@ -218,7 +218,7 @@ impl Putter<'_> {
         if self.context.screen.is_json() {
             return self.context.screen.json(&answer);
         }
-        self.print_ids(std::slice::from_ref(&answer))
+        self.print_ids(&[decode(&answer)?])
     }
 
     /// Puts a batch as one unit of work, or as several if it exceeds the queue's `max-depth`.
@@ -257,7 +257,7 @@ impl Putter<'_> {
         if self.context.screen.is_json() {
             self.context.screen.json(&answer)?;
         } else {
-            self.print_ids(items(&answer))?;
+            self.print_ids(&decode::<UnitAnswerJson>(&answer)?.puts)?;
         }
         // Whoever reads the ids knows at once what is durable.
         self.context.screen.flush()?;
@@ -268,10 +268,10 @@ impl Putter<'_> {
         Ok(())
     }
 
-    fn print_ids(&self, answers: &[Value]) -> Result<(), Failure> {
+    fn print_ids(&self, answers: &[PutAnswerJson]) -> Result<(), Failure> {
         for answer in answers {
-            self.context.screen.text(&plain(at(answer, "id")))?;
-            if at(answer, "repeated").as_bool() == Some(true) {
+            self.context.screen.text(&answer.id)?;
+            if answer.repeated {
                 self.context
                     .screen
                     .say("an earlier put with this key had made it");

@@ -1,10 +1,11 @@
 //! `queue`: list, show, define, alter, delete, clear.
 
+use oncue_api_types::client::{Cleared, QueueView, QueuesPage, Retried};
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{duration_cell, format_number, format_timestamp};
-use oncue_terminal::render::values::{at, cell, items, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::plain;
 
 use super::parts::DefinitionPatch;
 use super::process::warn;
@@ -13,7 +14,7 @@ use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, QueueArg,
     QueueCommand, QueueSort, SortOrder,
 };
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Runs a command about queues.
 pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failure> {
@@ -45,31 +46,28 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
     ];
     let most = args.max.map(|max| max as usize);
     let answer = context.client.list("queues", &query, most)?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
-    let defined = at(&answer, "defined").as_u64().unwrap_or_default();
-    let none = match defined {
-        0 => "no queue is defined".to_owned(),
-        1 => "the only queue is not as asked".to_owned(),
-        defined => format!("none of {} queues is as asked", format_number(defined)),
-    };
-    context.screen.table(&table(&answer), &none)?;
-    let matching = at(&answer, "matching").as_u64().unwrap_or_default();
-    let shown = items(&answer).len() as u64;
-    if shown < matching {
-        let (shown, matching) = (format_number(shown), format_number(matching));
-        let said = format!("{shown} of {matching} queues; --max shows more");
-        context.screen.say(&said);
-    }
-    Ok(())
+    context.present(&answer, |page: QueuesPage| {
+        let none = match page.defined {
+            0 => "no queue is defined".to_owned(),
+            1 => "the only queue is not as asked".to_owned(),
+            defined => format!("none of {} queues is as asked", format_number(defined)),
+        };
+        context.screen.table(&table(&page.queues), &none)?;
+        let (shown, matching) = (page.queues.len() as u64, page.matching);
+        if shown < matching {
+            let (shown, matching) = (format_number(shown), format_number(matching));
+            let said = format!("{shown} of {matching} queues; --max shows more");
+            context.screen.say(&said);
+        }
+        Ok(())
+    })
 }
 
-fn table(answer: &Value) -> Table {
+fn table(queues: &[QueueView]) -> Table {
     let mut titles = vec![
         "QUEUE", ">DEPTH", ">RUNNING", "TRIGGER", "STATE", ">OLDEST", "PROCESS",
     ];
-    let has_failures = items(answer).iter().any(failures::has_any);
+    let has_failures = queues.iter().any(|queue| queue.failures.is_some());
     if has_failures {
         titles.extend(failures::COUNTS);
         titles.push("LAST FAILURE");
@@ -78,23 +76,13 @@ fn table(answer: &Value) -> Table {
     if has_failures {
         table.set_minor(&["TRIGGER", "PROCESS"]);
     }
-    for queue in items(answer) {
-        let age = at(queue, "oldest-age")
-            .as_u64()
-            .map(duration_cell)
-            .unwrap_or_default();
-        let mut row = vec![
-            cell(queue, "name"),
-            cell(queue, "depth"),
-            cell(queue, "running"),
-            trigger(queue),
-            state(queue),
-            Cell::new(age),
-            cell(queue, "attributes.process"),
-        ];
-        if failures::has_any(queue) {
-            row.extend(failures::counts(queue));
-            row.push(failures::cause(queue));
+    for it in queues {
+        let mut row = cells![it.name, it.depth, it.running, trigger(it), state(it)];
+        let process = plain(&it.attributes["process"]);
+        row.extend(cells![it.oldest_age.map(duration_cell), process]);
+        if let Some(failures) = &it.failures {
+            row.extend(failures::counts(failures));
+            row.push(failures::cause(failures));
         }
         table.row(row);
     }
@@ -102,98 +90,88 @@ fn table(answer: &Value) -> Table {
 }
 
 /// The trigger's type, and its control when it is not on.
-fn trigger(queue: &Value) -> Cell {
-    let kind = plain(at(queue, "attributes.trigger"));
-    match at(queue, "control").as_str() {
-        Some("on") | None => Cell::new(kind),
-        Some(control) => Cell::new(format!("{kind}, {control}")).tone(Tone::Warn),
+fn trigger(queue: &QueueView) -> Cell {
+    let kind = plain(&queue.attributes["trigger"]);
+    match queue.control.as_str() {
+        "on" | "" => Cell::new(kind),
+        control => Cell::new(format!("{kind}, {control}")).tone(Tone::Warn),
     }
 }
 
 /// The verdict in a word or a reason.
-fn state(queue: &Value) -> Cell {
-    match (at(queue, "verdict").as_str(), at(queue, "reason").as_str()) {
-        (_, None | Some("empty")) if failures::is_failing(queue) => {
-            Cell::new("failing").tone(Tone::Bad)
-        }
-        (_, Some(reason)) if failures::is_failing(queue) => {
-            Cell::new(format!("failing, {reason}")).tone(Tone::Bad)
-        }
-        (Some("fire"), _) => Cell::new("fire").tone(Tone::Good),
+fn state(queue: &QueueView) -> Cell {
+    let is_failing = failures::is_failing(&queue.failures);
+    match (queue.verdict.as_str(), queue.reason.as_deref()) {
+        (_, None | Some("empty")) if is_failing => Cell::new("failing").tone(Tone::Bad),
+        (_, Some(reason)) if is_failing => Cell::new(format!("failing, {reason}")).tone(Tone::Bad),
+        ("fire", _) => Cell::new("fire").tone(Tone::Good),
         (_, Some("empty")) => Cell::new("empty"),
         (_, Some("home-elsewhere")) => {
-            Cell::new(format!("at {}", plain(at(queue, "attributes.home"))))
+            Cell::new(format!("at {}", plain(&queue.attributes["home"])))
         }
         (_, Some(reason)) => Cell::new(reason).tone(Tone::Warn),
-        (verdict, None) => Cell::new(verdict.unwrap_or_default()),
+        (verdict, None) => Cell::new(verdict),
     }
 }
 
 fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
-    let view = context
-        .client
-        .ask(Request::get(&["queues", args.queue.as_str()]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&view);
-    }
-    warn(context, &view);
-    context.screen.headline(&headline(&view))?;
-    if let Some(line) = failures::line(&view) {
-        context.screen.text(&line)?;
-    }
-    context.screen.table(&counts(&view), "")?;
-    context.screen.line("")?;
-    context.screen.table(&attributes(&view), "")
+    let request = Request::get(&["queues", args.queue.as_str()]);
+    let screen = &context.screen;
+    context.show(request, |view: QueueView| {
+        warn(context, &view.warnings);
+        screen.headline(&headline(&view))?;
+        if let Some(failures) = &view.failures {
+            screen.text(&failures::line(failures))?;
+        }
+        screen.table(&counts(&view), "")?;
+        screen.line("")?;
+        screen.table(&attributes(&view.attributes, &view.origins), "")
+    })
 }
 
-fn headline(view: &Value) -> String {
-    let name = plain(at(view, "name"));
-    match at(view, "reason-text").as_str() {
-        Some(reason) => format!("queue \"{name}\" is held: {reason}"),
-        None => format!("queue \"{name}\": {}", plain(at(view, "verdict"))),
+fn headline(view: &QueueView) -> String {
+    match &view.reason_text {
+        Some(reason) => format!("queue \"{}\" is held: {reason}", view.name),
+        None => format!("queue \"{}\": {}", view.name, view.verdict),
     }
 }
 
 /// The numbers of a queue; states that no message is in are left out.
-fn counts(view: &Value) -> Table {
+fn counts(view: &QueueView) -> Table {
     let mut table = Table::new(&["", ""]);
-    for name in [
-        "depth",
-        "counted",
-        "running",
-        "owed",
-        "control",
-        "waiting-inputs",
-        "oldest-age",
+    table.row(cells!["depth", view.depth]);
+    table.row(cells!["counted", view.counted]);
+    table.row(cells!["running", view.running]);
+    table.row(cells!["owed", view.owed]);
+    table.row(cells!["control", view.control]);
+    table.row(cells!["waiting-inputs", view.waiting_inputs]);
+    if let Some(age) = view.oldest_age {
+        table.row(cells!["oldest-age", duration_cell(age)]);
+    }
+    if let Some(next) = view.next_scheduled {
+        let local = super::schedule::beside_utc(view.next_scheduled_local.as_deref());
+        table.row(cells!["next-scheduled", format_timestamp(next) + &local]);
+    }
+    for (name, is_set) in [("start-owed", view.start_owed), ("paused", view.paused)] {
+        if is_set {
+            table.row(cells![name, Cell::new("yes").tone(Tone::Warn)]);
+        }
+    }
+    let counts = &view.counts;
+    for (name, number) in [
+        ("ready", counts.ready.iter().sum::<i64>()),
+        ("in-unit", counts.in_unit),
+        ("leased", counts.leased),
+        ("leased-open", counts.leased_open),
+        ("delayed", counts.delayed),
+        ("retrying", counts.retrying),
+        ("deferred", counts.deferred),
+        ("group-held", counts.group_held),
+        ("parked", counts.parked),
+        ("bytes", counts.bytes),
     ] {
-        if !at(view, name).is_null() {
-            table.row(vec![Cell::new(name), cell(view, name)]);
-        }
-    }
-    if let Some(next) = at(view, "next-scheduled").as_u64() {
-        table.row(vec![
-            Cell::new("next-scheduled"),
-            Cell::new(format_timestamp(next) + &super::schedule::beside_utc(view)),
-        ]);
-    }
-    for name in ["start-owed", "paused"] {
-        if at(view, name).as_bool() == Some(true) {
-            table.row(vec![Cell::new(name), Cell::new("yes").tone(Tone::Warn)]);
-        }
-    }
-    let Some(counts) = view.get("counts").and_then(Value::as_object) else {
-        return table;
-    };
-    for (name, value) in counts {
-        let number = match value {
-            Value::Array(levels) => levels.iter().filter_map(Value::as_i64).sum(),
-            value => value.as_i64().unwrap_or_default(),
-        };
         if number != 0 {
-            table.row(vec![
-                Cell::new(name.replace('_', "-")),
-                Cell::new(number.to_string()),
-            ]);
+            table.row(cells![name, number.to_string()]);
         }
     }
     table
@@ -210,7 +188,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
         "was defined; it is as asked now"
     };
     let view = answer.json()?;
-    patch.warn(context, &view);
+    patch.warn(context, &decode::<QueueView>(&view)?.warnings);
     done(context, &view, &format!("queue \"{name}\" {what}"))
 }
 
@@ -219,7 +197,7 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
     let answer = context.client.ask(Request::patch(&path, &patch.body))?;
-    patch.warn(context, &answer);
+    patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
     done(context, &answer, &format!("queue \"{name}\" is altered"))
 }
 
@@ -238,7 +216,7 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let request = Request::post(&["queues", name, "retry"]);
     let answer = bulk::ask(context, request, "retrying", name)?;
-    let retried = at(&answer, "retried");
+    let Retried { retried } = decode(&answer)?;
     let what = if retried == 0 {
         format!("nothing waits for a retry; for dead letters: oncue dlq redrive --from {name}")
     } else {
@@ -253,7 +231,7 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     context.screen.confirm(&what, name, args.yes)?;
     let request = Request::post(&["queues", name, "clear"]);
     let answer = bulk::ask(context, request, "clearing", name)?;
-    let count = messages(at(&answer, "cleared"));
+    let count = messages(decode::<Cleared>(&answer)?.cleared);
     done(
         context,
         &answer,
@@ -263,25 +241,27 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
 
-    fn view() -> Value {
-        json!({
+    fn view() -> QueueView {
+        sample(json!({
             "name": "orders", "depth": 1_250, "counted": 1_250, "running": 1, "owed": 0,
             "verdict": "hold", "reason": "at-max-tasks", "reason-text": "1 of 1 tasks run",
             "control": "off by depth", "start-owed": true, "paused": false, "waiting-inputs": 0,
             "oldest-age": 4_200,
             "counts": { "ready": [1_249, 0, 0], "in-unit": 1, "leased": 0, "bytes": 99 },
             "attributes": { "process": "route-orders", "trigger": "depth" },
-        })
+        }))
     }
 
     #[test]
     fn the_list_tells_depth_and_state() {
         assert_eq!(
-            table(&json!([view()])).render(None, false),
+            table(&[view()]).render(None, false),
             "QUEUE   DEPTH  RUNNING  TRIGGER              STATE         OLDEST  PROCESS\n\
              orders  1 250        1  depth, off by depth  at-max-tasks    4.2s  route-orders\n"
         );

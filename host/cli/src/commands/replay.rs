@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use oncue_api_types::client::MessageJson;
 use oncue_authors::args::replay::ReplayArgs;
 use oncue_authors::handler_tests::replay;
 use oncue_core::message::MessageId;
@@ -13,7 +14,6 @@ use oncue_core::printable::escape_json;
 use oncue_core::text::decode;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
-use oncue_terminal::render::values::at;
 use serde_json::json;
 
 use super::Context;
@@ -76,10 +76,10 @@ pub(super) fn fetch(
 /// The task that made a message a dead letter.
 fn last_task(context: &Context, queue: &QueueName, id: MessageId) -> Result<String, Failure> {
     let request = Request::get(&["queues", queue.as_str(), "messages", &id.to_string()]);
-    let letter = context
+    let letter: MessageJson = context
         .client
-        .ask(request.header("accept", "application/json"))?;
-    at(&letter, "dead-letter.task").as_str().map(str::to_owned).ok_or_else(|| {
+        .read(request.header("accept", "application/json"))?;
+    letter.dead_letter.and_then(|record| record.task).ok_or_else(|| {
         let text = format!(
             "message {id} was not moved to \"{queue}\" by a handler's failure; name one of: oncue \
              tasks --failed"

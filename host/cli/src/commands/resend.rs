@@ -5,16 +5,16 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
+use oncue_api_types::client::Resent;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
-use oncue_terminal::render::values::{at, plain};
 use serde_json::{Value, json};
 
 use super::{Context, put};
 use crate::args::messages::ResendArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     if !args.edit {
@@ -105,13 +105,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     if context.screen.is_json() {
         return context.screen.json(&answer);
     }
-    context.screen.text(&plain(at(&answer, "id")))?;
-    let to = plain(at(&answer, "queue"));
-    let when = if at(&answer, "repeated") == true {
-        " earlier"
-    } else {
-        ""
-    };
+    let copy: Resent = decode(&answer)?;
+    context.screen.text(&copy.id)?;
+    let (to, when) = (copy.queue, if copy.repeated { " earlier" } else { "" });
     let original = match args.remove {
         true => "is removed".to_owned(),
         false => format!(

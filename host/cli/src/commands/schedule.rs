@@ -1,16 +1,16 @@
 //! `schedule`: when the host itself puts messages, and running a schedule by hand.
 
+use oncue_api_types::client::{ManualRun, SchedulesPage};
 use oncue_core::schedule::{on_clocks_of, zone};
 use oncue_core::time::Timestamp;
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::table::{Table, ToCell as _, Tone};
 use oncue_terminal::render::time::{duration_cell, format_timestamp};
-use oncue_terminal::render::values::{at, cell, items, plain};
-use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::definitions::ScheduleCommand;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Runs a command about schedules.
 pub(super) fn run(context: &Context, command: &ScheduleCommand) -> Result<(), Failure> {
@@ -23,7 +23,7 @@ pub(super) fn run(context: &Context, command: &ScheduleCommand) -> Result<(), Fa
 fn run_now(context: &Context, queue: &str) -> Result<(), Failure> {
     let request = Request::post(&["schedules", queue, "run"]);
     let answer = context.client.ask(request)?;
-    let id = plain(at(&answer, "id"));
+    let ManualRun { id } = decode(&answer)?;
     done(
         context,
         &answer,
@@ -33,11 +33,8 @@ fn run_now(context: &Context, queue: &str) -> Result<(), Failure> {
 
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("schedules", &[], None)?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
     let none = "no queue has a schedule; set one with: oncue queue alter NAME schedule=@daily";
-    context.screen.table(&table(&answer), none)
+    context.present(&answer, |page| context.screen.table(&table(&page), none))
 }
 
 /// The name of the reader's time zone, unless it is UTC.
@@ -55,35 +52,28 @@ fn own_zone() -> Option<String> {
     (!name.ends_with("UTC")).then(|| name.to_owned())
 }
 
-fn table(answer: &Value) -> Table {
+fn table(page: &SchedulesPage) -> Table {
     let own = own_zone().and_then(|name| zone(&name).ok());
     let mut titles = vec!["QUEUE", "CRON", "ZONE", ">IN", "NEXT", "UTC"];
     titles.extend(own.map(|_| "YOUR TIME"));
     titles.push("WARNING");
     let mut table = Table::new(&titles);
-    let now = at(answer, "now").as_u64().unwrap_or_default();
-    for schedule in items(answer) {
-        let next = &schedule["runs"][0];
-        let time = at(next, "time").as_u64();
-        let text = |text: Option<String>| Cell::new(text.unwrap_or_default());
-        let mut row = vec![
-            cell(schedule, "queue"),
-            cell(schedule, "cron"),
-            cell(schedule, "zone"),
-            text(time.map(|time| duration_cell(time.saturating_sub(now)))),
-            cell(next, "local"),
-            text(time.map(format_timestamp)),
-        ];
-        row.extend(own.map(|own| text(time.and_then(|time| on_clocks_of(own, Timestamp(time))))));
-        row.push(cell(schedule, "warnings").tone(Tone::Warn));
+    for it in &page.schedules {
+        let time = it.runs.first().map(|next| next.time);
+        let left = time.map(|time| duration_cell(time.saturating_sub(page.now)));
+        let local = it.runs.first().map(|next| next.local.as_str());
+        let utc = time.map(format_timestamp);
+        let mut row = cells![it.queue, it.cron, it.zone, left, local, utc];
+        let on_own_clocks = |own| time.and_then(|time| on_clocks_of(own, Timestamp(time)));
+        row.extend(own.map(|own| on_own_clocks(own).to_cell()));
+        row.push(it.warnings.to_cell().tone(Tone::Warn));
         table.row(row);
     }
     table
 }
 
 /// What stands beside the next run in UTC: the same in the schedule's zone, if that is another.
-pub(super) fn beside_utc(view: &Value) -> String {
-    let local = at(view, "next-scheduled-local").as_str();
+pub(super) fn beside_utc(local: Option<&str>) -> String {
     let local = local.filter(|local| !local.ends_with(" UTC"));
     local.map(|local| format!(", {local}")).unwrap_or_default()
 }

@@ -1,114 +1,83 @@
 //! `status` and `ledger`: the host in numbers.
 
+use oncue_api_types::client::{LedgerView, QueuesPage, ResourcesView, StatusView};
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{bytes_cell, format_duration, format_number};
-use oncue_terminal::render::values::{at, fields, items, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::{fields, join};
 
 use super::{Context, channel, failures, workers};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Queues with failures that are named; `queue list` has the rest.
 const NAMED_QUEUES: usize = 10;
 
 /// Shows the state of the host.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
-    let status = context.client.ask(Request::get(&["status"]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&status);
-    }
-    context
-        .screen
-        .headline(&headline(&status, context.client.base()))?;
-    let worst = [("sort", Some("failures"))];
-    // An older host does not know that order, and its status is shown all the same.
-    let queues = context
-        .client
-        .list("queues", &worst, Some(NAMED_QUEUES))
-        .unwrap_or_default();
-    for queue in items(&queues) {
-        if let Some(line) = failures::line(queue) {
-            let name = plain(at(queue, "name"));
-            context.screen.text(&format!("queue \"{name}\", {line}"))?;
+    let (client, screen) = (&context.client, &context.screen);
+    let json = client.ask(Request::get(&["status"]))?;
+    context.present(&json, |status| {
+        screen.headline(&headline(&status, client.base()))?;
+        // An older host does not know that order, and its status is shown all the same.
+        let worst = client.list("queues", &[("sort", Some("failures"))], Some(NAMED_QUEUES));
+        for queue in decode::<QueuesPage>(&worst.unwrap_or_default())?.queues {
+            if let Some(line) = queue.failures.as_ref().map(failures::line) {
+                screen.text(&format!("queue \"{}\", {line}", queue.name))?;
+            }
         }
-    }
-    let channels = context.client.ask(Request::get(&["channels"]));
-    for line in channel::troubles(&channels.unwrap_or_default()).take(NAMED_QUEUES) {
-        context.screen.text(&line)?;
-    }
-    let machines = context.client.ask(Request::get(&["workers"]));
-    for (fact, cure) in workers::troubles(&machines.unwrap_or_default())
-        .iter()
-        .take(NAMED_QUEUES)
-    {
-        context.screen.text(&format!("{fact}; {cure}"))?;
-    }
-    context.screen.table(
-        &fields(&status, &["name", "version", "phase", "paused", "now"]),
-        "",
-    )
+        let channels = client.read(Request::get(&["channels"])).unwrap_or_default();
+        for line in channel::troubles(&channels).take(NAMED_QUEUES) {
+            screen.text(&line)?;
+        }
+        let machines = client.read(Request::get(&["workers"])).unwrap_or_default();
+        for (fact, cure) in workers::troubles(&machines).iter().take(NAMED_QUEUES) {
+            screen.text(&format!("{fact}; {cure}"))?;
+        }
+        let in_headline = ["name", "version", "phase", "paused", "now"];
+        screen.table(&fields(&json, &in_headline), "")
+    })
 }
 
-fn headline(status: &Value, base: &str) -> String {
-    let name = plain(at(status, "name"));
-    let version = plain(at(status, "version"));
-    let phase = plain(at(status, "phase"));
-    let paused = if at(status, "paused").as_bool() == Some(true) {
-        ", paused"
-    } else {
-        ""
-    };
-    let up = at(status, "now")
-        .as_u64()
-        .zip(at(status, "started").as_u64());
-    let up = up.map(|(now, started)| format_duration(now.saturating_sub(started)));
-    let up = up.map(|up| format!(", up {up}")).unwrap_or_default();
-    format!("{name} {version} at {base}: {phase}{paused}{up}")
+fn headline(status: &StatusView, base: &str) -> String {
+    let (name, version, phase) = (&status.name, &status.version, &status.phase);
+    let paused = if status.paused { ", paused" } else { "" };
+    let up = format_duration(status.now.saturating_sub(status.started));
+    format!("{name} {version} at {base}: {phase}{paused}, up {up}")
 }
 
 /// Shows what is reserved for tasks.
 pub(super) fn ledger(context: &Context) -> Result<(), Failure> {
-    let ledger = context.client.ask(Request::get(&["ledger"]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&ledger);
-    }
-    context.screen.table(&resources(&ledger), "")?;
-    let refused = at(&ledger, "refused").as_u64().unwrap_or_default();
-    context.screen.line(&format!(
-        "\n{} starts refused so far",
-        format_number(refused)
-    ))?;
-    let waiting = plain(at(&ledger, "waiting"));
-    if waiting.is_empty() {
-        return Ok(());
-    }
-    context
-        .screen
-        .text(&format!("waiting for resources: {waiting}"))
+    let screen = &context.screen;
+    context.show(Request::get(&["ledger"]), |ledger: LedgerView| {
+        screen.table(&resources(&ledger), "")?;
+        let refused = format_number(ledger.refused);
+        screen.line(&format!("\n{refused} starts refused so far"))?;
+        if ledger.waiting.is_empty() {
+            return Ok(());
+        }
+        screen.text(&format!("waiting for resources: {}", join(&ledger.waiting)))
+    })
 }
 
-fn resources(ledger: &Value) -> Table {
+fn resources(ledger: &LedgerView) -> Table {
     let mut table = Table::new(&["", ">SLOTS", ">MEMORY", ">FUEL"]);
-    let mut line = |name: &str, value: &Value, tone: Tone| {
-        let number = |field: &str| at(value, field).as_u64().unwrap_or_default();
-        table.row(vec![
-            Cell::new(name).tone(tone),
-            Cell::new(format_number(number("slots"))),
-            Cell::new(bytes_cell(number("memory"))),
-            Cell::new(format_number(number("fuel"))),
-        ]);
+    let mut line = |name: &str, it: &ResourcesView, tone: Tone| {
+        let name = Cell::new(name).tone(tone);
+        table.row(cells![name, it.slots, bytes_cell(it.memory), it.fuel]);
     };
-    line("capacity", at(ledger, "capacity"), Tone::Strong);
-    line("reserved", at(ledger, "reserved"), Tone::Plain);
-    for (name, value) in at(ledger, "by-process").as_object().into_iter().flatten() {
-        line(&format!("  {name}"), value, Tone::Plain);
+    line("capacity", &ledger.capacity, Tone::Strong);
+    line("reserved", &ledger.reserved, Tone::Plain);
+    for (name, reserved) in &ledger.by_process {
+        line(&format!("  {name}"), reserved, Tone::Plain);
     }
     table
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -121,7 +90,7 @@ mod tests {
             "reserved": one, "by-process": { "route-orders": one },
         });
         assert_eq!(
-            resources(&ledger).render(None, false),
+            resources(&sample(ledger)).render(None, false),
             "                SLOTS    MEMORY             FUEL\n\
              capacity          100   1.0 GiB  240 000 000 000\n\
              reserved            1  64.0 MiB   10 000 000 000\n\
@@ -136,7 +105,7 @@ mod tests {
             "started": 1_000, "now": 191_000,
         });
         assert_eq!(
-            headline(&status, "http://h"),
+            headline(&sample(status), "http://h"),
             "oncue 0.1.0 at http://h: running, paused, up 3m 10s"
         );
     }

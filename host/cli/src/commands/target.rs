@@ -1,13 +1,13 @@
 //! `target`: shared limits and circuit breakers.
 
+use oncue_api_types::client::{TargetView, TargetsView};
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::values::{at, items, plain};
-use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::target::TargetCommand;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 pub(super) fn run(context: &Context, command: &TargetCommand) -> Result<(), Failure> {
     let (name, verb) = match command {
@@ -18,21 +18,28 @@ pub(super) fn run(context: &Context, command: &TargetCommand) -> Result<(), Fail
     let answer = context
         .client
         .ask(Request::post(&["targets", name, verb]))?;
-    let state = match at(&answer, "circuit").as_str() {
-        Some("open") => "the next message that is due probes it; see \"oncue target list\"",
-        Some("probing") => "a probe is under way; see \"oncue target list\"",
-        Some("off") => "it has no circuit breaker; set target.breaker=on for one of its queues",
+    let state = match decode::<TargetView>(&answer)?.circuit.as_str() {
+        "open" => "the next message that is due probes it; see \"oncue target list\"",
+        "probing" => "a probe is under way; see \"oncue target list\"",
+        "off" => "it has no circuit breaker; set target.breaker=on for one of its queues",
         _ => "its circuit is closed",
     };
     done(context, &answer, &format!("target \"{name}\": {state}"))
 }
 
 fn list(context: &Context) -> Result<(), Failure> {
-    let answer = context.client.ask(Request::get(&["targets"]))?;
-    if context.screen.is_json() {
-        return context.screen.json(&answer);
-    }
-    let targets = items(at(&answer, "targets"));
+    context.show(Request::get(&["targets"]), |view: TargetsView| {
+        let none = "no queue has a target; see \"oncue target --help\"";
+        context.screen.table(&table(&view.targets), none)?;
+        let more = view.defined.saturating_sub(view.targets.len() as u64);
+        if more > 0 {
+            context.screen.say(&format!("{more} more are not listed"));
+        }
+        Ok(())
+    })
+}
+
+fn table(targets: &[TargetView]) -> Table {
     let mut table = Table::new(&[
         "TARGET",
         "CIRCUIT",
@@ -43,37 +50,13 @@ fn list(context: &Context) -> Result<(), Failure> {
         "QUEUES",
         "DETAIL",
     ]);
-    for target in targets {
-        table.row(row(target));
+    for it in targets {
+        let tone = it.next_probe.map_or(Tone::Plain, |_| Tone::Bad);
+        let (running, waiting) = (it.running.to_string(), it.waiting.to_string());
+        let mut row = cells![it.name, Cell::new(&it.circuit).tone(tone), running];
+        let max_tasks = it.max_tasks.map(|max| max.to_string());
+        row.extend(cells![max_tasks, it.rate, waiting, it.queues, it.detail]);
+        table.row(row);
     }
-    context
-        .screen
-        .table(&table, "no queue has a target; see \"oncue target --help\"")?;
-    let defined = at(&answer, "defined").as_u64().unwrap_or_default();
-    let more = defined.saturating_sub(targets.len() as u64);
-    if more > 0 {
-        context.screen.say(&format!("{more} more are not listed"));
-    }
-    Ok(())
-}
-
-fn row(target: &Value) -> Vec<Cell> {
-    let cell = |field| Cell::new(plain(at(target, field)));
-    let circuit = match at(target, "next-probe") {
-        Value::Null => cell("circuit"),
-        _ => cell("circuit").tone(Tone::Bad),
-    };
-    let mut row = vec![cell("name"), circuit];
-    row.extend(
-        [
-            "running",
-            "max-tasks",
-            "rate",
-            "waiting",
-            "queues",
-            "detail",
-        ]
-        .map(cell),
-    );
-    row
+    table
 }

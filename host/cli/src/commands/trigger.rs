@@ -1,12 +1,13 @@
 //! `trigger`, `pause` and `resume`.
 
+use oncue_api_types::client::QueueView;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::{at, plain};
+use oncue_terminal::render::values::plain;
 use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::operations::{OnOff, PauseArgs, TriggerArgs};
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Turns a trigger on or off.
 pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> {
@@ -16,11 +17,12 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
     let answer = context
         .client
         .ask(request.json(&serde_json::json!({ "on": is_on })))?;
+    let note = only_here(&answer)?;
     let word = if is_on { "on" } else { "off" };
     done(
         context,
         &answer,
-        &format!("queue \"{name}\": trigger is {word}{}", only_here(&answer)),
+        &format!("queue \"{name}\": trigger is {word}{note}"),
     )
 }
 
@@ -38,25 +40,24 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
         (None, None) => (Request::post(&[verb]), "the host".to_owned()),
     };
     let answer = context.client.ask(request)?;
+    let note = args.queue.as_ref().map(|_| only_here(&answer));
+    let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
         "is paused: running tasks end, no new ones start"
     } else {
         "is resumed"
     };
-    done(
-        context,
-        &answer,
-        &format!("{what} {state}{}", only_here(&answer)),
-    )
+    done(context, &answer, &format!("{what} {state}{note}"))
 }
 
 /// For a queue whose tasks run at another manager, where nothing has changed.
-fn only_here(queue: &Value) -> String {
-    match at(queue, "reason").as_str() {
-        Some("home-elsewhere") => format!(
-            "; that holds here only, and its tasks run at \"{}\"",
-            plain(at(queue, "attributes.home"))
-        ),
-        _ => String::new(),
+fn only_here(answer: &Value) -> Result<String, Failure> {
+    let queue: QueueView = decode(answer)?;
+    if queue.reason.as_deref() != Some("home-elsewhere") {
+        return Ok(String::new());
     }
+    let home = plain(&queue.attributes["home"]);
+    Ok(format!(
+        "; that holds here only, and its tasks run at \"{home}\""
+    ))
 }

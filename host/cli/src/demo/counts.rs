@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use oncue_api_types::client::{MessageJson, PageJson, TaskRecord};
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::{at, items, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::{at, plain};
 
 use crate::client::{Client, Request};
 
@@ -70,13 +70,13 @@ impl Sums {
 }
 
 /// All messages of a queue, browsed page by page, without their bodies.
-pub(super) fn browse(client: &Client, queue: &str) -> Result<Vec<Value>, Failure> {
+pub(super) fn browse(client: &Client, queue: &str) -> Result<Vec<MessageJson>, Failure> {
     let (mut messages, mut cursor) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
         let request = Request::get(&["queues", queue, "messages"]).query("max", Some(PAGE));
-        let page = client.ask(request.query("cursor", cursor))?;
-        messages.extend_from_slice(items(at(&page, "messages")));
-        cursor = at(&page, "next").as_str().map(str::to_owned);
+        let page: PageJson = client.read(request.query("cursor", cursor))?;
+        messages.extend(page.messages);
+        cursor = page.next;
         if cursor.is_none() {
             break;
         }
@@ -85,14 +85,14 @@ pub(super) fn browse(client: &Client, queue: &str) -> Result<Vec<Value>, Failure
 }
 
 /// All tasks of a queue, the newest first.
-pub(super) fn tasks(client: &Client, queue: &str) -> Result<Vec<Value>, Failure> {
+pub(super) fn tasks(client: &Client, queue: &str) -> Result<Vec<TaskRecord>, Failure> {
     let (mut tasks, mut before) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
         let request = Request::get(&["tasks"]).query("queue", Some(queue));
-        let page = client.ask(request.query("max", Some(PAGE)).query("before", before))?;
-        let page = items(&page);
-        tasks.extend_from_slice(page);
-        before = page.last().map(|task| plain(at(task, "id")));
+        let request = request.query("max", Some(PAGE)).query("before", before);
+        let page: Vec<TaskRecord> = client.read(request)?;
+        tasks.extend_from_slice(&page);
+        before = page.last().map(|task| task.id);
         if (page.len() as u64) < PAGE {
             break;
         }
@@ -104,8 +104,7 @@ pub(super) fn tasks(client: &Client, queue: &str) -> Result<Vec<Value>, Failure>
 pub(super) fn totals(client: &Client) -> Result<BTreeMap<String, u64>, Failure> {
     let mut totals = BTreeMap::new();
     for message in browse(client, "totals")?.iter().rev().take(MAX_TOTALS) {
-        let id = plain(at(message, "id"));
-        let total = client.ask(Request::get(&["queues", "totals", "messages", &id]))?;
+        let total = client.ask(Request::get(&["queues", "totals", "messages", &message.id]))?;
         let number = at(&total, "total").as_u64().unwrap_or_default();
         totals.entry(plain(at(&total, "kind"))).or_insert(number);
     }

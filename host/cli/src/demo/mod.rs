@@ -15,18 +15,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_api_types::client::{PluginsPage, QueueView, UnitAnswerJson};
 use oncue_daemon::signals::Signals;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::{format_duration, format_number};
-use oncue_terminal::render::values::{at, items, plain};
 use oncue_terminal::render::{Format, Screen};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::args::Globals;
 use crate::args::demo::DemoArgs;
-use crate::client::{Client, Request};
+use crate::client::{Client, Request, decode};
 use crate::{Sample, Samples};
-use counts::Sums;
 use host::HostProcess;
 
 /// Orders of one unit of work.
@@ -190,17 +189,14 @@ impl Demo {
         let begun = Instant::now();
         loop {
             let plugins = self.client.list("plugins", &[], None)?;
-            let plugin = items(&plugins)
-                .iter()
-                .find(|plugin| plain(at(plugin, "name")) == name);
-            let plugin = plugin.unwrap_or(&Value::Null);
-            let digest = plain(at(plugin, "digest"));
-            let state = plain(at(plugin, "state"));
+            let mut plugins = decode::<PluginsPage>(&plugins)?.plugins.into_iter();
+            let plugin = plugins.find(|it| it.name == name).unwrap_or_default();
+            let (state, digest) = (plugin.state, plugin.digest.unwrap_or_default());
             if state == "ready" && is_wanted(&digest) {
                 return Ok(digest);
             }
             if state == "quarantined" || begun.elapsed() > PLUGIN_TIME {
-                let reason = plain(at(plugin, "reason"));
+                let reason = plugin.reason.unwrap_or_default();
                 let message = format!("plugin \"{name}\" is not live: {state} {reason}");
                 return Err(Failure::new(Exit::Failed, message));
             }
@@ -252,12 +248,8 @@ impl Demo {
                 }
             }
             let request = Request::post(&["units"]).json(&json!({ "puts": puts }));
-            let answer = self.client.ask(request)?;
-            // Only what was answered with an id counts as put.
-            let ids = items(&answer)
-                .iter()
-                .filter(|put| at(put, "id").is_string());
-            self.put += ids.count() as u64;
+            let answer: UnitAnswerJson = self.client.read(request)?;
+            self.put += answer.puts.len() as u64;
             next = end;
             std::thread::sleep(self.pause);
         }
@@ -277,8 +269,8 @@ impl Demo {
     }
 
     fn depth(&self, queue: &str) -> Result<u64, Failure> {
-        let view = self.client.ask(Request::get(&["queues", queue]))?;
-        Ok(at(&view, "depth").as_u64().unwrap_or_default())
+        let view: QueueView = self.client.read(Request::get(&["queues", queue]))?;
+        Ok(view.depth)
     }
 
     /// Waits until both input queues are empty and nothing runs on them.
@@ -287,9 +279,8 @@ impl Demo {
         loop {
             let mut left = 0;
             for (queue, _) in INPUTS {
-                let view = self.client.ask(Request::get(&["queues", queue]))?;
-                let number = |name: &str| at(&view, name).as_u64().unwrap_or_default();
-                left += number("depth") + number("running");
+                let view: QueueView = self.client.read(Request::get(&["queues", queue]))?;
+                left += view.depth + u64::from(view.running);
             }
             self.screen
                 .progress(|| format!("waiting for {left} messages ..."));

@@ -1,15 +1,17 @@
 //! What the demo saw: triggers with their steps and latencies, dead letters, totals, and the sums.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use oncue_api_types::client::{MessageJson, TaskRecord};
+use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::{format_duration, format_number};
-use oncue_terminal::render::values::{at, plain};
-use serde_json::Value;
+use oncue_terminal::render::values::join;
 
-use super::counts::{browse, tasks, totals};
-use super::{DEAD_LETTERS, Demo, INPUTS, Sums, orders};
+use super::counts::{Sums, browse, tasks, totals};
+use super::{DEAD_LETTERS, Demo, INPUTS, orders};
 
 /// Dead letters that are shown.
 const SHOWN_DEAD: usize = 3;
@@ -25,10 +27,7 @@ impl Demo {
         for (queue, _) in INPUTS {
             let of_queue = tasks(&self.client, queue)?;
             sums.triggered += of_queue.len() as u64;
-            let failed = of_queue
-                .iter()
-                .filter_map(|task| at(task, "failed").as_u64());
-            sums.backed_out += failed.sum::<u64>();
+            sums.backed_out += of_queue.iter().map(|task| task.failed).sum::<u64>();
             sums.remaining += self.depth(queue)?;
             all_tasks.push((queue, of_queue));
         }
@@ -55,7 +54,7 @@ impl Demo {
         Ok(sums.agree())
     }
 
-    fn show_triggers(&self, all: &[(&str, Vec<Value>)]) -> Result<(), Failure> {
+    fn show_triggers(&self, all: &[(&str, Vec<TaskRecord>)]) -> Result<(), Failure> {
         self.screen.line("")?;
         self.screen.headline("Triggers")?;
         let mut table = Table::new(&[
@@ -75,15 +74,15 @@ impl Demo {
         self.screen.line("")
     }
 
-    fn show_dead(&self, dead: &[Value]) -> Result<(), Failure> {
+    fn show_dead(&self, dead: &[MessageJson]) -> Result<(), Failure> {
         let count = format_number(dead.len() as u64);
         self.step(
             "dead",
             &format!("{count} orders rejected, each kept with its reason:"),
         )?;
-        for message in dead.iter().take(SHOWN_DEAD) {
-            let field = |name: &str| plain(at(message, &format!("dead-letter.{name}")));
-            self.step("", &format!("from {}: {}", field("queue"), field("detail")))?;
+        let records = dead.iter().filter_map(|it| it.dead_letter.as_ref());
+        for record in records.take(SHOWN_DEAD) {
+            self.step("", &format!("from {}: {}", record.queue, record.detail))?;
         }
         Ok(())
     }
@@ -145,50 +144,36 @@ fn pace(put: u64, took: Duration) -> String {
 }
 
 /// One trigger in a line: the steps it took, and how long they took.
-pub(super) fn first_trigger(queue: &str, task: &Value) -> String {
-    let number = |path: &str| at(task, path).as_u64().unwrap_or_default();
-    let steps = plain(at(task, "steps"));
-    let latency = format_duration(number("start-latency"));
-    let took = format_duration(number("ended").saturating_sub(number("started")));
-    let outcome = plain(at(task, "outcome"));
+pub(super) fn first_trigger(queue: &str, task: &TaskRecord) -> String {
+    let (steps, latency) = (join(&task.steps), format_duration(task.start_latency));
+    let took = format_duration(task.ended.unwrap_or(0).saturating_sub(task.started));
+    let outcome = task.outcome.as_deref().unwrap_or_default();
     format!("{queue} fired: steps {steps}; started after {latency}, {outcome} in {took}")
 }
 
 /// One queue's tasks in numbers. They come newest first.
-fn trigger_row(queue: &str, tasks: &[Value]) -> Vec<Cell> {
-    let sum = |path: &str| {
-        tasks
-            .iter()
-            .filter_map(|task| at(task, path).as_u64())
-            .sum::<u64>()
-    };
-    let mut latencies: Vec<u64> = tasks
-        .iter()
-        .filter_map(|task| at(task, "start-latency").as_u64())
-        .collect();
+fn trigger_row(queue: &str, tasks: &[TaskRecord]) -> Vec<Cell> {
+    let sum = |of: fn(&TaskRecord) -> u64| tasks.iter().map(of).sum::<u64>();
+    let mut latencies: Vec<u64> = tasks.iter().map(|task| task.start_latency).collect();
     latencies.sort_unstable();
     let latency = |index: usize| latencies.get(index).copied().map(format_duration);
-    let mut versions: Vec<String> = tasks.iter().map(|task| plain(at(task, "digest"))).collect();
-    versions.sort_unstable();
-    versions.dedup();
-    let steps = tasks
-        .last()
-        .map(|task| plain(at(task, "steps")))
-        .unwrap_or_default();
-    vec![
-        Cell::new(queue),
-        Cell::new(format_number(tasks.len() as u64)),
-        Cell::new(format_number(sum("committed") + sum("failed"))),
-        Cell::new(latency(latencies.len() / 2).unwrap_or_default()),
-        Cell::new(latency(latencies.len().saturating_sub(1)).unwrap_or_default()),
-        Cell::new(format_number(sum("cost.fuel"))),
-        Cell::new(versions.len().to_string()),
-        Cell::new(steps),
+    let versions: BTreeSet<_> = tasks.iter().map(|task| &task.digest).collect();
+    cells![
+        queue,
+        tasks.len() as u64,
+        sum(|task| task.committed + task.failed),
+        latency(latencies.len() / 2),
+        latency(latencies.len().saturating_sub(1)),
+        sum(|task| task.cost.fuel),
+        versions.len().to_string(),
+        tasks.last().map(|task| join(&task.steps)),
     ]
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use serde_json::json;
 
     use super::*;
@@ -205,7 +190,7 @@ mod tests {
             task(2, "a", &[10, 12]),
         ];
         let mut table = Table::new(&["", "", "", "", "", "", "", ""]);
-        table.row(trigger_row("orders", &tasks));
+        table.row(trigger_row("orders", &tasks.map(sample)));
         assert_eq!(
             table.render(None, false).trim(),
             "orders  3  33  2ms  9ms  3 000  2  10, 12"
@@ -217,7 +202,7 @@ mod tests {
         let task = json!({ "steps": [10, 12], "start-latency": 2, "started": 5, "ended": 9,
                            "outcome": "committed" });
         assert_eq!(
-            first_trigger("orders", &task),
+            first_trigger("orders", &sample(task)),
             "orders fired: steps 10, 12; started after 2ms, committed in 4ms"
         );
     }

@@ -4,6 +4,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{Attribute, CellAlignment, Color, ColumnConstraint, ContentArrangement};
 
 use super::text::escape_line;
+use super::time::format_number;
 
 /// Spaces between two columns.
 const GAP: u16 = 2;
@@ -54,6 +55,43 @@ impl<T: AsRef<str>> From<T> for Cell {
     fn from(text: T) -> Self {
         Self::new(text)
     }
+}
+
+/// A value that can fill a cell. `None` is empty, and a list is joined with commas.
+pub trait ToCell {
+    fn to_cell(&self) -> Cell;
+}
+
+macro_rules! to_cell {
+    ($($type:ty),+ => |$value:ident| $cell:expr) => {$(
+        impl ToCell for $type {
+            fn to_cell(&self) -> Cell {
+                let $value = self;
+                $cell
+            }
+        }
+    )+};
+}
+
+to_cell!(Cell => |cell| cell.clone());
+to_cell!(&str, String => |text| Cell::new(text));
+to_cell!(u64 => |number| Cell::new(format_number(*number)));
+to_cell!(u8, u32 => |number| u64::from(*number).to_cell());
+to_cell!(bool => |is_set| Cell::new(if *is_set { "yes" } else { "no" }));
+to_cell!(Vec<String> => |list| Cell::new(list.join(", ")));
+
+impl<T: ToCell> ToCell for Option<T> {
+    fn to_cell(&self) -> Cell {
+        self.as_ref().map_or_else(|| Cell::new(""), T::to_cell)
+    }
+}
+
+/// Builds a row from values that implement [`ToCell`](crate::render::table::ToCell).
+#[macro_export]
+macro_rules! cells {
+    ($($value:expr),* $(,)?) => {
+        vec![$($crate::render::table::ToCell::to_cell(&$value)),*]
+    };
 }
 
 /// Columns of a terminal that has room for minor columns.

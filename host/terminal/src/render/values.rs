@@ -76,6 +76,11 @@ pub fn plain(value: &Value) -> String {
     }
 }
 
+/// Joins values with commas.
+pub fn join(values: &[impl ToString]) -> String {
+    Vec::from_iter(values.iter().map(ToString::to_string)).join(", ")
+}
+
 /// A field as the text of a cell: its name says what its number means.
 pub fn shown(name: &str, value: &Value) -> String {
     let Some(number) = value.as_u64() else {

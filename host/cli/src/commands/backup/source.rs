@@ -12,10 +12,9 @@ use oncue_store::backup::Backup;
 use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::values::{at, plain};
 
 use super::store_options;
-use crate::client::{Client, Request};
+use crate::client::{Client, Request, decode};
 
 /// Seconds between the tries for one piece.
 const PAUSES: [u64; 3] = [1, 2, 4];
@@ -60,7 +59,7 @@ impl<'a> Source<'a> {
                 "a stopped host is backed up with --data-dir DIR".to_owned(),
             ])
         })?;
-        let id = plain(at(&begun, "id"));
+        let id = decode::<oncue_api_types::client::Backup>(&begun)?.id;
         Ok(Self::Host { client, id })
     }
 

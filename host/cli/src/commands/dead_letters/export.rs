@@ -6,10 +6,9 @@ use std::path::Path;
 use anyhow::Context as _;
 use oncue_core::printable::escape_json;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::values::{at, plain};
 use serde_json::{Value, json};
 
-use super::{each, holders, is_meant};
+use super::{each, holders};
 use crate::args::dead_letters::ExportArgs;
 use crate::client::Request;
 use crate::commands::{Context, done, message, messages};
@@ -42,7 +41,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
             exported
         }
     };
-    let count = messages(&json!(exported));
+    let count = messages(exported);
     match &args.out {
         None => context.screen.say(&format!("{count} exported")),
         Some(path) => {
@@ -77,12 +76,10 @@ fn write_all(
     let mut exported = 0;
     holders::each(context, &holders, |queue| {
         let request = || Request::get(&["queues", queue, "messages"]);
-        each(context, request, |message| {
-            let id = plain(at(&message, "id"));
-            let is_named = wanted.is_empty() || wanted.contains(&id);
-            let is_wanted = is_named && is_meant(at(&message, "dead-letter"), &meant.filter);
+        each(context, request, &meant.filter, |_, message| {
+            let is_wanted = wanted.is_empty() || wanted.contains(&message.id);
             if is_wanted && exported < most {
-                if let Some(whole) = whole(context, queue, &id)? {
+                if let Some(whole) = whole(context, queue, &message.id)? {
                     line(&escape_json(&whole.to_string()))?;
                     exported += 1;
                 }

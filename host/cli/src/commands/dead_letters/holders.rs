@@ -1,13 +1,14 @@
 //! Finds the queues that hold dead letters, and runs a command on each of them.
 
+use oncue_api_types::client::{DeadLettersView, QueueView};
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::values::{at, items, plain};
+use oncue_terminal::render::values::plain;
 use serde_json::Value;
 
 use crate::args::dead_letters::HolderArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 use crate::commands::Context;
 
 /// Returns the queue that `--queue` names. Without it, returns the dead-letter queue followed by
@@ -26,12 +27,11 @@ pub(super) fn find(
     };
     let mut holders = vec![QueueName::dead_letter().to_string()];
     let summary = ask(&["dead-letters"])?;
-    let listed = at(&summary, "backout-queues");
-    holders.extend(items(listed).iter().map(plain));
+    holders.extend(decode::<DeadLettersView>(&summary)?.backout_queues);
     // An older host has no such list, and a token with grants may not read it.
-    if let Some(from) = from.filter(|_| listed.is_null()) {
-        let queue = ask(&["queues", from.as_str()])?;
-        let backout = plain(at(&queue, "attributes.backout-queue"));
+    if let Some(from) = from.filter(|_| summary.get("backout-queues").is_none()) {
+        let queue: QueueView = decode(&ask(&["queues", from.as_str()])?)?;
+        let backout = plain(&queue.attributes["backout-queue"]);
         if !backout.is_empty() && !holders.contains(&backout) {
             holders.push(backout);
         }

@@ -4,16 +4,17 @@
 
 use std::collections::BTreeSet;
 
+use oncue_api_types::client::{Changes, DefinitionChange, QueuesPage};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::number_of;
-use oncue_terminal::render::values::{at, items, plain};
+use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::written::toml_of;
 use super::{Context, What, document, nested, reading};
 use crate::args::files::ApplyArgs;
-use crate::client::Request;
+use crate::client::{Request, decode};
 
 /// Lays the file over the host.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
@@ -32,17 +33,16 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let answer = context.client.ask(Request::post(path).json(&body));
     let answer = answer.map_err(|failure| told(failure, args.dry_run))?;
     let screen = &context.screen;
-    let changes = items(at(&answer, "changes"));
     if screen.is_json() {
+        let changes = items(&answer["changes"]);
         return screen.json(&json!({ "changes": changes, "dry-run": args.dry_run }));
     }
-    for change in changes {
+    let Changes { changes } = decode(&answer)?;
+    for change in &changes {
         screen.line(&escape_line(&line(change)))?;
     }
-    let changed: BTreeSet<(String, String)> = changes
-        .iter()
-        .map(|change| (plain(at(change, "what")), plain(at(change, "name"))))
-        .collect();
+    let changed: BTreeSet<(String, String)> =
+        changes.into_iter().map(|it| (it.what, it.name)).collect();
     screen.say(&summary(wanted.len(), changed.len(), args.dry_run));
     if !args.dry_run && !changed.is_empty() {
         warn_of_queues(context, &changed);
@@ -52,12 +52,11 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
 
 /// Says the warnings of the changed queues. The file is applied, whether or not they can be read.
 pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
-    let Ok(queues) = context.client.list("queues", &[], None) else {
-        return;
-    };
-    for queue in items(&queues) {
-        if changed.contains(&(What::Queue.word().to_owned(), plain(at(queue, "name")))) {
-            crate::commands::process::warn(context, queue);
+    let page = context.client.list("queues", &[], None);
+    let page: QueuesPage = page.and_then(|json| decode(&json)).unwrap_or_default();
+    for queue in page.queues {
+        if changed.contains(&(What::Queue.word().to_owned(), queue.name)) {
+            crate::commands::process::warn(context, &queue.warnings);
         }
     }
 }
@@ -93,27 +92,24 @@ fn summary(wanted: usize, changed: usize, dry_run: bool) -> String {
 }
 
 /// A change on a line, in the words of the file.
-fn line(change: &Value) -> String {
-    let word = |name: &str| plain(at(change, name));
-    let head = format!("{} {} {}", word("change"), word("what"), word("name"));
-    let Some(attribute) = at(change, "attribute").as_str() else {
+fn line(change: &DefinitionChange) -> String {
+    let head = format!("{} {} {}", change.change, change.what, change.name);
+    let Some(attribute) = &change.attribute else {
         return head;
     };
-    let values = match (change.get("from"), change.get("to")) {
-        (Some(from), Some(to)) => format!("{} -> {}", toml_of(from), toml_of(to)),
-        (Some(one), None) | (None, Some(one)) => toml_of(one),
-        (None, None) => String::new(),
-    };
-    format!("{head} {attribute} = {values}")
+    let values = Vec::from_iter(change.from.iter().chain(&change.to).map(toml_of));
+    format!("{head} {attribute} = {}", values.join(" -> "))
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
     use super::*;
 
     #[test]
     fn changes_are_told_line_by_line() {
-        let check = |change: Value, wanted: &str| assert_eq!(line(&change), wanted);
+        let check = |change: Value, wanted: &str| assert_eq!(line(&sample(change)), wanted);
         check(
             json!({ "change": "+", "what": "queue", "name": "q" }),
             "+ queue q",

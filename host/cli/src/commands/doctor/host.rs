@@ -52,7 +52,7 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
             if let Ok(alarms) = client.ask(Request::get(&["alarms"])) {
                 lines.push(judge_alarms(items(at(&alarms, "alarms"))));
             }
-            let machines = client.ask(Request::get(&["workers"])).unwrap_or_default();
+            let machines = client.read(Request::get(&["workers"])).unwrap_or_default();
             let troubles = workers::troubles(&machines).into_iter().take(NAMED);
             lines.extend(troubles.map(|(fact, cure)| Line::warn("machines", fact, cure)));
             (lines.into_iter().map(of_host).collect(), true)

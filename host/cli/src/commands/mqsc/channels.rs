@@ -1,8 +1,9 @@
 //! Sender channels. They reach another oncue, not MQ, and bear its name.
 
+use oncue_api_types::client::ChannelView;
 use oncue_core::quantity::parse_millis;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::{at, items, plain};
+use oncue_terminal::render::values::{items, plain};
 use serde_json::Value;
 
 use super::attributes::{Meaning, quoted_name};
@@ -160,10 +161,10 @@ pub(super) fn operate(
     } else if command.verb == Verb::Ping {
         channel::ping(context, name)?.1
     } else {
-        let view = context
+        let view: ChannelView = context
             .client
-            .ask(Request::post(&["channels", name, &verb]))?;
-        format!("channel \"{name}\" is {}", plain(at(&view, "state")))
+            .read(Request::post(&["channels", name, &verb]))?;
+        format!("channel \"{name}\" is {}", view.state)
     };
     Ok(Report {
         sentence,
@@ -172,42 +173,36 @@ pub(super) fn operate(
 }
 
 /// What DISPLAY shows: keywords, and what stands in their brackets.
-pub(super) fn shown(view: &Value) -> Vec<(&'static str, String)> {
-    let text = |path| plain(at(view, path));
+pub(super) fn shown(view: &ChannelView) -> Vec<(&'static str, String)> {
+    let text = |name: &str| plain(&view.attributes[name]);
     let quoted = |text: String| format!("'{}'", text.replace('\'', "''"));
-    let seconds = |path| {
-        parse_millis(&text(path))
+    let seconds = |name: &str| {
+        parse_millis(&text(name))
             .unwrap_or(0)
             .div_ceil(1_000)
             .to_string()
     };
-    let connections: Vec<_> = items(at(view, "attributes.url"))
+    let connections: Vec<_> = items(&view.attributes["url"])
         .iter()
         .map(connection)
         .collect();
-    let in_doubt = if at(view, "in-doubt").is_null() {
-        "NO"
-    } else {
-        "YES"
-    };
+    let in_doubt = if view.in_doubt.is_none() { "NO" } else { "YES" };
     vec![
-        ("CHANNEL", quoted_name(&text("name"))),
+        ("CHANNEL", quoted_name(&view.name)),
         ("CHLTYPE", "SDR".to_owned()),
         (
             "STATUS",
-            text("state")
-                .replace("idle", "inactive")
-                .to_ascii_uppercase(),
+            view.state.replace("idle", "inactive").to_ascii_uppercase(),
         ),
         ("INDOUBT", in_doubt.to_owned()),
-        ("MSGS", text("sent-messages")),
-        ("BATCHES", text("sent-batches")),
+        ("MSGS", view.sent_messages.to_string()),
+        ("BATCHES", view.sent_batches.to_string()),
         ("CONNAME", quoted(connections.join(","))),
-        ("XMITQ", quoted_name(&text("transmission-queue"))),
-        ("BATCHSZ", text("attributes.batch")),
-        ("SHORTTMR", seconds("attributes.retry-delay")),
-        ("LONGTMR", seconds("attributes.max-retry-delay")),
-        ("DESCR", quoted(text("attributes.description"))),
+        ("XMITQ", quoted_name(&view.transmission_queue)),
+        ("BATCHSZ", text("batch")),
+        ("SHORTTMR", seconds("retry-delay")),
+        ("LONGTMR", seconds("max-retry-delay")),
+        ("DESCR", quoted(text("description"))),
     ]
 }
 

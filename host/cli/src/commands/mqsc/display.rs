@@ -1,5 +1,6 @@
 //! DISPLAY: queues, their state, processes and channels in the words of MQSC.
 
+use oncue_api_types::client::{ChannelView, QueueView};
 use oncue_core::definition::AttributeInfo;
 use oncue_core::quantity::parse_size;
 use oncue_terminal::exit::Failure;
@@ -10,6 +11,7 @@ use super::attributes::{quoted_name, shown};
 use super::does::what;
 use super::parse::{Filter, MqscCommand, Object};
 use super::{Report, channels};
+use crate::client::decode;
 use crate::commands::Context;
 
 /// What a display shows of one object: keyword, value as it is compared, and as it is shown.
@@ -40,7 +42,7 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
         if !fits(&name, &command.name) {
             continue;
         }
-        let everything = everything(command.object, view);
+        let everything = everything(command.object, view)?;
         known |= wanted
             .iter()
             .all(|keyword| everything.iter().any(|one| one.keyword == *keyword));
@@ -99,10 +101,10 @@ fn fits(name: &str, pattern: &str) -> bool {
     }
 }
 
-fn everything(object: Object, view: &Value) -> Vec<Shown> {
+fn everything(object: Object, view: &Value) -> Result<Vec<Shown>, Failure> {
     let name = plain(at(view, "name"));
     let (head, kind) = match object {
-        Object::Channel => return of_channel(view),
+        Object::Channel => return Ok(of_channel(&decode(view)?)),
         Object::Process => ("PROCESS", "PROCESS"),
         Object::Queue => ("QUEUE", "QLOCAL"),
         Object::QueueStatus => ("QUEUE", "QUEUE"),
@@ -120,15 +122,15 @@ fn everything(object: Object, view: &Value) -> Vec<Shown> {
         },
     ];
     if object != Object::Process {
-        all.extend(state(view));
+        all.extend(state(&decode(view)?));
     }
     if object != Object::QueueStatus {
         all.extend(definition(object, view));
     }
-    all
+    Ok(all)
 }
 
-fn of_channel(view: &Value) -> Vec<Shown> {
+fn of_channel(view: &ChannelView) -> Vec<Shown> {
     let shown = |(keyword, value): (&str, String)| Shown {
         keyword: keyword.to_owned(),
         text: format!("{keyword}({value})"),
@@ -138,17 +140,13 @@ fn of_channel(view: &Value) -> Vec<Shown> {
 }
 
 /// The figures of a queue that MQ knows too.
-fn state(view: &Value) -> Vec<Shown> {
-    let number = |path: &str| at(view, path).as_u64().unwrap_or_default();
-    let uncommitted = number("counts.in-unit") + number("counts.leased") > 0;
-    let age = at(view, "oldest-age").as_u64().map(|millis| millis / 1_000);
+fn state(view: &QueueView) -> Vec<Shown> {
+    let uncommitted = view.counts.in_unit + view.counts.leased > 0;
+    let age = view.oldest_age.unwrap_or_default() / 1_000;
     let figures = [
-        ("CURDEPTH", number("depth").to_string()),
-        (
-            "IPPROCS",
-            (number("running") + number("waiting-inputs")).to_string(),
-        ),
-        ("MSGAGE", age.unwrap_or_default().to_string()),
+        ("CURDEPTH", view.depth.to_string()),
+        ("IPPROCS", (view.running + view.waiting_inputs).to_string()),
+        ("MSGAGE", age.to_string()),
         ("UNCOM", if uncommitted { "YES" } else { "NO" }.to_owned()),
     ];
     let shown = figures.into_iter().map(|(keyword, value)| Shown {
@@ -221,6 +219,7 @@ mod tests {
                             "description": "it's" },
         });
         let texts: Vec<String> = everything(Object::Queue, &view)
+            .expect("a queue")
             .into_iter()
             .map(|one| one.text)
             .collect();

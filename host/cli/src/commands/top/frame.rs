@@ -3,16 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use oncue_api_types::client::{
+    AlarmsView, LedgerView, QueueView, QueuesPage, StatusView, TaskRecord,
+};
+use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{
     duration_cell, format_bytes, format_duration, format_number, number_of,
 };
-use oncue_terminal::render::values::{at, cell, items, plain};
+use oncue_terminal::render::values::plain;
 use serde_json::{Value, json};
 
 use crate::args::top::Sort;
-use crate::client::{Client, Request};
+use crate::client::{Client, Request, decode};
 use crate::commands::failures::is_failing;
 
 /// Running tasks that are shown.
@@ -21,12 +25,13 @@ const TASKS: usize = 10;
 /// What was seen at one time.
 #[derive(Clone, Debug)]
 pub(super) struct TopSnapshot {
-    pub(super) status: Value,
-    pub(super) ledger: Value,
-    pub(super) queues: Value,
-    pub(super) tasks: Value,
-    /// Of hosts that have alarms.
-    pub(super) alarms: Value,
+    /// The host's responses, for `-o json`.
+    json: Value,
+    status: StatusView,
+    ledger: LedgerView,
+    queues: Vec<QueueView>,
+    tasks: Vec<TaskRecord>,
+    alarms: AlarmsView,
 }
 
 impl TopSnapshot {
@@ -37,34 +42,44 @@ impl TopSnapshot {
             Err(failure) if failure.exit == Exit::NotFound => Value::Null,
             alarms => alarms?,
         };
+        let (status, ledger) = (ask("status")?, ask("ledger")?);
+        let queues = client.list("queues", &[], None)?;
+        let tasks = client.ask(Request::get(&["tasks"]).query("max", Some(200)))?;
+        Self::new([status, ledger, queues, tasks, alarms])
+    }
+
+    fn new([status, ledger, queues, tasks, alarms]: [Value; 5]) -> Result<Self, Failure> {
         Ok(Self {
-            status: ask("status")?,
-            ledger: ask("ledger")?,
-            queues: client.list("queues", &[], None)?,
-            tasks: client.ask(Request::get(&["tasks"]).query("max", Some(200)))?,
-            alarms,
+            status: decode(&status)?,
+            ledger: decode(&ledger)?,
+            queues: decode::<QueuesPage>(&queues)?.queues,
+            tasks: decode(&tasks)?,
+            alarms: decode(&alarms)?,
+            json: json!({
+                "status": status, "ledger": ledger, "queues": queues, "tasks": tasks,
+                "alarms": alarms,
+            }),
         })
     }
 
-    fn now(&self) -> u64 {
-        at(&self.status, "now").as_u64().unwrap_or_default()
+    /// Returns the milliseconds from `time` to this snapshot.
+    fn age(&self, time: u64) -> u64 {
+        self.status.now.saturating_sub(time)
     }
 
     fn flows(&self) -> BTreeMap<&str, Flow> {
-        let queues = items(&self.queues).iter();
-        queues
-            .filter_map(|queue| Some((queue.get("name")?.as_str()?, Flow::of(queue))))
-            .collect()
+        let flow = |&QueueView { puts, depth, .. }: &QueueView| Flow { puts, depth };
+        let queues = self.queues.iter();
+        queues.map(|it| (it.name.as_str(), flow(it))).collect()
     }
 
     /// What came to each queue and left it since a look before, a second.
     fn rates(&self, before: &Self) -> BTreeMap<&str, Rates> {
-        let is_same_host = at(&self.status, "started") == at(&before.status, "started");
-        if !is_same_host {
+        if self.status.started != before.status.started {
             // The counts of a host that was started anew begin at nothing.
             return BTreeMap::new();
         }
-        let seconds = self.now().saturating_sub(before.now()).max(1) as f64 / 1_000.0;
+        let seconds = self.age(before.status.now).max(1) as f64 / 1_000.0;
         let earlier = before.flows();
         let flows = self.flows().into_iter();
         let rates = flows.filter_map(|(name, flow)| {
@@ -76,10 +91,7 @@ impl TopSnapshot {
 
     /// All of it, for programs. With a look before, what came and left a second.
     pub(super) fn as_json(&self, before: Option<&Self>) -> Value {
-        let mut json = json!({
-            "status": self.status, "ledger": self.ledger, "queues": self.queues,
-            "tasks": self.tasks, "alarms": self.alarms,
-        });
+        let mut json = self.json.clone();
         if let (Some(before), Some(fields)) = (before, json.as_object_mut()) {
             let rates = self.rates(before).into_iter();
             let rates = rates.map(|(name, rates)| {
@@ -98,16 +110,6 @@ struct Flow {
     /// Messages put since the host started.
     puts: u64,
     depth: u64,
-}
-
-impl Flow {
-    fn of(queue: &Value) -> Self {
-        let number = |name: &str| at(queue, name).as_u64().unwrap_or_default();
-        Self {
-            puts: number("puts"),
-            depth: number("depth"),
-        }
-    }
 }
 
 /// Messages a second.
@@ -155,11 +157,9 @@ pub(super) struct Frame {
 
 /// One queue in the list.
 struct TopRow<'a> {
-    queue: &'a Value,
-    depth: u64,
+    queue: &'a QueueView,
     /// None at the first look.
     rates: Option<Rates>,
-    oldest: u64,
 }
 
 /// Draws a frame of at most `height` lines.
@@ -211,90 +211,64 @@ pub(super) fn draw(
 }
 
 fn head(look: &TopSnapshot) -> String {
-    let number =
-        |value: &Value, path: &str| format_number(at(value, path).as_u64().unwrap_or_default());
     let (status, ledger) = (&look.status, &look.ledger);
-    let things = |path: &str, thing| {
-        let count = at(status, path).as_u64();
-        number_of(count.unwrap_or_default(), thing)
-    };
-    let started = at(status, "started").as_u64().unwrap_or_default();
-    let paused = at(status, "paused").as_bool() == Some(true);
-    let bytes = |path: &str| format_bytes(at(ledger, path).as_u64().unwrap_or_default());
     format!(
         "{} {} {}{}, up {}   store {}, {} free\n\
          {}, {}, {} running, {}\n\
          slots {} of {}, memory {} of {}, {} starts refused\n",
-        plain(at(status, "name")),
-        plain(at(status, "version")),
-        plain(at(status, "phase")),
-        if paused { ", PAUSED" } else { "" },
-        format_duration(look.now().saturating_sub(started)),
-        plain(at(status, "store")),
-        format_bytes(at(status, "disk-free").as_u64().unwrap_or_default()),
-        things("queues", "queue"),
-        things("depth", "message"),
-        things("running", "task"),
-        things("dead-letters", "dead letter"),
-        number(ledger, "reserved.slots"),
-        number(ledger, "capacity.slots"),
-        bytes("reserved.memory"),
-        bytes("capacity.memory"),
-        number(ledger, "refused"),
+        status.name,
+        status.version,
+        status.phase,
+        if status.paused { ", PAUSED" } else { "" },
+        format_duration(look.age(status.started)),
+        status.store,
+        format_bytes(status.disk_free.unwrap_or_default()),
+        number_of(status.queues, "queue"),
+        number_of(status.depth, "message"),
+        number_of(status.running, "task"),
+        number_of(status.dead_letters, "dead letter"),
+        format_number(ledger.reserved.slots),
+        format_number(ledger.capacity.slots),
+        format_bytes(ledger.reserved.memory),
+        format_bytes(ledger.capacity.memory),
+        format_number(ledger.refused),
     )
 }
 
 fn alarms(look: &TopSnapshot) -> Table {
     let mut table = Table::new(&["", "", "", ""]);
-    for alarm in items(&look.alarms) {
-        let since = at(alarm, "since").as_u64();
-        let age = since.map(|since| format_duration(look.now().saturating_sub(since)));
-        table.row(vec![
-            Cell::new("ALARM").tone(Tone::Bad),
-            cell(alarm, "alarm").tone(Tone::Bad),
-            cell(alarm, "queue"),
-            Cell::new(format!(
-                "{} {}",
-                age.unwrap_or_default(),
-                plain(at(alarm, "detail"))
-            )),
-        ]);
+    for it in &look.alarms.alarms {
+        let [mark, name] = ["ALARM", &it.alarm].map(|text| Cell::new(text).tone(Tone::Bad));
+        let detail = format!("{} {}", format_duration(look.age(it.since)), it.detail);
+        table.row(cells![mark, name, it.queue, detail]);
     }
     table
 }
 
 fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> Vec<TopRow<'a>> {
     let rates = before.map(|before| look.rates(before));
-    let row = |queue: &'a Value| {
-        let depth = at(queue, "depth").as_u64().unwrap_or_default();
-        let name = at(queue, "name").as_str().unwrap_or_default();
-        TopRow {
-            queue,
-            depth,
-            rates: rates.as_ref().and_then(|rates| rates.get(name)).copied(),
-            oldest: at(queue, "oldest-age").as_u64().unwrap_or_default(),
-        }
+    let row = |queue: &'a QueueView| TopRow {
+        queue,
+        rates: rates.as_ref().and_then(|it| it.get(&*queue.name)).copied(),
     };
-    let is_busy = |row: &TopRow<'_>| {
-        row.depth > 0
-            || at(row.queue, "running").as_u64().unwrap_or_default() > 0
+    let is_shown = |row: &TopRow<'_>| {
+        view.all
+            || row.queue.depth > 0
+            || row.queue.running > 0
             || row.rates.is_some_and(|rates| rates != Rates::default())
+            || is_failing(&row.queue.failures)
     };
-    let mut rows: Vec<TopRow<'_>> = items(&look.queues)
-        .iter()
-        .map(row)
-        .filter(|row| view.all || is_busy(row) || is_failing(row.queue))
-        .collect();
+    let mut rows: Vec<_> = look.queues.iter().map(row).filter(is_shown).collect();
     // The host lists them by name, and a stable sort keeps that among equals.
     match view.sort {
         Sort::Name => {}
-        Sort::Depth => rows.sort_by_key(|row| Reverse(row.depth)),
-        Sort::Oldest => rows.sort_by_key(|row| Reverse(row.oldest)),
+        Sort::Depth => rows.sort_by_key(|row| Reverse(row.queue.depth)),
+        Sort::Oldest => rows.sort_by_key(|row| Reverse(row.queue.oldest_age.unwrap_or(0))),
         Sort::Rate => sort_by_rate(&mut rows, Rates::growth),
         Sort::Put => sort_by_rate(&mut rows, |rates| rates.put),
         Sort::Left => sort_by_rate(&mut rows, |rates| rates.left),
     }
-    rows.sort_by_key(|row| !is_failing(row.queue));
+    rows.sort_by_key(|row| !is_failing(&row.queue.failures));
     rows
 }
 
@@ -308,25 +282,24 @@ fn queues<'a>(rows: impl Iterator<Item = &'a TopRow<'a>>) -> Table {
         "QUEUE", ">DEPTH", ">PUT/s", ">LEFT/s", ">OLDEST", ">RUNNING", "PROCESS", "STATE",
     ]);
     for row in rows {
-        let (state, tone) = match at(row.queue, "reason").as_str() {
-            _ if is_failing(row.queue) => ("failing", Tone::Bad),
-            Some(reason) if row.depth > 0 => (reason, Tone::Warn),
+        let (state, tone) = match row.queue.reason.as_deref() {
+            _ if is_failing(&row.queue.failures) => ("failing", Tone::Bad),
+            Some(reason) if row.queue.depth > 0 => (reason, Tone::Warn),
             Some(reason) => (reason, Tone::Plain),
             None => ("fire", Tone::Good),
         };
-        table.row(vec![
-            cell(row.queue, "name"),
-            cell(row.queue, "depth"),
-            Cell::new(row.rates.map(|rates| rate(rates.put)).unwrap_or_default()),
-            Cell::new(row.rates.map(|rates| rate(rates.left)).unwrap_or_default()),
-            Cell::new(if row.oldest > 0 {
-                duration_cell(row.oldest)
-            } else {
-                String::new()
-            }),
-            cell(row.queue, "running"),
-            cell(row.queue, "attributes.process"),
-            Cell::new(state).tone(tone),
+        table.row(cells![
+            row.queue.name,
+            row.queue.depth,
+            row.rates.map(|rates| rate(rates.put)),
+            row.rates.map(|rates| rate(rates.left)),
+            row.queue
+                .oldest_age
+                .filter(|age| *age > 0)
+                .map(duration_cell),
+            row.queue.running,
+            plain(&row.queue.attributes["process"]),
+            Cell::new(state).tone(tone)
         ]);
     }
     table
@@ -344,18 +317,16 @@ fn rate(rate: f64) -> String {
 
 fn tasks(look: &TopSnapshot) -> Table {
     let mut table = Table::new(&[">TASK", "QUEUE", "PROCESS", ">FOR", ">OK", ">FAILED"]);
-    let running = items(&look.tasks)
-        .iter()
-        .filter(|task| at(task, "outcome").is_null());
-    for task in running.take(TASKS) {
-        let started = at(task, "started").as_u64().unwrap_or_default();
-        table.row(vec![
-            Cell::new(plain(at(task, "id"))),
-            cell(task, "queue"),
-            cell(task, "process"),
-            Cell::new(duration_cell(look.now().saturating_sub(started))),
-            cell(task, "committed"),
-            cell(task, "failed"),
+    let running = look.tasks.iter().filter(|task| task.outcome.is_none());
+    for it in running.take(TASKS) {
+        let (id, age) = (it.id.to_string(), duration_cell(look.age(it.started)));
+        table.row(cells![
+            id,
+            it.queue,
+            it.process,
+            age,
+            it.committed,
+            it.failed
         ]);
     }
     table
@@ -371,23 +342,24 @@ mod tests {
                     "reason": "paused", "reason-text": "the host is paused",
                     "attributes": { "process": "p" } })
         };
-        TopSnapshot {
-            status: json!({ "name": "oncue", "version": "1", "phase": "running", "paused": true,
+        let responses = [
+            json!({ "name": "oncue", "version": "1", "phase": "running", "paused": true,
                             "started": 0, "now": now, "store": "ok", "queues": 3, "depth": 9,
                             "running": 1, "dead-letters": 2, "disk-free": 1_024 }),
-            ledger: json!({ "capacity": { "slots": 4, "memory": 2_048 },
+            json!({ "capacity": { "slots": 4, "memory": 2_048 },
                             "reserved": { "slots": 1, "memory": 1_024 }, "refused": 7 }),
-            queues: json!([
+            json!({ "queues": [
                 queue("a", 1, 100 + puts, json!(9_000)),
                 queue("b", depth, depth, json!(1_000)),
                 queue("idle", 0, 7, Value::Null),
-            ]),
-            tasks: json!([{ "id": 5, "queue": "a", "process": "p", "outcome": null,
+            ]}),
+            json!([{ "id": 5, "queue": "a", "process": "p", "outcome": null,
                             "started": 500, "committed": 3, "failed": 0 },
                           { "id": 4, "outcome": "trapped" }]),
-            alarms: json!([{ "alarm": "parked-message", "queue": "a", "since": 0,
-                             "detail": "x" }]),
-        }
+            json!({ "alarms": [{ "alarm": "parked-message", "queue": "a", "since": 0,
+                             "detail": "x" }]}),
+        ];
+        TopSnapshot::new(responses).expect("responses")
     }
 
     fn drawn(sort: Sort, all: bool, height: usize) -> Frame {
@@ -460,7 +432,7 @@ mod tests {
         let rates = now.as_json(Some(&before))["rates"].clone();
         assert_eq!(rates["a"], json!({ "put": 30.0, "left": 30.0 }));
         assert_eq!(rates["b"], json!({ "put": 10.0, "left": 0.0 }));
-        now.status["started"] = json!(2_500);
+        now.status.started = 2_500;
         assert_eq!(now.as_json(Some(&before))["rates"], json!({}));
         assert!(now.as_json(None).get("rates").is_none());
     }
