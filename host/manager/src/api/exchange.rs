@@ -17,7 +17,7 @@ use crate::contract::link;
 use crate::contract::waiting::FutureSet;
 use crate::contract::worker::WorkerRights;
 use crate::queues::Phase;
-use crate::tasks::remote::{Line, RemoteHost};
+use crate::tasks::remote::{Connection, RemoteHost};
 
 /// The workers that have joined. Those that are lost are forgotten at the next join.
 pub(super) struct Joined {
@@ -30,7 +30,7 @@ struct Member {
     identity: String,
     incarnation: u64,
     term: u64,
-    line: Arc<Line>,
+    connection: Arc<Connection>,
 }
 
 impl Joined {
@@ -104,13 +104,16 @@ impl Handle {
             timeout,
         };
         let mut members = self.joined.by_seat.lock();
-        members.retain(|_, member| !member.line.is_lost());
+        members.retain(|_, member| !member.connection.is_lost());
         let is_same = |member: &Member| {
-            (member.incarnation, &member.identity, &member.line.name)
-                == (incarnation, &identity, &offer.name)
+            (
+                member.incarnation,
+                &member.identity,
+                &member.connection.name,
+            ) == (incarnation, &identity, &offer.name)
         };
         if let Some((seat, earlier)) = members.iter().find(|(_, member)| is_same(member)) {
-            if term == earlier.term && earlier.line.renew(&rights) {
+            if term == earlier.term && earlier.connection.renew(&rights) {
                 return Ok(joined(*seat));
             }
             if term <= earlier.term {
@@ -118,12 +121,12 @@ impl Handle {
             }
             if offer.is_leaving {
                 let why = "it was stopped";
-                earlier.line.vacate(why);
+                earlier.connection.release(why);
                 return Ok(Response::NoSeat(why.to_owned()));
             }
             earlier
-                .line
-                .vacate("it lost touch with the host and joined anew");
+                .connection
+                .release("it lost touch with the host and joined anew");
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());
@@ -133,21 +136,21 @@ impl Handle {
             entrance.admit(own, others)?;
         }
         let clock = Arc::clone(&self.shared.clock);
-        let line = Arc::new(Line::new(offer.name.clone(), timeout, clock));
+        let connection = Arc::new(Connection::new(offer.name.clone(), timeout, clock));
         let futures = &self.joined.futures;
         let host = RemoteHost {
             entrance: entrance.clone(),
-            line: Arc::clone(&line),
+            connection: Arc::clone(&connection),
             futures: Arc::downgrade(futures),
         };
         let seat = self.seat_worker(offer, rights, Arc::new(host))?;
-        futures.add(line.take_seat(seat, Arc::clone(&self.shared)));
-        let (seat, name) = (self.shared.random.secret() as u64, line.name.clone());
+        futures.add(connection.attach(seat, Arc::clone(&self.shared)));
+        let (seat, name) = (self.shared.random.secret() as u64, connection.name.clone());
         let member = Member {
             identity,
             incarnation,
             term,
-            line,
+            connection,
         };
         members.insert(seat, member);
         drop(members);
@@ -158,8 +161,8 @@ impl Handle {
     }
 
     async fn answer_poll(&self, rights: &WorkerRights, poll: &Poll) -> Result<Response, ApiError> {
-        let line = match self.joined.by_seat.lock().get(&poll.seat) {
-            Some(member) if member.identity == rights.identity => Arc::clone(&member.line),
+        let connection = match self.joined.by_seat.lock().get(&poll.seat) {
+            Some(member) if member.identity == rights.identity => Arc::clone(&member.connection),
             Some(_) => {
                 let fact = "the worker has joined with the token of another identity; join anew";
                 return Err(ApiError::new(Code::NotPermitted, fact));
@@ -169,14 +172,18 @@ impl Handle {
                 return Ok(Response::NoSeat(why.to_owned()));
             }
         };
-        line.receive(poll, rights);
-        Ok(line.respond(poll).await)
+        connection.receive(poll, rights);
+        Ok(connection.respond(poll).await)
     }
 }
 
 /// Returns the numbers of connected workers with this identity and with other identities.
 fn count_workers(members: &BTreeMap<u64, Member>, identity: &str) -> (usize, usize) {
-    let connected = || members.values().filter(|member| !member.line.is_lost());
+    let connected = || {
+        members
+            .values()
+            .filter(|member| !member.connection.is_lost())
+    };
     let own = connected().filter(|it| it.identity == identity).count();
     let others = connected().filter(|it| it.identity != identity).count();
     (own, others)

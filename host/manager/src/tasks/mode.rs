@@ -72,7 +72,7 @@ pub(super) trait Mode {
     }
 
     fn pass_random(&self, bytes: &mut [u8]) {
-        self.task().recorder.lock().drew(bytes);
+        self.task().recorder.lock().record_random(bytes);
     }
 
     async fn stopped(&self) {

@@ -70,7 +70,7 @@ pub(crate) struct OpenUnit {
     /// Requests made since that message was in flight.
     pub(crate) requests: u32,
     /// What the call has read, for the record of its failure.
-    pub(crate) seen: CallReads,
+    pub(crate) call_reads: CallReads,
     /// The trace of the call, or of the unit in trigger style.
     pub(crate) trace: Option<Box<CallTrace>>,
 }
@@ -99,7 +99,7 @@ impl OpenUnit {
             hop: 0,
             input: None,
             requests: 0,
-            seen: CallReads::default(),
+            call_reads: CallReads::default(),
             trace: None,
         }
     }
@@ -178,7 +178,7 @@ impl OpenUnit {
 
     /// Notes the answer to a request to `asked`.
     pub(crate) fn got_reply(&mut self, asked: &QueueName, delivered: Arc<Delivered>) {
-        self.seen
+        self.call_reads
             .replies
             .push((asked.clone(), Arc::clone(&delivered)));
         self.got(delivered, None);
@@ -220,15 +220,15 @@ impl OpenUnit {
     /// follows it then sees the same whether or not it is durable yet. A suspect's unit is awaited,
     /// so that a crash finds one of them in flight; one that put under a key, so that the next unit
     /// meets it.
-    pub(crate) fn is_plain(&self, count: usize) -> bool {
+    pub(crate) fn can_be_pipelined(&self, count: usize) -> bool {
         let is_suspect =
             |taken: &TakenMessage| taken.delivered.message.attempts.interrupted_count > 0;
         self.taken.len() == count
             && self.reads.is_empty()
             && self.writes.is_empty()
             && self.requests == 0
-            && !self.seen.browsed
-            && !self.seen.listed_keys
+            && !self.call_reads.browsed
+            && !self.call_reads.listed_keys
             && !self.taken.iter().any(is_suspect)
             && self.puts.iter().all(|put| put.key.is_none())
     }

@@ -33,7 +33,7 @@ pub(crate) struct Progress {
     /// Messages that failed.
     pub(crate) failed: u64,
     /// A message left the counted set durably.
-    pub(crate) moved_on: bool,
+    pub(crate) has_progressed: bool,
     /// State conflicts in a row.
     pub(crate) conflicts: u32,
     /// The last thing that went wrong.
@@ -180,7 +180,7 @@ impl TaskEnd {
     ) -> Self {
         let found_none = tried && progress.had.is_empty();
         let mut record = progress.record(spec, started);
-        let by_default = if progress.moved_on {
+        let by_default = if progress.has_progressed {
             Outcome::Committed
         } else {
             Outcome::NoProgress
@@ -190,7 +190,7 @@ impl TaskEnd {
         record.cost = cost;
         Self {
             record,
-            progressed: progress.moved_on,
+            progressed: progress.has_progressed,
             found_none,
             is_out_of_time: ended.since(started) >= spec.attributes.task_deadline,
             trigger: None,
@@ -200,7 +200,7 @@ impl TaskEnd {
 }
 
 /// True when the guest is to blame.
-pub(crate) fn is_blamed(end: &CallEnd) -> bool {
+pub(crate) fn is_guest_fault(end: &CallEnd) -> bool {
     match end {
         CallEnd::Ok | CallEnd::HostFailed(_) => false,
         CallEnd::Failed(_) => true,

@@ -84,7 +84,7 @@ impl Task {
         {
             return Ok(known);
         }
-        takes(route, attributes, size)?;
+        check_accepts(route, attributes, size)?;
         let bytes = size + property_bytes(&request.options.properties);
         self.memory.admit_output(&self.shared, &unit, bytes)?;
         if depth >= attributes.max_depth {
@@ -348,7 +348,7 @@ pub fn correlation(header: &Header) -> String {
 }
 
 /// Whether a queue takes a body of that size.
-pub(crate) fn takes(
+pub(crate) fn check_accepts(
     route: &Route,
     attributes: &QueueAttributes,
     size: u64,

@@ -52,18 +52,18 @@ impl CallReads {
     }
 
     /// Notes a look at a key that the unit has not written.
-    pub(crate) fn looked(&mut self, key: &str, value: Option<&Bytes>) {
+    pub(crate) fn record_read(&mut self, key: &str, value: Option<&Bytes>) {
         if self.state.contains_key(key) {
             return;
         }
         let length = value.map_or(0, Bytes::len);
-        let look = if self.bytes + length > MAX_BYTES {
+        let read = if self.bytes + length > MAX_BYTES {
             KeyRead::Long(length)
         } else {
             self.bytes += length;
             KeyRead::Value(value.cloned())
         };
-        self.state.insert(key.to_owned(), look);
+        self.state.insert(key.to_owned(), read);
     }
 
     /// Whether a key that the unit has written is an earlier call's, and new to this one.
@@ -72,15 +72,15 @@ impl CallReads {
     }
 
     /// Notes a look at a key that the unit has written: by this call, or by one before.
-    pub(crate) fn looked_at_written(&mut self, key: &str, value: Option<&Bytes>) {
+    pub(crate) fn record_read_of_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {
-            self.looked(key, value);
+            self.record_read(key, value);
         }
     }
 
     /// Notes that the call wrote a key. Of a unit's only call it need not be noted: it looks at
     /// what it wrote through [`Self::looked_at_written`].
-    pub(crate) fn wrote(&mut self, key: &str) {
+    pub(crate) fn record_write(&mut self, key: &str) {
         if self.is_later && !self.state.contains_key(key) {
             self.state.insert(key.to_owned(), KeyRead::Own);
         }
@@ -95,7 +95,7 @@ mod tests {
         let got: Vec<_> = seen
             .state
             .iter()
-            .map(|(key, look)| (key.as_str(), look.clone()))
+            .map(|(key, read)| (key.as_str(), read.clone()))
             .collect();
         assert_eq!(got, wanted);
     }
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_look_at_a_key_is_kept() {
+    fn the_first_read_of_a_key_is_kept() {
         let mut seen = CallReads::new(false);
-        seen.looked("a", value("1").as_ref());
-        seen.looked("a", value("2").as_ref());
-        seen.looked("b", None);
+        seen.record_read("a", value("1").as_ref());
+        seen.record_read("a", value("2").as_ref());
+        seen.record_read("b", None);
         // The unit's only call: what it finds written is its own.
-        seen.wrote("c");
-        seen.looked_at_written("c", value("3").as_ref());
+        seen.record_write("c");
+        seen.record_read_of_written("c", value("3").as_ref());
         check(
             &seen,
             &[
@@ -125,10 +125,10 @@ mod tests {
     #[test]
     fn of_a_later_call_what_an_earlier_one_wrote_is_input_and_its_own_is_not() {
         let mut seen = CallReads::new(true);
-        seen.looked_at_written("theirs", value("1").as_ref());
-        seen.wrote("theirs");
-        seen.wrote("own");
-        seen.looked_at_written("own", value("2").as_ref());
+        seen.record_read_of_written("theirs", value("1").as_ref());
+        seen.record_write("theirs");
+        seen.record_write("own");
+        seen.record_read_of_written("own", value("2").as_ref());
         check(
             &seen,
             &[
@@ -142,9 +142,9 @@ mod tests {
     fn past_the_bound_only_the_length_is_kept() {
         let mut seen = CallReads::new(false);
         let long = Bytes::from(vec![0; MAX_BYTES]);
-        seen.looked("a", Some(&long));
-        seen.looked("b", Some(&Bytes::from_static(b"12")));
-        seen.looked("c", None);
+        seen.record_read("a", Some(&long));
+        seen.record_read("b", Some(&Bytes::from_static(b"12")));
+        seen.record_read("c", None);
         check(
             &seen,
             &[

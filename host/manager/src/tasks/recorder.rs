@@ -150,7 +150,7 @@ impl Recorder {
                 .iter()
                 .for_each(|reading| self.read(clock, *reading));
         }
-        self.drew(&inputs.random);
+        self.record_random(&inputs.random);
         self.is_cut |= inputs.is_cut;
         self.is_reused |= inputs.is_reused;
     }
@@ -242,7 +242,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn drew(&mut self, bytes: &[u8]) {
+    pub(super) fn record_random(&mut self, bytes: &[u8]) {
         if self.is_on {
             let kept = bytes.len().min(MAX_RANDOM - self.random.len());
             self.random.extend_from_slice(&bytes[..kept]);

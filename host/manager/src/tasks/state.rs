@@ -93,10 +93,11 @@ impl Task {
             drop(unit);
             return read(stored);
         };
-        if unit.seen.is_inherited(&stored) {
+        if unit.call_reads.is_inherited(&stored) {
             self.record_state(key, written.as_ref());
         }
-        unit.seen.looked_at_written(&stored, written.as_ref());
+        unit.call_reads
+            .record_read_of_written(&stored, written.as_ref());
         Ok(written)
     }
 
@@ -132,7 +133,7 @@ impl Task {
         self.memory
             .admit_output(&self.shared, &unit, after.saturating_sub(before))?;
         unit.output_bytes = unit.output_bytes - before + after;
-        unit.seen.wrote(&key);
+        unit.call_reads.record_write(&key);
         unit.writes.insert(key, value);
         Ok(())
     }
@@ -153,7 +154,7 @@ impl Task {
         let last = stored.last().cloned();
         let mut keys: std::collections::BTreeSet<String> = stored.into_iter().collect();
         let mut unit = self.unit.lock();
-        unit.seen.listed_keys = true;
+        unit.call_reads.listed_keys = true;
         for (key, value) in &unit.writes {
             let on_page = *key > after && (!full || Some(key) <= last.as_ref());
             match value {

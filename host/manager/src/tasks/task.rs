@@ -185,11 +185,11 @@ impl Task {
         select: Select,
         max: usize,
     ) -> Result<Vec<Message>, PortError> {
-        let take = self.what_to_take(owner, queue_state, select, max);
+        let take = self.take_request(owner, queue_state, select, max);
         Ok(self.shared.store.take(&take)?)
     }
 
-    pub(super) fn what_to_take(
+    pub(super) fn take_request(
         &self,
         owner: OwnerId,
         queue_state: &QueueState,

@@ -238,13 +238,13 @@ impl<'a> Term<'a> {
         loop {
             let frame = self.uplink.state.lock().stream.read(MAX_FRAME)?;
             match frame {
-                Some((frame, _)) => self.obey(frame),
+                Some((frame, _)) => self.handle_frame(frame),
                 None => return Ok(()),
             }
         }
     }
 
-    fn obey(&mut self, frame: Down) {
+    fn handle_frame(&mut self, frame: Down) {
         let worker = self.worker;
         match frame {
             Down::Orders(orders) => drop(worker.orders.send_replace(orders)),

@@ -86,8 +86,8 @@ impl Sender<'_> {
         let left = Vec::from_iter(left.skip_while(|id| Some(*id) != cut));
         let (done, rest) = held.split_at(held.partition_point(|it| !left.contains(&it.header.id)));
         // The rest must be back on the queue before anything behind it is taken.
-        let goes_on = rest.is_empty() && self.may_send();
-        let taken = if goes_on { self.take()? } else { Vec::new() };
+        let continues = rest.is_empty() && self.may_send();
+        let taken = if continues { self.take()? } else { Vec::new() };
         if confirmed.is_none() && taken.is_empty() {
             return Ok(false);
         }

@@ -27,7 +27,7 @@ use crate::queues::channel::{Channel, Outage};
 use crate::queues::{ManagerState, Phase};
 
 /// The slowest line that carries any batch in time, bytes a second.
-const SLOWEST_LINE: u64 = 256 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// Characters that are kept of why a try failed: another machine may have written it.
 const MAX_REASON: usize = 500;
@@ -115,7 +115,7 @@ impl<'a> Sender<'a> {
             }
         }
         let answer = answer.map_err(|error| Failed::Fault(reason(&error)))?;
-        self.heed(answer, sent.is_some()).await?;
+        self.handle_answer(answer, sent.is_some()).await?;
         Ok(Continue(()))
     }
 
@@ -175,7 +175,7 @@ impl<'a> Sender<'a> {
         };
         let request = encode(&transfer).map_err(|error| NotSent(error.0))?;
         drop(transfer);
-        let limit = attributes.timeout + request.len() as u64 / SLOWEST_LINE * 1_000;
+        let limit = attributes.timeout + request.len() as u64 / MIN_BYTES_PER_SECOND * 1_000;
         let reply = link.send(to, &attributes, request);
         let timed_out = || Unanswered(format!("no answer within {}", format_millis(limit)));
         let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
@@ -204,7 +204,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    async fn heed(&self, answer: TransferAnswer, had_batch: bool) -> Result<(), Failed> {
+    async fn handle_answer(&self, answer: TransferAnswer, had_batch: bool) -> Result<(), Failed> {
         let mut held = self.channel.held.lock().await;
         let why = self.describe(&answer);
         let cause = match answer {

@@ -13,7 +13,7 @@ pub(crate) fn begin_call(session: &LiveSession, unit: &mut OpenUnit, delivered: 
     unit.hop = header.hop_count;
     unit.input = Some(header.id);
     unit.requests = 0;
-    unit.seen = CallReads::new(!unit.writes.is_empty());
+    unit.call_reads = CallReads::new(!unit.writes.is_empty());
     session.recorder.lock().restart();
     unit.trace = session.traces.of(&session.shared, &session.spec, delivered);
 }

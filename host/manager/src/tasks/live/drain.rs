@@ -20,12 +20,12 @@ use super::failures::keep_failure;
 use super::idle_wait::IdleWait;
 use super::polling::yield_now;
 use super::session::LiveSession;
-use super::shared_limits::{is_batch_full, used_up_by_others};
+use super::shared_limits::{is_batch_full, limit_used_by_earlier_calls};
 use crate::contract::port::PortError;
 use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
-use crate::tasks::progress::{detail, is_blamed};
+use crate::tasks::progress::{detail, is_guest_fault};
 use crate::tasks::target::TargetGate;
 
 /// Messages of one fetch, at most.
@@ -37,7 +37,7 @@ const FETCH_MILLIS: Millis = 1;
 
 /// How often in a row a unit runs again because other tasks filled a queue before it. A full queue
 /// is then told to the handler; only a race can refuse the unit once more.
-const FULL_AGAIN_MAX: u32 = 8;
+const MAX_FULL_RETRIES: u32 = 8;
 
 /// What the drain does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,13 +63,13 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
         serial: false,
         full: 0,
         idle: IdleWait::default(),
-        pace: Pace::default(),
+        fetch_size: FetchSize::default(),
     };
     loop {
         match drain.step().await {
             Next::Again => {}
             Next::Go if !drain.single => {}
-            Next::Empty if drain.another_comes().await => {}
+            Next::Empty if drain.wait_for_message().await => {}
             Next::Go | Next::Empty | Next::End => break,
         }
     }
@@ -83,20 +83,20 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
 /// How many messages to fetch at once: twice as many as came the last time when those took no
 /// longer than they should, else half as many.
 #[derive(Default)]
-struct Pace {
-    came: usize,
+struct FetchSize {
+    fetched_count: usize,
     /// When they were fetched, by [`Clock::ran`](crate::contract::clock::Clock::ran).
     began: Millis,
 }
 
-impl Pace {
+impl FetchSize {
     fn fetch(&mut self, session: &LiveSession) -> usize {
         let ran = session.shared.clock.ran();
         let took = ran.saturating_sub(std::mem::replace(&mut self.began, ran));
         let most = if took <= FETCH_MILLIS {
-            self.came * 2
+            self.fetched_count * 2
         } else {
-            self.came / 2
+            self.fetched_count / 2
         };
         most.clamp(1, FETCH_MAX).min(share(session))
     }
@@ -125,7 +125,7 @@ struct Drain<'a, H> {
     /// Refusals in a row because a queue was full.
     full: u32,
     idle: IdleWait,
-    pace: Pace,
+    fetch_size: FetchSize,
 }
 
 /// How the calls of one unit ended.
@@ -141,7 +141,7 @@ impl<H: Handler> Drain<'_, H> {
     async fn step(&mut self) -> Next {
         let session = self.session;
         if session.should_end() {
-            session.first_get_answered();
+            session.report_first_get();
             return Next::End;
         }
         let conflicts = session.progress.lock().conflicts;
@@ -157,7 +157,7 @@ impl<H: Handler> Drain<'_, H> {
         };
         match self.fetch(batch, one_by_one).await {
             Ok(true) => {}
-            Ok(false) => return self.nothing_there().await,
+            Ok(false) => return self.handle_empty_fetch().await,
             Err(error) => {
                 let mut progress = session.progress.lock();
                 progress.fail(None, Outcome::Released, error.to_string(), None);
@@ -179,7 +179,7 @@ impl<H: Handler> Drain<'_, H> {
         let session = self.session;
         if !session.queue_state.attributes.load().get {
             session.pipeline.release_prefetched(session);
-            session.first_get_answered();
+            session.report_first_get();
             return Ok(false);
         }
         let fetched = session.pipeline.prefetched_count();
@@ -194,7 +194,7 @@ impl<H: Handler> Drain<'_, H> {
             if batch == 1 && !one_by_one && !session.queue_state.is_limited() {
                 most = match wanted {
                     Some(wanted) => wanted.min(share(session)),
-                    None => self.pace.fetch(session),
+                    None => self.fetch_size.fetch(session),
                 };
             }
         }
@@ -204,25 +204,25 @@ impl<H: Handler> Drain<'_, H> {
                 false => session.take_uncommitted(most),
             }
         });
-        session.first_get_answered();
+        session.report_first_get();
         let taken = taken?;
-        self.pace.came = taken.len();
+        self.fetch_size.fetched_count = taken.len();
         session.pipeline.add_prefetched(taken);
-        let came = self.pace.came > 0;
-        if came {
+        let has_messages = self.fetch_size.fetched_count > 0;
+        if has_messages {
             self.idle = IdleWait::default();
         }
-        Ok(came)
+        Ok(has_messages)
     }
 
     /// Waits a moment for the next message; false when the task is to end.
-    async fn another_comes(&mut self) -> bool {
+    async fn wait_for_message(&mut self) -> bool {
         let idle_timeout = self.handler.idle_timeout();
         self.idle.wait_for_message(self.session, idle_timeout).await
     }
 
     /// No message can be taken now: perhaps because those under way hold their groups.
-    async fn nothing_there(&mut self) -> Next {
+    async fn handle_empty_fetch(&mut self) -> Next {
         let session = self.session;
         let answered = if self.single || !session.pipeline.may_take_uncommitted(session) {
             session.pipeline.wait_for_oldest(session).await
@@ -243,7 +243,7 @@ impl<H: Handler> Drain<'_, H> {
             return Next::Empty;
         }
         session.pipeline.collect_results(session);
-        self.after_answers().await
+        self.check_for_refusal().await
     }
 
     /// Puts the next fetched messages into the open unit; answers how many.
@@ -253,7 +253,7 @@ impl<H: Handler> Drain<'_, H> {
         while count < batch
             && let Some(message) = session.pipeline.next_prefetched(session)
         {
-            let delivered = session.deliver_first(message);
+            let delivered = session.deliver_for_call(message);
             session.unit.lock().got(delivered, None);
             count += 1;
         }
@@ -275,8 +275,8 @@ impl<H: Handler> Drain<'_, H> {
                     .polling
                     .check_backlog(self.session, count - index);
             }
-            match self.one_message(index).await? {
-                Settled::Well => continue,
+            match self.call_one(index).await? {
+                Settled::Succeeded => continue,
                 Settled::Failed if !target.is_some_and(TargetGate::is_circuit_open) => {
                     calls.failed = true;
                 }
@@ -298,7 +298,7 @@ impl<H: Handler> Drain<'_, H> {
 
     async fn end_unit(&mut self, count: usize, calls: &Calls, one_by_one: bool) -> Next {
         let session = self.session;
-        let waits = calls.failed || one_by_one || !session.unit.lock().is_plain(count);
+        let waits = calls.failed || one_by_one || !session.unit.lock().can_be_pipelined(count);
         if session.pipeline.is_enabled && !waits {
             session.pipeline.submit(session).await;
             session.pipeline.collect_results(session);
@@ -306,7 +306,7 @@ impl<H: Handler> Drain<'_, H> {
                 session.pipeline.wait_for_oldest(session).await;
                 session.pipeline.collect_results(session);
             }
-            return self.after_answers().await;
+            return self.check_for_refusal().await;
         }
         if calls.failed {
             session.pipeline.release_prefetched(session);
@@ -323,7 +323,7 @@ impl<H: Handler> Drain<'_, H> {
     }
 
     /// After answers were taken: one of them may have been a refusal.
-    async fn after_answers(&mut self) -> Next {
+    async fn check_for_refusal(&mut self) -> Next {
         if !self.session.pipeline.was_refused() {
             return Next::Go;
         }
@@ -352,7 +352,7 @@ impl<H: Handler> Drain<'_, H> {
             }
             // The put saw a depth without what was under way. Next time it sees all of this task's,
             // and the handler is told; other tasks may be quicker once more.
-            CommitError::QueueFull { .. } if self.full < FULL_AGAIN_MAX => {
+            CommitError::QueueFull { .. } if self.full < MAX_FULL_RETRIES => {
                 self.full += 1;
                 self.serial = true;
                 Next::Again
@@ -364,7 +364,7 @@ impl<H: Handler> Drain<'_, H> {
         }
     }
 
-    async fn one_message(&mut self, index: usize) -> Result<Settled, CommitError> {
+    async fn call_one(&mut self, index: usize) -> Result<Settled, CommitError> {
         let session = self.session;
         if session.shared.in_flight.is_full() {
             // What is under way has slots, too.
@@ -408,16 +408,16 @@ impl<H: Handler> Drain<'_, H> {
                 taken.is_done = true;
                 taken.trace = trace;
             }
-            return Ok(Settled::Well);
+            return Ok(Settled::Succeeded);
         }
-        let used_up = used_up_by_others(session, index, &report);
+        let used_up = limit_used_by_earlier_calls(session, index, &report);
         // It failed after units that are not yet durable: only if they are does it count, and only
         // if its message is.
         session.pipeline.flush(session).await?;
-        if is_blamed(&report.end) {
+        if is_guest_fault(&report.end) {
             session.pipeline.wait_for_inputs(session).await?;
         }
-        let mut report = session.excused(&report).unwrap_or(report);
+        let mut report = session.excuse_after_lapse(&report).unwrap_or(report);
         if let Some(why) = used_up {
             report.end = CallEnd::HostFailed(why.to_owned());
         }
@@ -426,7 +426,7 @@ impl<H: Handler> Drain<'_, H> {
 }
 
 enum Settled {
-    Well,
+    Succeeded,
     Failed,
     Trapped,
     NotTried,
@@ -453,7 +453,7 @@ fn failed_call(
     let call = Some((delivered, savepoint));
     keep_failure(session, &session.spec.component, report, call);
     let trace = undo_call(session, savepoint, report);
-    if !is_blamed(&report.end) {
+    if !is_guest_fault(&report.end) {
         let detail = detail(&report.end);
         let outcome = session.outcome(&report.end);
         session.progress.lock().fail(None, outcome, detail, None);

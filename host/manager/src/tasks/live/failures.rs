@@ -70,10 +70,10 @@ impl Copier {
     }
 
     fn state(&mut self, seen: &CallReads) -> Vec<KeptState> {
-        let looks: Vec<_> = seen.state.iter().collect();
+        let reads: Vec<_> = seen.state.iter().collect();
         let mut state = Vec::new();
-        for (key, look) in self.first(&looks) {
-            let value = match look {
+        for (key, read) in self.first(&reads) {
+            let value = match read {
                 KeyRead::Own => continue,
                 KeyRead::Value(None) => None,
                 KeyRead::Value(Some(value)) => Some(self.body(value, value.len() as u64)),
@@ -112,7 +112,7 @@ pub(super) fn keep_failure(
             .cloned()
             .collect();
         let puts: Vec<Put> = puts.to_vec();
-        (messages, puts, std::mem::take(&mut unit.seen))
+        (messages, puts, std::mem::take(&mut unit.call_reads))
     };
     let mut kept = copied(
         task,

@@ -37,7 +37,7 @@ impl LiveSession {
             let got = self.shared.clock.timeout(limit, waiting).await;
             got.unwrap_or(Ok(Got::Empty))
         };
-        self.first_get_answered();
+        self.report_first_get();
         answer
     }
 
@@ -140,7 +140,7 @@ impl LiveSession {
     /// durable.
     pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
         let (owner, chain) = self.pipeline.owner_and_chain();
-        let take = self.what_to_take(owner, &self.queue_state, Select::Next, max);
+        let take = self.take_request(owner, &self.queue_state, Select::Next, max);
         Ok(self.shared.store.take_uncommitted(&take, &chain)?)
     }
 
@@ -152,7 +152,7 @@ impl LiveSession {
     /// A message as the drain hands it to its call. Message style asks of none whether the task
     /// had it before.
     #[inline]
-    pub(crate) fn deliver_first(&self, message: Message) -> Arc<Delivered> {
+    pub(crate) fn deliver_for_call(&self, message: Message) -> Arc<Delivered> {
         self.delivered(&self.queue_state, &self.spec.queue, message, true)
     }
 
@@ -192,7 +192,7 @@ impl LiveSession {
         self.probe(SessionCall::Browse(queue))?;
         self.may_browse(queue)?;
         self.pipeline.flush_for_guest(self).await?;
-        self.unit.lock().seen.browsed = true;
+        self.unit.lock().call_reads.browsed = true;
         let browse = Browse {
             queue: queue.clone(),
             cursor,
@@ -207,7 +207,7 @@ impl LiveSession {
         self.probe(SessionCall::Depth(queue))?;
         let queue_state = self.may_count(queue)?;
         self.pipeline.flush_for_guest(self).await?;
-        self.unit.lock().seen.browsed = true;
+        self.unit.lock().call_reads.browsed = true;
         Ok(queue_state.depth())
     }
 }

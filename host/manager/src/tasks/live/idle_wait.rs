@@ -62,7 +62,7 @@ impl IdleWait {
         }
         self.extra_waiter = extra_waiter.is_some();
         let _uncommitted = uncommitted_wait(session);
-        let comes = async {
+        let has_arrived = async {
             tokio::select! {
                 biased;
                 () = arrival => true,
@@ -72,10 +72,11 @@ impl IdleWait {
             }
         };
         // What came since the last look was left to this task, perhaps.
-        let comes = self.should_recheck(session) || session.polling.stand_by(pin!(comes)).await;
+        let has_arrived =
+            self.should_recheck(session) || session.polling.stand_by(pin!(has_arrived)).await;
         drop((first, extra_waiter));
         // What an operator has said meanwhile may forbid what was to be waited for.
-        comes && commands == session.shared.inbox.commands_heard() && may_idle_wait(session)
+        has_arrived && commands == session.shared.inbox.commands_heard() && may_idle_wait(session)
     }
 
     /// Whether a task that is about to wait for a message, and will be told of those that come, is
@@ -111,7 +112,7 @@ fn may_idle_wait(session: &LiveSession) -> bool {
         && attributes.trigger_priority == 0
         && attributes.get
         && session.pipeline.served.load(Ordering::Relaxed) > 0
-        && !session.is_room_wanted()
+        && !session.is_slot_wanted()
         && session.queue_state.waiting_inputs.load(Ordering::SeqCst) == 0
         && session.queue_state.last_input_closed.load(Ordering::SeqCst) == 0
         && !session.should_end()

@@ -113,7 +113,7 @@ impl Mode for LiveSession {
             let (value, revision) = found.unzip();
             self.record_state(key, value.as_ref());
             let mut unit = self.unit.lock();
-            unit.seen.looked(&stored, value.as_ref());
+            unit.call_reads.record_read(&stored, value.as_ref());
             // The first revision is kept, so the commit fails if a later read saw another one.
             unit.reads.entry(stored).or_insert(revision);
             Ok(value)

@@ -41,7 +41,7 @@ pub const PIPELINE_UNITS: usize = 256;
 const PIPELINE_BYTES: u64 = 4 << 20;
 
 /// State conflicts in a row after which a unit runs alone in its namespace.
-const CONFLICTS_BEFORE_ALONE: u32 = 3;
+const CONFLICTS_BEFORE_LOCK: u32 = 3;
 
 /// A unit that was submitted.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ struct Submitted {
     /// The trace of the unit as a whole (trigger style).
     trace: Option<Box<CallTrace>>,
     /// Kept until it is answered: no unit of the namespace runs alone meanwhile.
-    _turn: Option<OwnedRwLockReadGuard<()>>,
+    _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
 }
 
 /// What a session has under way.
@@ -164,7 +164,7 @@ impl Pipeline {
     /// After three state conflicts in a row the next unit runs alone: no other unit of its
     /// namespace that uses state commits before this one has ended.
     pub(crate) async fn lock_namespace_after(&self, task: &Task, conflicts: u32) {
-        if conflicts >= CONFLICTS_BEFORE_ALONE && self.exclusive.lock().is_none() {
+        if conflicts >= CONFLICTS_BEFORE_LOCK && self.exclusive.lock().is_none() {
             let guard = task.shared.alone(task.namespace()).write_owned().await;
             *self.exclusive.lock() = Some(guard);
         }
@@ -196,7 +196,7 @@ impl Pipeline {
     /// Submits the open unit; the session then has a new, empty one. Waits only while another unit
     /// of the namespace runs alone, and only for a unit that uses state.
     pub(crate) async fn submit(&self, task: &Task) {
-        let turn = self.wait_for_namespace(task).await;
+        let namespace_guard = self.wait_for_namespace(task).await;
         let (owner, chain) = self.owner_and_chain();
         let mut done = std::mem::replace(&mut *task.unit.lock(), OpenUnit::new(owner));
         let puts = count_puts(&done.puts);
@@ -236,7 +236,7 @@ impl Pipeline {
             dead,
             bytes,
             trace: done.trace.take(),
-            _turn: turn,
+            _namespace_guard: namespace_guard,
         });
     }
 
@@ -400,7 +400,7 @@ impl Pipeline {
             if !taken.is_reply {
                 metrics.settled(By::Handler, disposition);
             }
-            progress.moved_on = true;
+            progress.has_progressed = true;
             task.queue_state.settled([id.sequence]);
             if taken.is_done {
                 progress.note(id, Outcome::Committed, None);

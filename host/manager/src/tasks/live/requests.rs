@@ -25,7 +25,7 @@ use crate::observe::traces::{Sending, Span, What};
 use crate::queues::event::Event;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState};
-use crate::tasks::puts::takes;
+use crate::tasks::puts::check_accepts;
 use crate::tasks::task::Task;
 
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
@@ -52,7 +52,7 @@ enum Search {
     Missing(u64),
 }
 
-enum Question {
+enum PreparedRequest {
     Put(Box<Put>, Option<Sending>),
     /// An earlier attempt has put it.
     Known(MessageId),
@@ -70,7 +70,7 @@ impl<'a> LentSlot<'a> {
     }
 
     /// Waits until the task has a slot again.
-    async fn back(mut self) -> Result<(), PortError> {
+    async fn reclaim(mut self) -> Result<(), PortError> {
         let Some(session) = self.0.take() else {
             return Ok(());
         };
@@ -120,7 +120,7 @@ impl LiveSession {
             ))
         })?;
         let asked = request.options.correlation_id.clone();
-        let id = self.ask(&route, request).await?;
+        let id = self.commit_request(&route, request).await?;
         let awaited = Awaited {
             queue: &reply_state,
             target: &target,
@@ -139,11 +139,11 @@ impl LiveSession {
         match self.shared.clock.timeout(limit, reply).await {
             Some(Err(fatal)) => Err(fatal),
             Some(Ok(found)) => {
-                lent.back().await?;
+                lent.reclaim().await?;
                 Ok(found)
             }
             None => {
-                lent.back().await?;
+                lent.reclaim().await?;
                 Err(PortError::NoReply(format!(
                     "no reply to request {id} came within {wait} ms; raise the wait, or retry \
                      [no-reply]"
@@ -153,10 +153,14 @@ impl LiveSession {
     }
 
     /// Makes a request durable, unless an earlier attempt has; answers its id.
-    async fn ask(&self, route: &Route, request: PutRequest) -> Result<MessageId, PortError> {
+    async fn commit_request(
+        &self,
+        route: &Route,
+        request: PutRequest,
+    ) -> Result<MessageId, PortError> {
         let (put, sending) = match self.build_request(route, request)? {
-            Question::Put(put, sending) => (*put, sending),
-            Question::Known(id) => return Ok(id),
+            PreparedRequest::Put(put, sending) => (*put, sending),
+            PreparedRequest::Known(id) => return Ok(id),
         };
         let span = sending.map(|sending| request_span(self, sending, &put));
         let unit = Unit {
@@ -188,7 +192,11 @@ impl LiveSession {
 
     /// The put of a request: under the key of the message in flight and the call's ordinal, outside
     /// the unit.
-    fn build_request(&self, route: &Route, mut request: PutRequest) -> Result<Question, PortError> {
+    fn build_request(
+        &self,
+        route: &Route,
+        mut request: PutRequest,
+    ) -> Result<PreparedRequest, PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
@@ -218,11 +226,11 @@ impl LiveSession {
         if self.shared.homes.is_used() && self.shared.has_home(&target) {
             let known = self.shared.key_on_any_way(&target, &key);
             if let Some(id) = known? {
-                return Ok(Question::Known(id));
+                return Ok(PreparedRequest::Known(id));
             }
         }
         let key = route.key(&key).into_owned();
-        if let Err(refusal) = takes(route, attributes, put.header.size) {
+        if let Err(refusal) = check_accepts(route, attributes, put.header.size) {
             // An earlier attempt may have made it before the queue was altered.
             let known = self.shared.store.key(&put.queue, &key, self.shared.now());
             known.ok().flatten().ok_or(refusal)?;
@@ -234,7 +242,7 @@ impl LiveSession {
         });
         // Past the hop limit it is a dead letter, for which there is always room.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
-        Ok(Question::Put(Box::new(put), sending))
+        Ok(PreparedRequest::Put(Box::new(put), sending))
     }
 
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
@@ -274,12 +282,12 @@ impl LiveSession {
     async fn wait_for_reply(&self, awaited: &Awaited<'_>) -> Result<Arc<Delivered>, PortError> {
         loop {
             let mut arrival = std::pin::pin!(awaited.queue.arrivals.notified());
-            let mut way = std::pin::pin!(self.signals.changed.notified());
+            let mut signal = std::pin::pin!(self.signals.changed.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             let mut moved = std::pin::pin!(self.shared.homes.changed.notified());
             moved.as_mut().enable();
             arrival.as_mut().enable();
-            way.as_mut().enable();
+            signal.as_mut().enable();
             stop.as_mut().enable();
             if self.stop_requested() {
                 return Err(PortError::Stopping);
@@ -317,7 +325,7 @@ impl LiveSession {
                 biased;
                 () = arrival => {}
                 () = moved => {}
-                () = way => {}
+                () = signal => {}
                 () = stop => {}
             }
         }

@@ -17,7 +17,7 @@ use crate::contract::task::{CallReport, Delivered};
 use crate::queues::micros_of;
 use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
-use crate::tasks::progress::{backtrace, detail, is_blamed};
+use crate::tasks::progress::{backtrace, detail, is_guest_fault};
 use crate::tasks::rollout::Rollout;
 
 impl Rollout {
@@ -52,8 +52,8 @@ impl Rollout {
             }
             session.pipeline.flush(session).await?;
             session.pipeline.wait_for_inputs(session).await?;
-            if let Some(excused) = session.excused(&report) {
-                return Ok(excused);
+            if let Some(excuse_after_lapse) = session.excuse_after_lapse(&report) {
+                return Ok(excuse_after_lapse);
             }
             let outcome = session.outcome(&report.end);
             if matches!(outcome, Outcome::Cancelled | Outcome::StateConflict) {
@@ -80,7 +80,7 @@ impl Rollout {
                     .regressed(ticket, Regression { task, outcome });
                 standing.judge();
             }
-            None if is_ok || is_blamed(&report.end) => {
+            None if is_ok || is_guest_fault(&report.end) => {
                 standing.tally.current.add(is_ok, report.fuel, micros);
             }
             // Second calls get only what has failed once, and would spoil the comparison.

@@ -26,7 +26,7 @@ pub(crate) struct LiveSession {
     pub(crate) pipeline: Pipeline,
     pub(crate) polling: Polling,
     /// Whether the loop has been notified of the task's first get.
-    first_answered: AtomicBool,
+    first_get_reported: AtomicBool,
     /// Counts the requests that the task made with no message in flight, over all its units.
     pub(super) requests: AtomicU32,
     /// The worker that runs the guest, if the host does not. Set before the task starts.
@@ -51,7 +51,7 @@ impl LiveSession {
             pipeline: Pipeline::new(&task, owner),
             task,
             polling: Polling::default(),
-            first_answered: AtomicBool::new(false),
+            first_get_reported: AtomicBool::new(false),
             requests: AtomicU32::new(0),
             seat: OnceLock::new(),
             promised_id: OnceLock::new(),
@@ -76,12 +76,12 @@ impl LiveSession {
         // its worker than its quantum lasts, and would else end with nothing done, again and again.
         let tried = self.signals.tried.load(Ordering::Relaxed);
         let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
-        spent && self.is_room_wanted() && !self.has_sent_ahead()
+        spent && self.is_slot_wanted() && !self.has_sent_ahead()
     }
 
     /// Whether a queue waits for room on the task's machine.
     #[inline]
-    pub(super) fn is_room_wanted(&self) -> bool {
+    pub(super) fn is_slot_wanted(&self) -> bool {
         let seat = self.seat.get();
         let starved = seat.map_or(&self.shared.starved, |seat| &seat.starved);
         starved.load(Ordering::Relaxed)
@@ -99,8 +99,8 @@ impl LiveSession {
         promised.unwrap_or_else(|| self.shared.store.next_id())
     }
 
-    pub(crate) fn first_get_answered(&self) {
-        if !self.first_answered.swap(true, Ordering::SeqCst) {
+    pub(crate) fn report_first_get(&self) {
+        if !self.first_get_reported.swap(true, Ordering::SeqCst) {
             let begun = Event::FirstGet(self.spec.id);
             // Where no second task may run beside this one, nothing can follow from it.
             if self.spec.queue_attributes.max_tasks == 1 {

@@ -17,7 +17,7 @@ use super::failures::keep_failure;
 use super::session::LiveSession;
 use crate::contract::task::{CallReport, Delivered};
 use crate::observe::traces::call::CallTrace;
-use crate::tasks::progress::{backtrace, bare_report, detail, is_blamed, outcome};
+use crate::tasks::progress::{backtrace, bare_report, detail, is_guest_fault, outcome};
 use crate::tasks::target::TargetGate;
 
 impl LiveSession {
@@ -49,9 +49,9 @@ impl LiveSession {
             Some(self.spec.id),
         );
         if let Some(target) = TargetGate::of(self)
-            && let Some(uncharged) = target.failed(members, &case, &trouble, outcome(&report.end))
+            && let Some(not_counted) = target.failed(members, &case, &trouble, outcome(&report.end))
         {
-            return uncharged;
+            return not_counted;
         }
         let attempts = Vec::from_iter(members.iter().map(|it| it.message.attempts));
         let decisions = backout::after_failed_unit(&case, &attempts, &trouble);
@@ -113,9 +113,9 @@ impl LiveSession {
 
     /// A failed call as the host's failure, if the lease lapsed under this task: the handler may
     /// have waited in vain for a commit or a reply. The task ends with it.
-    pub(super) fn excused(&self, report: &CallReport) -> Option<CallReport> {
+    pub(super) fn excuse_after_lapse(&self, report: &CallReport) -> Option<CallReport> {
         let lapsed = self.met_lapse.load(Ordering::SeqCst) || self.shared.is_lease_lapsed();
-        if !(lapsed && is_blamed(&report.end)) {
+        if !(lapsed && is_guest_fault(&report.end)) {
             return None;
         }
         self.stop_at_boundary();
@@ -140,8 +140,8 @@ impl LiveSession {
     /// Undoes the open unit after a failure, with blame: one message is charged; of several none
     /// is, and they are tried one by one from now on. A `depth` start's unit is charged as a whole.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
-        let excused = self.excused(report);
-        let report = excused.as_ref().unwrap_or(report);
+        let excuse_after_lapse = self.excuse_after_lapse(report);
+        let report = excuse_after_lapse.as_ref().unwrap_or(report);
         keep_failure(self, &self.spec.component, report, None);
         self.back_out(report).await;
     }
@@ -194,13 +194,13 @@ impl LiveSession {
                 .collect()
         };
         let trigger = self.spec.queue_attributes.trigger;
-        let blamed = is_blamed(&report.end) && !taken.is_empty();
+        let blamed = is_guest_fault(&report.end) && !taken.is_empty();
         if !blamed || backout::blame(taken.len(), Style::Trigger, trigger) == Blame::Nobody {
             if blamed {
                 // Those of other queues too: it may be one of them that makes the units fail.
                 let sequences = taken.iter().map(|taken| taken.message.header.id.sequence);
                 self.queue_state.failed_together(sequences);
-            } else if is_blamed(&report.end)
+            } else if is_guest_fault(&report.end)
                 && let Some(target) = TargetGate::of(self)
             {
                 target.failed_without_message(outcome(&report.end));

@@ -24,7 +24,7 @@ pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
 /// Why the failed call at `index` of its batch may have failed for others. As the first of the
 /// next task it has all limits to itself. Asked before the call is undone.
 #[cold]
-pub(super) fn used_up_by_others(
+pub(super) fn limit_used_by_earlier_calls(
     session: &LiveSession,
     index: usize,
     report: &CallReport,

@@ -9,7 +9,7 @@ use oncue_core::unit_of_work::Disposition;
 use oncue_store::CommitError;
 
 use super::session::LiveSession;
-use super::shared_limits::used_up_by_others;
+use super::shared_limits::limit_used_by_earlier_calls;
 use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
 use crate::contract::task::CallReport;
@@ -56,12 +56,12 @@ impl LiveSession {
 /// Ends the unit of work of a trigger-style call: committed when it returned ok, else undone. The
 /// caller then finishes the session.
 pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
-    session.first_get_answered();
+    session.report_first_get();
     session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
     let time = session.shared.now().since(session.started);
     session.called(&report, Duration::from_millis(time));
     if report.end != CallEnd::Ok {
-        if let Some(why) = used_up_by_others(session, 0, &report) {
+        if let Some(why) = limit_used_by_earlier_calls(session, 0, &report) {
             report.end = CallEnd::HostFailed(why.to_owned());
         }
         session.undo_unit(&report).await;

@@ -10,14 +10,14 @@ use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::Disposition;
 
 use super::RemoteTask;
-use super::line::Loss;
+use super::connection::Loss;
 use crate::contract::task::Delivered;
 use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
 
 impl RemoteTask<'_> {
     /// Undoes what is open. What gets no decision here goes back when the session finishes.
-    pub(super) async fn give_up(&mut self, loss: Loss, why: &str) {
+    pub(super) async fn handle_loss(&mut self, loss: Loss, why: &str) {
         let session = self.session;
         self.cost.fuel = session.fuel.load(Ordering::Relaxed);
         if session.progress.lock().outcome.is_none() {
@@ -62,13 +62,13 @@ impl RemoteTask<'_> {
         *unit = OpenUnit::new(unit.owner);
         unit.taken = taken;
         while let Some(message) = session.pipeline.next_prefetched(session) {
-            unit.got(session.deliver_first(message), None);
+            unit.got(session.deliver_for_call(message), None);
         }
         let mut suspects = Vec::new();
         for taken in &mut unit.taken {
             (taken.disposition, taken.is_done, taken.trace) = (None, false, None);
             let id = taken.delivered.message.header.id;
-            let was_sent = self.ahead.current == Some(id) || self.ahead.sent.contains(&id);
+            let was_sent = self.prefetch.current == Some(id) || self.prefetch.sent.contains(&id);
             if was_sent || (session.spec.component.style.works_the_queue() && !taken.is_reply) {
                 suspects.push(Arc::clone(&taken.delivered));
             }
@@ -94,7 +94,7 @@ impl RemoteTask<'_> {
                 record.detail = format!(
                     "worker \"{}\" was lost while it ran this message, which had been \
                      interrupted before",
-                    self.line.name
+                    self.connection.name
                 );
             }
             _ => {}

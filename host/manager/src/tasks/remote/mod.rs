@@ -21,7 +21,7 @@ use oncue_core::time::Millis;
 use tokio::sync::Notify;
 
 use self::mailbox::Mailbox;
-use self::window::Ahead;
+use self::window::Prefetch;
 use super::live::session::LiveSession;
 use super::mode::Mode as _;
 use super::session::TaskSession;
@@ -29,14 +29,14 @@ use crate::contract::exchange::frames::{Down, Order, Start, Step};
 use crate::contract::exchange::stream::Violation;
 use crate::contract::task::{TaskCost, TaskId};
 
-mod line;
-mod listening;
+mod active_clock;
+mod apply;
+mod connection;
 mod loss;
 mod mailbox;
-mod play;
 mod window;
 
-pub(crate) use line::{Line, RemoteHost};
+pub(crate) use connection::{Connection, RemoteHost};
 
 /// Bytes of a reason or a backtrace, and of what a log may have beyond its limit.
 const MAX_TEXT: u64 = 64 << 10;
@@ -44,10 +44,10 @@ const MAX_TEXT: u64 = 64 << 10;
 /// A task on a worker.
 struct RemoteTask<'a> {
     session: &'a LiveSession,
-    line: &'a Line,
+    connection: &'a Connection,
     mailbox: &'a Mailbox,
     /// Told when the worker ends the task in the midst of a call.
-    broken_off: &'a Notify,
+    aborted: &'a Notify,
     has_started: bool,
     /// The number of the call that is played.
     call: u64,
@@ -58,17 +58,17 @@ struct RemoteTask<'a> {
     /// An answer has ended that call, for a reason of the owner's.
     was_cancelled: bool,
     /// Why the worker could not make the last call, if the cause lies with it or its link.
-    inability: Option<String>,
+    worker_error: Option<String>,
     /// For each HTTP request of the guest, how many recorded calls came before it.
-    request_places: Vec<usize>,
-    ahead: Ahead,
+    request_positions: Vec<usize>,
+    prefetch: Prefetch,
     cost: TaskCost,
 }
 
 /// Takes a task off its line, also after a panic.
-struct OnLine<'a>(&'a Line, TaskId);
+struct TaskGuard<'a>(&'a Connection, TaskId);
 
-impl Drop for OnLine<'_> {
+impl Drop for TaskGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.send(&Down::Task(self.1, Order::End));
@@ -78,25 +78,25 @@ impl Drop for OnLine<'_> {
 }
 
 /// Runs a task to its end and finishes its session.
-async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) {
-    let _on_line = OnLine(&line, session.spec.id);
+async fn run(session: Arc<TaskSession>, connection: Arc<Connection>, mailbox: Arc<Mailbox>) {
+    let _guard = TaskGuard(&connection, session.spec.id);
     // The loop places only live sessions on workers.
     let Some(live) = session.live() else { return };
     live.promised_id.get_or_init(Box::default);
-    let broken_off = Notify::new();
+    let aborted = Notify::new();
     let mut task = RemoteTask {
         session: live,
-        line: &line,
+        connection: &connection,
         mailbox: &mailbox,
-        broken_off: &broken_off,
+        aborted: &aborted,
         has_started: false,
         call: 0,
         due: 0,
         has_asked: false,
         was_cancelled: false,
-        inability: None,
-        request_places: Vec::new(),
-        ahead: Ahead::default(),
+        worker_error: None,
+        request_positions: Vec::new(),
+        prefetch: Prefetch::default(),
         cost: TaskCost::default(),
     };
     let cancelled = tokio::select! {
@@ -115,11 +115,11 @@ async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) 
 impl RemoteTask<'_> {
     /// Works until the task is done or the worker fails it.
     async fn supervise(&mut self) {
-        let (line, broken_off) = (self.line, self.broken_off);
+        let (connection, aborted) = (self.connection, self.aborted);
         tokio::select! {
             biased;
-            (loss, why) = line.lost() => self.give_up(loss, why).await,
-            () = broken_off.notified() => {
+            (loss, why) = connection.lost() => self.handle_loss(loss, why).await,
+            () = aborted.notified() => {
                 self.send(Order::End);
                 while self.session.pipeline.wait_for_oldest(self.session).await {}
             }
@@ -142,7 +142,7 @@ impl RemoteTask<'_> {
             trigger: spec.trigger.clone(),
             secrets: session.notes.secrets().to_vec(),
         });
-        self.line.send(&Down::Start(spec.id, start));
+        self.connection.send(&Down::Start(spec.id, start));
         session.guest_begins();
     }
 
@@ -151,7 +151,7 @@ impl RemoteTask<'_> {
         if spec.component.style.works_the_queue() {
             self.start();
             // It is given no ids, so it has no guess to be wrong about.
-            if let Some((report, _)) = self.play_call().await {
+            if let Some((report, _)) = self.apply_call().await {
                 session.end_call(report).await;
             }
         } else {
@@ -161,7 +161,7 @@ impl RemoteTask<'_> {
             return;
         }
         // As after any start that fails, the next task goes to another machine.
-        if let Some(why) = &self.inability
+        if let Some(why) = &self.worker_error
             && session.pipeline.served.load(Ordering::Relaxed) == 0
         {
             self.fail(Outcome::StartFailed, why);
@@ -176,38 +176,42 @@ impl RemoteTask<'_> {
     }
 
     fn send(&self, order: Order) {
-        self.line.send(&Down::Task(self.session.spec.id, order));
+        self.connection
+            .send(&Down::Task(self.session.spec.id, order));
     }
 
     fn expect_within(&mut self, time: Millis) {
-        self.due = (self.line.now() + time).saturating_add(self.line.grace());
+        self.due = (self.connection.now() + time).saturating_add(self.connection.grace());
     }
 
     /// How long the next step may yet take. The message or the result may be queued on a slow link,
     /// which excuses a worker for up to `task-deadline`.
-    fn patience(&self) -> Duration {
+    fn step_timeout(&self) -> Duration {
         let limits = &self.session.spec.attributes;
-        let after = |congested| congested + limits.deadline + self.line.grace();
-        let excused = self.line.congested().map_or(0, after);
-        let due = excused.clamp(self.due, self.due.saturating_add(limits.task_deadline));
-        Duration::from_millis(due.saturating_sub(self.line.now()))
+        let after = |congested| congested + limits.deadline + self.connection.grace();
+        let excuse_after_lapse = self.connection.congested().map_or(0, after);
+        let due = excuse_after_lapse.clamp(self.due, self.due.saturating_add(limits.task_deadline));
+        Duration::from_millis(due.saturating_sub(self.connection.now()))
     }
 
     async fn next_step(&self) -> (u64, Step) {
         let clock = &self.session.shared.clock;
         loop {
-            if let Some(step) = clock.timeout(self.patience(), self.mailbox.next()).await {
+            if let Some(step) = clock
+                .timeout(self.step_timeout(), self.mailbox.next())
+                .await
+            {
                 return step;
             }
-            if self.patience().is_zero() {
-                return self.expel("it did not end a call at its deadline").await;
+            if self.step_timeout().is_zero() {
+                return self.evict("it did not end a call at its deadline").await;
             }
         }
     }
 
     /// Takes the worker's seat. [`Self::supervise`] goes on from there.
-    async fn expel<T>(&self, why: &'static str) -> T {
-        self.line.expel(&Violation(why));
+    async fn evict<T>(&self, why: &'static str) -> T {
+        self.connection.evict(&Violation(why));
         pending().await
     }
 
@@ -230,7 +234,7 @@ impl RemoteTask<'_> {
     }
 
     fn fail(&self, outcome: Outcome, why: &str) {
-        let detail = format!("on worker \"{}\": {why}", self.line.name);
+        let detail = format!("on worker \"{}\": {why}", self.connection.name);
         self.session
             .progress
             .lock()

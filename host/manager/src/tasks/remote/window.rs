@@ -34,7 +34,7 @@ const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
 /// After a wrong guess nothing is guessed for so many calls and questions together.
-const CAREFUL_STEPS: u32 = 64;
+const SPECULATION_PAUSE: u32 = 64;
 
 /// A body above so many bytes goes in pieces of that size.
 const PIECE_BYTES: u64 = SEGMENT_BYTES as u64;
@@ -44,7 +44,7 @@ const IDLE_WAIT: Duration = Duration::from_millis(10);
 
 /// What was sent ahead, and how much to send next.
 #[derive(Default)]
-pub(super) struct Ahead {
+pub(super) struct Prefetch {
     /// The message of the call that is played.
     pub(super) current: Option<MessageId>,
     /// Those of the calls after it.
@@ -58,22 +58,22 @@ pub(super) struct Ahead {
     pub(super) is_final: bool,
     side: Option<Side>,
     /// The highest number of a call.
-    numbered: u64,
+    last_number: u64,
     /// Messages that the next window may have, as far as waste goes.
     size: usize,
     /// What is left of [`CAREFUL_STEPS`].
-    pub(super) careful: u32,
+    pub(super) speculation_pause: u32,
     /// This call is made again, and must not rest on a guess once more.
     is_repeat: bool,
     has_void_calls: bool,
     last_bytes: u64,
     last_micros: u64,
     /// Calls that were played since the last fetch, and their time.
-    played: u64,
-    played_micros: u64,
+    applied: u64,
+    applied_micros: u64,
 }
 
-impl Ahead {
+impl Prefetch {
     /// The worker makes no more calls of this window. The next one is half as large.
     pub(super) fn cut(&mut self) {
         self.sent.clear();
@@ -97,37 +97,37 @@ impl Handler for RemoteTask<'_> {
             (unit.savepoint(), unit.trace.clone())
         };
         let refusals = session.notes.refusals.lock().clone();
-        self.ahead.current = Some(id);
+        self.prefetch.current = Some(id);
         let report = loop {
-            (self.has_asked, self.ahead.is_final) = (false, false);
-            let ran_ahead = self.ahead.sent.front() == Some(&id);
+            (self.has_asked, self.prefetch.is_final) = (false, false);
+            let ran_ahead = self.prefetch.sent.front() == Some(&id);
             if ran_ahead {
-                self.ahead.sent.pop_front();
+                self.prefetch.sent.pop_front();
                 self.call += 1;
             } else if let Err(error) = self.send_window(message).await {
-                break not_made(format!("the body of a message cannot be read: {error}"));
+                break host_failure(format!("the body of a message cannot be read: {error}"));
             }
-            if let Some((report, micros)) = self.play_call().await
-                && !(ran_ahead && self.may_have_waited_for_its_turn(&report))
+            if let Some((report, micros)) = self.apply_call().await
+                && !(ran_ahead && self.may_have_timed_out_in_window(&report))
             {
                 self.note_call(message, &report, micros);
                 break report;
             }
-            undo_call(session, &savepoint, &not_made(String::new()));
+            undo_call(session, &savepoint, &host_failure(String::new()));
             session.notes.refusals.lock().clone_from(&refusals);
             let mut unit = session.unit.lock();
             begin_call(session, &mut unit, message);
             unit.trace.clone_from(&trace);
-            self.ahead.cut();
-            (self.ahead.has_void_calls, self.ahead.is_repeat) = (true, true);
-            self.ahead.careful = CAREFUL_STEPS;
+            self.prefetch.cut();
+            (self.prefetch.has_void_calls, self.prefetch.is_repeat) = (true, true);
+            self.prefetch.speculation_pause = SPECULATION_PAUSE;
         };
-        (self.ahead.current, self.ahead.is_repeat) = (None, false);
+        (self.prefetch.current, self.prefetch.is_repeat) = (None, false);
         report
     }
 
     fn choose(&mut self, side: Side) -> bool {
-        self.ahead.side = Some(side);
+        self.prefetch.side = Some(side);
         true
     }
 
@@ -136,25 +136,25 @@ impl Handler for RemoteTask<'_> {
     }
 
     fn before_fetch(&mut self) -> Option<usize> {
-        let (most, ahead) = (self.max_window(), &mut self.ahead);
+        let (most, prefetch) = (self.max_window(), &mut self.prefetch);
         // Its messages were given back. If they come again, their ids are too old.
-        ahead.void();
-        if ahead.played > 0 {
-            let by_time = WINDOW_MICROS * ahead.played / ahead.played_micros.max(1);
-            let by_bytes = WINDOW_BYTES / ahead.last_bytes.max(1);
-            ahead.size = (ahead.size * GROWTH).min(by_time.min(by_bytes) as usize);
-            (ahead.played, ahead.played_micros) = (0, 0);
+        prefetch.void();
+        if prefetch.applied > 0 {
+            let by_time = WINDOW_MICROS * prefetch.applied / prefetch.applied_micros.max(1);
+            let by_bytes = WINDOW_BYTES / prefetch.last_bytes.max(1);
+            prefetch.size = (prefetch.size * GROWTH).min(by_time.min(by_bytes) as usize);
+            (prefetch.applied, prefetch.applied_micros) = (0, 0);
         }
-        ahead.size = ahead.size.clamp(1, most);
-        Some(ahead.size)
+        prefetch.size = prefetch.size.clamp(1, most);
+        Some(prefetch.size)
     }
 
     fn last_call_time(&self) -> Option<Duration> {
-        Some(Duration::from_micros(self.ahead.last_micros))
+        Some(Duration::from_micros(self.prefetch.last_micros))
     }
 }
 
-fn not_made(why: String) -> CallReport {
+fn host_failure(why: String) -> CallReport {
     bare_report(CallEnd::HostFailed(why))
 }
 
@@ -178,20 +178,20 @@ impl RemoteTask<'_> {
     }
 
     /// A question is answered only after the calls before it are settled, and the deadline runs.
-    fn may_have_waited_for_its_turn(&self, report: &CallReport) -> bool {
+    fn may_have_timed_out_in_window(&self, report: &CallReport) -> bool {
         let is_late = self.session.outcome(&report.end) == Outcome::PastDeadline;
-        is_late && self.has_asked && !self.ahead.is_final
+        is_late && self.has_asked && !self.prefetch.is_final
     }
 
     fn note_call(&mut self, message: &Delivered, report: &CallReport, micros: u64) {
-        let ahead = &mut self.ahead;
-        ahead.careful = ahead.careful.saturating_sub(1);
-        (ahead.last_bytes, ahead.last_micros) = (parcel_bytes(&message.message), micros);
-        ahead.played += 1;
-        ahead.played_micros += micros;
+        let prefetch = &mut self.prefetch;
+        prefetch.speculation_pause = prefetch.speculation_pause.saturating_sub(1);
+        (prefetch.last_bytes, prefetch.last_micros) = (parcel_bytes(&message.message), micros);
+        prefetch.applied += 1;
+        prefetch.applied_micros += micros;
         if report.end != CallEnd::Ok {
-            ahead.cut();
-        } else if ahead.played_micros > OVERDUE_MICROS {
+            prefetch.cut();
+        } else if prefetch.applied_micros > OVERDUE_MICROS {
             self.session.pipeline.release_prefetched(self.session);
         }
     }
@@ -199,8 +199,8 @@ impl RemoteTask<'_> {
     /// Sends a message, and those that will be called after it.
     async fn send_window(&mut self, first: &Delivered) -> Result<(), PortError> {
         self.start();
-        self.ahead.void();
-        self.line.room().await;
+        self.prefetch.void();
+        self.connection.wait_for_capacity().await;
         let mut messages = VecDeque::from([self.pack(first).await?]);
         let mut bytes = parcel_bytes(&first.message);
         let is_suspect = |one: &Delivered| one.message.attempts.interrupted_count > 0;
@@ -216,15 +216,15 @@ impl RemoteTask<'_> {
                 break;
             };
             messages.push_back(parcel);
-            self.ahead.sent.push_back(header.id);
+            self.prefetch.sent.push_back(header.id);
         }
-        self.call = self.ahead.numbered + 1;
-        self.ahead.numbered += messages.len() as u64;
+        self.call = self.prefetch.last_number + 1;
+        self.prefetch.last_number += messages.len() as u64;
         let window = Window {
             first: self.call,
-            side: self.ahead.side,
-            needs_new_instance: std::mem::take(&mut self.ahead.has_void_calls),
-            ids: self.draw_ids(messages.len() * (self.ahead.call_puts + 1)),
+            side: self.prefetch.side,
+            needs_new_instance: std::mem::take(&mut self.prefetch.has_void_calls),
+            ids: self.draw_ids(messages.len() * (self.prefetch.call_puts + 1)),
             messages,
         };
         self.send(Order::Window(window));
@@ -242,7 +242,7 @@ impl RemoteTask<'_> {
         let batch = batch.map(|taken| &taken.delivered);
         let rest = batch.skip_while(|one| one.message.header.id != first.message.header.id);
         let fetched = session.pipeline.peek_prefetched(most).into_iter();
-        let fetched = fetched.map(|message| session.deliver_first(message));
+        let fetched = fetched.map(|message| session.deliver_for_call(message));
         rest.skip(1).cloned().chain(fetched).take(most).collect()
     }
 
@@ -255,7 +255,7 @@ impl RemoteTask<'_> {
             body = Some(session.read_stored_body(delivered, 0, size)?);
         } else {
             for offset in (0..size).step_by(PIECE_BYTES as usize) {
-                self.line.room().await;
+                self.connection.wait_for_capacity().await;
                 let bytes = session.read_stored_body(delivered, offset, PIECE_BYTES)?;
                 self.send(Order::Piece { offset, bytes });
             }
@@ -279,19 +279,19 @@ impl RemoteTask<'_> {
     /// New ids, if the worker may guess. An id is also a place in a queue, so it must be drawn
     /// after all that its put can follow from: the window's messages, and the last answer.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
-        let (spec, ahead) = (&self.session.spec, &mut self.ahead);
-        let left = ahead.ids.take();
-        ahead.recent_puts = 0;
-        let mut reaches_out =
+        let (spec, prefetch) = (&self.session.spec, &mut self.prefetch);
+        let left = prefetch.ids.take();
+        prefetch.recent_puts = 0;
+        let mut has_outside_effects =
             !spec.attributes.grants.http.is_empty() || spec.queue_attributes.target.is_set();
         if canary("network-call-guessed") {
-            reaches_out = false;
+            has_outside_effects = false;
         }
-        if reaches_out
+        if has_outside_effects
             || spec.component.style.works_the_queue()
-            || ahead.is_final
-            || ahead.is_repeat
-            || ahead.careful > 0
+            || prefetch.is_final
+            || prefetch.is_repeat
+            || prefetch.speculation_pause > 0
         {
             return None;
         }
@@ -304,6 +304,6 @@ impl RemoteTask<'_> {
             ids.origin = id.origin;
             ids.sequences.push_back(id.sequence);
         }
-        Some(ahead.ids.insert(ids).clone())
+        Some(prefetch.ids.insert(ids).clone())
     }
 }

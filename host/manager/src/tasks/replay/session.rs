@@ -206,7 +206,7 @@ impl Mode for ReplaySession {
 
     fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         let recorded_id = match self.player.lock().take_put(&request) {
-            Some(Answer::Refused(error)) if is_of_the_queue(&error) => return Err(error),
+            Some(Answer::Refused(error)) if is_refusal_by_queue(&error) => return Err(error),
             Some(Answer::Id(id)) => Some(id),
             _ => None,
         };
@@ -290,7 +290,7 @@ fn assumed_queue(queue: &QueueName) -> Arc<QueueState> {
 }
 
 /// Whether a put was refused for the state or the attributes of its queue.
-fn is_of_the_queue(error: &PortError) -> bool {
+fn is_refusal_by_queue(error: &PortError) -> bool {
     match error {
         PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
         PortError::Other(text) => {

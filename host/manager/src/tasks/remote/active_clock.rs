@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::contract::clock::Clock;
 
-pub(super) struct Listening {
+pub(super) struct ActiveClock {
     clock: Arc<dyn Clock>,
     /// An owner that runs asks for the time at least so often.
     period: Millis,
@@ -17,15 +17,15 @@ pub(super) struct Listening {
 
 struct Times {
     /// By `Clock::ran`.
-    asked: Millis,
-    listened: Millis,
+    last_read: Millis,
+    elapsed: Millis,
 }
 
-impl Listening {
+impl ActiveClock {
     pub(super) fn new(clock: Arc<dyn Clock>, period: Millis) -> Self {
         let times = Mutex::new(Times {
-            asked: clock.ran(),
-            listened: 0,
+            last_read: clock.ran(),
+            elapsed: 0,
         });
         Self {
             clock,
@@ -38,8 +38,8 @@ impl Listening {
     pub(super) fn now(&self) -> Millis {
         let mut times = self.times.lock();
         let ran = self.clock.ran();
-        let gap = ran.saturating_sub(std::mem::replace(&mut times.asked, ran));
-        times.listened += gap.min(2 * self.period);
-        times.listened
+        let gap = ran.saturating_sub(std::mem::replace(&mut times.last_read, ran));
+        times.elapsed += gap.min(2 * self.period);
+        times.elapsed
     }
 }

@@ -22,11 +22,11 @@ const MAX_REFUSAL: u64 = 1024;
 
 impl RemoteTask<'_> {
     /// Plays a call to its report and its microseconds; `None` if it rests on a wrong guess.
-    pub(super) async fn play_call(&mut self) -> Option<(CallReport, u64)> {
+    pub(super) async fn apply_call(&mut self) -> Option<(CallReport, u64)> {
         self.expect_within(self.session.spec.attributes.deadline);
-        self.request_places.clear();
-        self.ahead.call_puts = 0;
-        (self.was_cancelled, self.inability) = (false, None);
+        self.request_positions.clear();
+        self.prefetch.call_puts = 0;
+        (self.was_cancelled, self.worker_error) = (false, None);
         loop {
             let (call, step) = self.next_step().await;
             let mut is_void = call < self.call;
@@ -37,35 +37,35 @@ impl RemoteTask<'_> {
                 Step::Finished(cost, failure) => {
                     self.fail(Outcome::Released, "the task ended before its call did");
                     self.finished(*cost, failure);
-                    self.broken_off.notify_one();
+                    self.aborted.notify_one();
                     return pending().await;
                 }
                 _ if is_void => {}
-                _ if call > self.call => return self.expel("it made a call out of turn").await,
+                _ if call > self.call => return self.evict("it made a call out of turn").await,
                 Step::Ask {
                     question,
                     operation,
                     requests,
                 } => {
                     let place = self.session.recorder.lock().count();
-                    self.request_places
+                    self.request_positions
                         .resize(requests.min(MAX_REQUESTS), place);
                     self.answer(question, *operation).await;
                 }
-                Step::Guess(operation, told) => {
-                    let is_right = self.verify(*operation, told).await;
+                Step::Guess(operation, predicted) => {
+                    let is_correct = self.verify(*operation, predicted).await;
                     if canary("wrong-guess-accepted") {
                         continue;
                     }
-                    if !is_right {
+                    if !is_correct {
                         return None;
                     }
                 }
-                Step::Observed(observed) => self.note(*observed),
+                Step::Observed(observed) => self.record_observed(*observed),
                 Step::Report(report, micros) => {
                     let report = self.bounded(report);
                     if let (CallEnd::HostFailed(why), false) = (&report.end, self.was_cancelled) {
-                        self.inability = Some(why.clone());
+                        self.worker_error = Some(why.clone());
                     }
                     return Some((report, micros.min(MAX_TASK_DEADLINE * 1000)));
                 }
@@ -75,23 +75,23 @@ impl RemoteTask<'_> {
 
     async fn answer(&mut self, question: u64, operation: Operation) {
         self.has_asked = true;
-        self.ahead.is_final |= operation.is_final();
+        self.prefetch.is_final |= operation.is_final();
         if operation.ends_window() {
-            self.ahead.cut();
+            self.prefetch.cut();
         }
         let result = self.perform(operation).await;
         self.was_cancelled |= matches!(
             result,
             Err(PortError::Cancelled(_) | PortError::Conflict(_) | PortError::Stopping)
         );
-        self.line.room().await;
-        let ids = self.draw_ids(self.ahead.recent_puts * GROWTH);
+        self.connection.wait_for_capacity().await;
+        let ids = self.draw_ids(self.prefetch.recent_puts * GROWTH);
         self.send(Order::Answer(Answer {
             question,
             result,
             ids,
         }));
-        self.ahead.careful = self.ahead.careful.saturating_sub(1);
+        self.prefetch.speculation_pause = self.prefetch.speculation_pause.saturating_sub(1);
         // Round trips put the guest's deadline off, as far as the task's; a rollout prolongs that.
         let (session, limits) = (self.session, &self.session.spec.attributes);
         let ran = session.shared.now().since(session.started);
@@ -101,12 +101,12 @@ impl RemoteTask<'_> {
     }
 
     /// Performs an operation; true if the session answers what the guest was told.
-    async fn verify(&mut self, operation: Operation, told: Value) -> bool {
-        let promised = match (&mut self.ahead.ids, &operation, &told) {
+    async fn verify(&mut self, operation: Operation, predicted: Value) -> bool {
+        let promised = match (&mut self.prefetch.ids, &operation, &predicted) {
             (Some(ids), Operation::Put(_), Value::Id(id)) => {
                 if ids.pop() != Some(*id) {
                     return self
-                        .expel("it used a message id that it was not given")
+                        .evict("it used a message id that it was not given")
                         .await;
                 }
                 Some(*id)
@@ -114,7 +114,7 @@ impl RemoteTask<'_> {
             (Some(_), Operation::Read(_) | Operation::Write(..), _) => None,
             _ => {
                 return self
-                    .expel("it went on where it had to wait for an answer")
+                    .evict("it went on where it had to wait for an answer")
                     .await;
             }
         };
@@ -122,9 +122,9 @@ impl RemoteTask<'_> {
         *promise.lock() = promised;
         let result = self.perform(operation).await;
         *promise.lock() = None;
-        match (result, told) {
-            (Ok(Value::Id(real)), Value::Id(told)) => real == told,
-            (Ok(Value::State(real)), Value::State(told)) => real == told,
+        match (result, predicted) {
+            (Ok(Value::Id(real)), Value::Id(predicted)) => real == predicted,
+            (Ok(Value::State(real)), Value::State(predicted)) => real == predicted,
             (Ok(Value::Done), Value::Done) => true,
             _ => false,
         }
@@ -136,13 +136,13 @@ impl RemoteTask<'_> {
         match operation {
             Operation::Begin => Ok(Value::Done),
             Operation::Get(options) => match self.while_awaited(session.get(options)).await? {
-                Got::Message(message) => self.hand_out(message).await,
+                Got::Message(message) => self.send_message(message).await,
                 Got::Empty => Ok(Value::Empty),
                 Got::Stop => Ok(Value::Stop),
             },
             Operation::Request(request, wait) => {
                 let reply = self.while_awaited(session.request(request, wait)).await?;
-                self.hand_out(reply).await
+                self.send_message(reply).await
             }
             Operation::Browse(queue, cursor, max) => {
                 let page = session.browse(&queue, cursor, max).await?;
@@ -154,8 +154,8 @@ impl RemoteTask<'_> {
             }
             Operation::Depth(queue) => session.depth(&queue).await.map(Value::Depth),
             Operation::Put(request) => {
-                self.ahead.call_puts += 1;
-                self.ahead.recent_puts += 1;
+                self.prefetch.call_puts += 1;
+                self.prefetch.recent_puts += 1;
                 session.put(request).map(Value::Id)
             }
             Operation::Read((bucket, key)) => session.state_get(&bucket, &key).map(Value::State),
@@ -186,14 +186,14 @@ impl RemoteTask<'_> {
         }
     }
 
-    async fn hand_out(&self, message: Arc<Delivered>) -> Result<Value, PortError> {
+    async fn send_message(&self, message: Arc<Delivered>) -> Result<Value, PortError> {
         let parcel = self.pack(&message).await.map_err(|error| {
             PortError::Cancelled(format!("the body of a message cannot be read: {error}"))
         })?;
         Ok(Value::Message(Box::new(parcel)))
     }
 
-    fn note(&mut self, observed: Observed) {
+    fn record_observed(&mut self, observed: Observed) {
         let session = self.session;
         for (mut what, times) in observed.refusals {
             shorten(&mut what, MAX_REFUSAL);
@@ -206,8 +206,11 @@ impl RemoteTask<'_> {
             session.exited(status);
         }
         if let Some(inputs) = observed.inputs {
-            session.recorder.lock().merge(inputs, &self.request_places);
-            self.request_places.clear();
+            session
+                .recorder
+                .lock()
+                .merge(inputs, &self.request_positions);
+            self.request_positions.clear();
         }
     }
 

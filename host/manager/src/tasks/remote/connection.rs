@@ -10,7 +10,7 @@ use oncue_core::time::Millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::listening::Listening;
+use super::active_clock::ActiveClock;
 use super::mailbox::Mailbox;
 use crate::contract::clock::Clock;
 use crate::contract::exchange::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
@@ -34,14 +34,14 @@ pub(super) enum Loss {
 }
 
 /// One seat's streams. Times are by [`Self::now`].
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub(crate) name: WorkerName,
     timeout: Millis,
     clock: Arc<dyn Clock>,
-    listening: Listening,
+    active_clock: ActiveClock,
     state: Mutex<State>,
     /// Held by whoever waits for room, so that tasks get it in turn.
-    turn: tokio::sync::Mutex<()>,
+    capacity_queue: tokio::sync::Mutex<()>,
     /// Bytes were written or acknowledged, a request came, or the line closed.
     traffic: Notify,
     /// The offer has changed, the last task has ended, or the line closed.
@@ -67,13 +67,13 @@ struct State {
     max_frame: u64,
 }
 
-impl Line {
+impl Connection {
     pub(crate) fn new(name: WorkerName, timeout: Millis, clock: Arc<dyn Clock>) -> Self {
         Self {
             name,
             timeout,
-            listening: Listening::new(Arc::clone(&clock), longest_hold(timeout)),
-            turn: tokio::sync::Mutex::default(),
+            active_clock: ActiveClock::new(Arc::clone(&clock), longest_hold(timeout)),
+            capacity_queue: tokio::sync::Mutex::default(),
             state: Mutex::new(State {
                 stream: Stream::default(),
                 seat: None,
@@ -94,25 +94,25 @@ impl Line {
     }
 
     /// Answers the future that looks after the seat until the worker is lost or has left.
-    pub(crate) fn take_seat(
+    pub(crate) fn attach(
         self: &Arc<Self>,
         seat: WorkerSeat,
         shared: Arc<ManagerState>,
     ) -> impl Future<Output = ()> + use<> {
-        let (line, seat) = (Arc::clone(self), Arc::new(seat));
+        let (connection, seat) = (Arc::clone(self), Arc::new(seat));
         self.state.lock().seat = Some(Arc::clone(&seat));
         async move {
-            let pass_orders = async {
+            let forward_commands = async {
                 loop {
                     seat.changed().await;
-                    line.room().await;
-                    line.send(&Down::Orders(seat.orders()));
+                    connection.wait_for_capacity().await;
+                    connection.send(&Down::Orders(seat.orders()));
                 }
             };
             tokio::select! {
                 biased;
-                () = line.watch(&shared) => {}
-                () = pass_orders => {}
+                () = connection.watch(&shared) => {}
+                () = forward_commands => {}
             }
         }
     }
@@ -153,7 +153,7 @@ impl Line {
         }
         drop(state);
         if let Err(violation) = taken {
-            self.expel(&violation);
+            self.evict(&violation);
         }
         self.traffic.notify_waiters();
     }
@@ -215,25 +215,25 @@ impl Line {
     }
 
     /// Resolves when the worker has taken most of what was sent.
-    pub(super) async fn room(&self) {
+    pub(super) async fn wait_for_capacity(&self) {
         let has_room = || (self.state.lock().stream.backlog() as u64 <= WINDOW_BYTES).then_some(());
-        let patience = Duration::from_millis(self.timeout);
-        let _turn = self.turn.lock().await;
+        let timeout = Duration::from_millis(self.timeout);
+        let _first_in_queue = self.capacity_queue.lock().await;
         let acknowledged = || self.state.lock().stream.acknowledged();
         let (mut before, mut since) = (acknowledged(), self.now());
-        let room = || self.clock.timeout(patience, until(&self.traffic, has_room));
+        let room = || self.clock.timeout(timeout, until(&self.traffic, has_room));
         while room().await.is_none() {
             if acknowledged() != before {
                 (before, since) = (acknowledged(), self.now());
             } else if self.now() - since >= self.grace() {
-                self.expel(&Violation("it does not take what it is sent"));
+                self.evict(&Violation("it does not take what it is sent"));
             }
         }
     }
 
     /// See [`Listening`].
     pub(super) fn now(&self) -> Millis {
-        self.listening.now()
+        self.active_clock.now()
     }
 
     /// When bytes last had to wait for the link.
@@ -279,12 +279,12 @@ impl Line {
     }
 
     /// Exchanges nothing more. Its tasks are given up only when their calls must have stopped.
-    pub(super) fn expel(&self, violation: &Violation) {
+    pub(super) fn evict(&self, violation: &Violation) {
         self.close(&mut self.state.lock(), violation.0, None);
     }
 
     /// The worker runs none of its tasks any more.
-    pub(crate) fn vacate(&self, why: &str) {
+    pub(crate) fn release(&self, why: &str) {
         // What had it expelled may be a message.
         let loss = if self.is_closed() {
             Loss::Silent
@@ -336,20 +336,20 @@ impl Line {
 /// A worker as the loop sees it.
 pub(crate) struct RemoteHost {
     pub(crate) entrance: Option<Arc<dyn Entrance>>,
-    pub(crate) line: Arc<Line>,
+    pub(crate) connection: Arc<Connection>,
     /// Where its tasks run on the owner's side.
     pub(crate) futures: Weak<FutureSet>,
 }
 
 impl TaskHost for RemoteHost {
     fn cut_off(&self, task: TaskId) {
-        if let Some(mailbox) = self.line.state.lock().tasks.get(&task) {
+        if let Some(mailbox) = self.connection.state.lock().tasks.get(&task) {
             mailbox.cut_off.notify_one();
         }
     }
 
     fn waiting(&self) -> BTreeSet<TaskId> {
-        self.line.state.lock().waiting.clone()
+        self.connection.state.lock().waiting.clone()
     }
 
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
@@ -357,20 +357,24 @@ impl TaskHost for RemoteHost {
             // Placement has held these names to the worker's token.
             let names = session.spec.attributes.grants.secrets.iter();
             let values =
-                names.map(|name| Ok((name.clone(), entrance.secret(&self.line.name, name)?)));
+                names.map(|name| Ok((name.clone(), entrance.secret(&self.connection.name, name)?)));
             session.hide(values.collect::<Result<_, String>>().map_err(StartError)?);
         }
-        let mut state = self.line.state.lock();
-        let Some(futures) = self.futures.upgrade().filter(|_| !self.line.is_closed()) else {
+        let mut state = self.connection.state.lock();
+        let Some(futures) = self
+            .futures
+            .upgrade()
+            .filter(|_| !self.connection.is_closed())
+        else {
             return Err(StartError(format!(
                 "worker \"{}\" has just gone; the start is tried again [start-failed]",
-                self.line.name
+                self.connection.name
             )));
         };
         let mailbox = Arc::new(Mailbox::new(session.byte_limit()));
         state.max_frame = state.max_frame.max(mailbox.max_bytes);
         state.tasks.insert(session.spec.id, Arc::clone(&mailbox));
-        futures.add(super::run(session, Arc::clone(&self.line), mailbox));
+        futures.add(super::run(session, Arc::clone(&self.connection), mailbox));
         Ok(())
     }
 }
