@@ -1,6 +1,7 @@
-//! What a task may use, and the record of what it was refused, without its secrets.
+//! Checks a task's grants on queues.
 //!
-//! Grants are checked here: a sandbox that translates calls faithfully cannot give a guest more.
+//! The checks are here and not in the sandbox, so a sandbox that only translates calls cannot give
+//! a guest more than it was granted.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::queues::QueueState;
 use crate::queues::homes::elsewhere;
 
 impl Task {
-    /// Records a refusal.
+    /// Records a missing grant, and returns the error for the guest.
     #[cold]
     pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
         self.refused(&format!("{verb} {queue}"));
@@ -23,7 +24,8 @@ impl Task {
         ))
     }
 
-    /// The state of a queue that the task may use so; a refusal is recorded.
+    /// Returns the state of a local queue if the operation is `granted`, and records a refusal if
+    /// not.
     fn granted(
         &self,
         verb: &str,
@@ -53,7 +55,7 @@ impl Task {
         self.granted("get", granted, queue)
     }
 
-    /// Any grant on a queue lets a handler ask for its depth.
+    /// Checks access to a queue's depth, for which any grant on the queue is enough.
     pub(super) fn may_count(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
         let grants = &self.spec.attributes.grants;
         let named = *queue == self.spec.queue

@@ -7,36 +7,37 @@ use oncue_core::rollout::Side;
 
 use crate::contract::task::{CallReport, Delivered};
 
-/// A handler as the message-style drain calls it: one message, one call. Implemented by the runtime
-/// (an instance of a component) and by scripted tests.
+/// A handler that is called once for each message. The runtime implements it with an instance of a
+/// component, and tests implement it with scripts.
 pub trait Handler: Send {
-    /// Calls the handler for one message, under all its limits, and says how that ended. After
-    /// anything but [`CallEnd::Ok`] the instance is not used again.
+    /// Calls the handler for one message under all its limits, and reports how the call ended.
+    /// After any end but `CallEnd::Ok` the instance is not used again.
     fn call(&mut self, message: &Arc<Delivered>) -> impl Future<Output = CallReport> + Send;
 
-    /// Asked before each call during a rollout: makes it a call of that version, with its whole
-    /// deadline. False if the handler does not have [`TaskSession::next_version`].
+    /// Selects the version for the next call during a rollout, and restarts the deadline. Returns
+    /// false if the handler does not have [`Task::next_version`](super::Task::next_version).
     fn choose(&mut self, side: Side) -> bool {
         side == Side::Current
     }
 
-    /// Resolves when a task that has emptied its queue has waited long enough for the next message:
-    /// some milliseconds. At once, where nothing is gained by waiting.
+    /// Resolves when a task that has emptied its queue should stop waiting for the next message,
+    /// usually after a few milliseconds. The default does not wait.
     fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// The drain holds no message and is about to take some. A handler on another machine says how
-    /// many it wants at once.
+    /// Notifies the handler that messages are about to be fetched. A handler on a worker returns
+    /// how many it wants at once.
     fn before_fetch(&mut self) -> Option<usize> {
         None
     }
 
-    /// How long the last call took, where that differs from how long the drain waited for it.
+    /// Returns how long the last call took, if that differs from how long the drain waited for it.
     fn last_call_time(&self) -> Option<Duration> {
         None
     }
 
-    /// The next call needs a new instance: this one may remember a call that does not count.
+    /// Makes the next call use a new instance, because this one may have state from a discarded
+    /// call.
     fn discard_instance(&mut self) {}
 }

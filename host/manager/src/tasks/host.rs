@@ -8,43 +8,45 @@ use oncue_core::trigger::TaskId;
 
 use super::session::TaskSession;
 
-/// Starts tasks. Never blocks: a task runs on the host's own workers.
+/// Runs tasks on its own threads. No method blocks.
 pub trait TaskHost: Send + Sync + 'static {
-    /// Tasks that run at the same time, at most; more of them take turns.
+    /// Returns how many tasks can execute in parallel. Further tasks share the threads.
     fn workers(&self) -> usize {
         usize::MAX
     }
 
-    /// Tasks that can be alive at a time, if there is a bound. Step 50 keeps to it, so a task must
-    /// have given up its instance when it finishes its session.
+    /// Returns how many tasks can exist at a time, if there is a limit. Trigger step 50 enforces
+    /// it, so a task must release its instance before it finishes its session.
     fn instances(&self) -> Option<u32> {
         None
     }
 
-    /// The tasks that need no processor at this moment: they wait for a timer, a reply or the disk.
+    /// Returns the tasks that need no processor now, because they wait for a timer, a reply or the
+    /// disk.
     fn waiting(&self) -> BTreeSet<TaskId> {
         BTreeSet::new()
     }
 
-    /// About how long it takes from a message that wakes the manager to the call of a handler in a
-    /// task that is started for it. A task that is done with the message sooner is left it.
+    /// Estimates the time from a message's arrival to the handler's call in a new task. A message
+    /// is left to a running task that would reach it sooner.
     fn begins_in(&self) -> Duration {
         Duration::from_micros(200)
     }
 
-    /// Ends a task now, undone and uncharged: the token of the worker that it runs on does not
-    /// cover it any more. May be said twice, and is never said to the host's own sandbox.
+    /// Ends a task now, because its worker's token no longer covers it. Its work is undone and no
+    /// failed attempt is counted. May be called twice, and is never called on the host's own
+    /// sandbox.
     fn cut_off(&self, _task: TaskId) {}
 
-    /// Step 64: initiates the task that `session` describes. The task lives until `session` is
-    /// finished; a host that drops it unfinished has lost the task, which is reported as such.
+    /// Starts the task that `session` describes (trigger step 64). The task lives until the session
+    /// is finished. A session that is dropped unfinished is reported as a lost task.
     ///
     /// # Errors
-    /// [`StartError`] when it cannot begin; the queue is then held with that reason.
+    /// [`StartError`] if the task cannot start. The queue is then held with that reason.
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError>;
 }
 
-/// A task could not be started, for a reason of the host's. No message is charged.
+/// The host could not start a task. This does not count as a failed attempt of any message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct StartError(pub String);

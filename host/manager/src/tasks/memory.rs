@@ -1,10 +1,10 @@
-//! What a task makes the host hold counts against its memory grant: the guest's own memory, what
-//! stands behind its handles, and the messages, puts and state writes of its open unit.
+//! Counts the host memory that a task uses against its `memory` grant: the guest's linear memory,
+//! the resources behind its handles, and the messages, puts and state writes of its open unit.
 //!
-//! A small guest may forward a body larger than itself, so a task may exceed its grant. The excess
-//! is borrowed from one reserve for the whole host. A task that finds the reserve taken by others
-//! is undone and tried again, uncharged. A lone borrower is never refused, so one of them always
-//! gets on; only the limits of one unit end it.
+//! A small guest may forward a body larger than itself, so a task may exceed its grant. It borrows
+//! the excess from a reserve that all tasks share. If other tasks have used up the reserve, the
+//! task is undone and repeated without counting an attempt. A sole borrower is never refused, so
+//! some task always makes progress, bounded only by the limits of one unit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,25 +14,25 @@ use super::open_unit::OpenUnit;
 use crate::contract::port::PortError;
 use crate::queues::ManagerState;
 
-/// Bytes that all tasks together may hold beyond their grants.
+/// The bytes that all tasks together may use beyond their grants.
 const RESERVE_BYTES: u64 = 256 << 20;
 
-/// Bytes of puts and state writes in one unit, unless the task's `memory` is larger. The messages
-/// that a unit has got, and what stands behind a guest's handles, have the same limit each.
+/// The most bytes of puts and state writes in one unit, unless the task's `memory` is larger. The
+/// same limit applies separately to a unit's input messages and to a guest's handles.
 const UNIT_BYTES: u64 = 256 << 20;
 
-/// A task borrows nothing for one part in so many of its grant: a guest that fills its memory can
-/// make small puts whatever others do.
+/// A task may exceed its grant by this fraction (one eighth) without borrowing, so that a guest
+/// with full memory can make small puts whatever other tasks do.
 const SPARE_PART: u64 = 8;
 
-/// A task's account. Only the task itself changes it.
+/// A task's use of memory. Only the task itself changes it.
 #[derive(Debug)]
 pub(super) struct MemoryAccount {
     /// The `memory` attribute of the task's process, in bytes.
     grant: u64,
-    /// Bytes in the sandbox, as last reported.
+    /// The bytes that the sandbox last reported.
     pub(super) sandbox: AtomicU64,
-    /// Its part of the reserve, in bytes.
+    /// The bytes that are borrowed from the reserve.
     borrowed: AtomicU64,
 }
 
@@ -45,12 +45,14 @@ impl MemoryAccount {
         }
     }
 
-    /// The limit in bytes of what one unit writes, of what it gets, and of what handles hold.
+    /// Returns the limit that applies to each of a unit's output, its input, and the guest's
+    /// handles.
     pub(super) fn byte_limit(&self) -> u64 {
         UNIT_BYTES.max(self.grant)
     }
 
-    /// Accounts for `more` bytes of puts or state that are about to join the unit.
+    /// Checks and accounts for `more` bytes of puts or state that are about to be added to the
+    /// unit.
     pub(super) fn admit_output(
         &self,
         shared: &ManagerState,
@@ -67,7 +69,7 @@ impl MemoryAccount {
         self.cover(shared, unit.bytes() + more)
     }
 
-    /// Borrows or returns so much that an open unit of that size is covered.
+    /// Borrows from the reserve, or returns to it, to cover an open unit of `unit_bytes`.
     pub(super) fn cover(&self, shared: &ManagerState, unit_bytes: u64) -> Result<(), PortError> {
         let grant = self.grant;
         let held = self.sandbox.load(Ordering::Relaxed) + unit_bytes;
@@ -96,7 +98,8 @@ impl MemoryAccount {
         Ok(())
     }
 
-    /// A unit has ended. What the task still needs it borrows again with its next call or report.
+    /// Returns everything to the reserve after a unit has ended. The task's next call or report
+    /// borrows again what it still needs.
     pub(super) fn return_borrowed(&self, shared: &ManagerState) {
         if self.borrowed.load(Ordering::Relaxed) > 0 {
             let mine = self.borrowed.swap(0, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! Notes in a task's record: what the sandbox did not have, where a handler sees only a default or
-//! a misleading error.
+//! Notes for a task's record: missing grants, and hints about features that the sandbox lacks. For
+//! those a handler sees only a default value or a misleading error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -9,16 +9,16 @@ use parking_lot::Mutex;
 use crate::contract::task::{Refusal, TaskSpec};
 use crate::observe::masking::{MIN_HIDDEN, Secrets};
 
-/// Different refusals kept in one task record.
+/// The most distinct refusals in one task record.
 const MAX_REFUSALS: usize = 32;
 
-/// Names of unset configuration values that one task notes.
+/// The most names of unset configuration values in one task record.
 const MAX_NAMES: usize = 16;
 
-/// The longest name that is noted, in bytes.
+/// The longest such name, in bytes.
 const MAX_NAME: usize = 128;
 
-/// How the languages' libraries report a file where no directory is open.
+/// How the languages' standard libraries report a file access in a sandbox without directories.
 const NO_FILE: [&str; 4] = [
     "No such file",
     "no such file",
@@ -26,10 +26,10 @@ const NO_FILE: [&str; 4] = [
     "pre-opened file",
 ];
 
-/// Values of `TZ` that ask for what a handler gets anyway.
+/// Values of `TZ` that mean UTC, which a handler gets anyway.
 const UTC: [&str; 5] = ["", "UTC", "UTC0", "Etc/UTC", "GMT"];
 
-/// What a task has run into so far.
+/// Events of a task that lead to hints.
 #[derive(Debug, Default)]
 pub(super) struct Noticed {
     pub(super) unset: BTreeSet<String>,
@@ -53,7 +53,7 @@ impl Notes {
         }
     }
 
-    /// The task's secrets: names and values.
+    /// Returns the names and values of the task's secrets.
     pub(super) fn secrets(&self) -> &[(String, String)] {
         self.secrets.get().map_or(&[], Vec::as_slice)
     }
@@ -90,7 +90,7 @@ impl Notes {
         }
     }
 
-    /// The notes for a record with this detail and log.
+    /// Returns the hints for a record with the given failure detail and log.
     pub(super) fn hints(&self, spec: &TaskSpec, detail: Option<&str>, log: &str) -> Vec<String> {
         let noticed = self.noticed.lock();
         let mut notes = Vec::new();

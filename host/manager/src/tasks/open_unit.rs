@@ -1,8 +1,7 @@
-//! The unit of work of one task while it is open: what was taken, put, read and written, with
-//! savepoints.
+//! The open unit of work of a task: the messages it took, its puts, and its state reads and writes,
+//! with savepoints.
 //!
-//! Pure bookkeeping under the session's lock; it talks to no store. [`super::settle`] turns it into
-//! a commit.
+//! This is only bookkeeping and never calls the store. `live::pipeline` turns it into a commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,24 +19,24 @@ use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 
-/// A taken message, and what was decided about it.
+/// A message that the unit has taken.
 #[derive(Clone, Debug)]
 pub(crate) struct TakenMessage {
     pub(crate) delivered: Arc<Delivered>,
-    /// What becomes of it; `None` while undecided.
+    /// What the commit does with the message. `None` releases it.
     pub(crate) disposition: Option<Disposition>,
-    /// Its slot in the in-flight file.
+    /// The message's slot in the in-flight file.
     pub(crate) in_flight: Option<u32>,
-    /// It answers a request of this unit.
+    /// Whether the message is the reply to a request of this unit.
     pub(crate) is_reply: bool,
-    /// Its call ended well: once the unit is durable it counts as committed.
+    /// Whether its call succeeded, so that it counts as committed once the unit is durable.
     pub(crate) is_done: bool,
-    /// The trace of its call, to be told once the unit is durable.
+    /// The trace of its call, which is emitted once the unit is durable.
     pub(crate) trace: Option<Box<CallTrace>>,
 }
 
 impl TakenMessage {
-    /// Where it is, for a release.
+    /// Returns the queue and sequence by which the store releases the message.
     pub(crate) fn place(&self) -> (QueueName, Sequence) {
         (
             self.delivered.queue.clone(),
@@ -46,28 +45,25 @@ impl TakenMessage {
     }
 }
 
-/// An open unit of work.
 #[derive(Debug)]
 pub(crate) struct OpenUnit {
-    /// Who holds the messages.
+    /// The owner that holds the messages in the store.
     pub(crate) owner: OwnerId,
-    /// Messages taken, in order.
     pub(crate) taken: Vec<TakenMessage>,
-    /// Puts, in order.
     pub(crate) puts: Vec<Put>,
-    /// Bytes of those puts' bodies and properties, and of `writes`.
+    /// Bytes of the bodies and properties of `puts`, and of `writes`.
     pub(crate) output_bytes: u64,
     /// Bytes of the taken messages that are in memory.
     pub(crate) input_bytes: u64,
-    /// Revisions seen, by state key.
+    /// The revision that was read of each state key.
     pub(crate) reads: BTreeMap<String, Option<Revision>>,
-    /// Values written, by state key; `None` deletes.
+    /// The value that was written to each state key. `None` deletes the key.
     pub(crate) writes: BTreeMap<String, Option<Bytes>>,
-    /// Hop count of a put: the highest hop got since the savepoint, plus one.
+    /// The highest hop count among the call's messages. A put gets one more.
     pub(crate) hop: u8,
-    /// The message that the handler works on: delivered to the call, or got last (trigger style).
+    /// The message that the handler is working on. In trigger style, the one that it got last.
     pub(crate) input: Option<MessageId>,
-    /// Requests made since that message was in flight.
+    /// The number of requests that were made for `input`.
     pub(crate) requests: u32,
     /// What the call has read, for the record of its failure.
     pub(crate) call_reads: CallReads,
@@ -75,7 +71,7 @@ pub(crate) struct OpenUnit {
     pub(crate) trace: Option<Box<CallTrace>>,
 }
 
-/// A point to go back to: everything after it can be undone alone.
+/// A position in a unit to which the unit can be rolled back.
 #[derive(Clone, Debug)]
 pub(crate) struct Savepoint {
     pub(crate) taken: usize,
@@ -86,7 +82,6 @@ pub(crate) struct Savepoint {
 }
 
 impl OpenUnit {
-    /// An empty unit.
     pub(crate) fn new(owner: OwnerId) -> Self {
         Self {
             owner,
@@ -104,7 +99,7 @@ impl OpenUnit {
         }
     }
 
-    /// Bytes that it keeps in memory.
+    /// Returns the bytes that the unit keeps in memory.
     pub(crate) fn bytes(&self) -> u64 {
         self.input_bytes + self.output_bytes
     }
@@ -115,7 +110,6 @@ impl OpenUnit {
         taken.find(|delivered| delivered.queue == *queue)
     }
 
-    /// Marks the present point.
     pub(crate) fn savepoint(&self) -> Savepoint {
         Savepoint {
             taken: self.taken.len(),
@@ -126,8 +120,8 @@ impl OpenUnit {
         }
     }
 
-    /// Undoes puts, writes and takes since `savepoint`; answers the messages taken since, for
-    /// release. Reads stay: what was done before may rest on them.
+    /// Undoes the puts, writes and gets since `savepoint`, and returns the messages to release.
+    /// Reads are kept, because the commit may still depend on them.
     #[must_use]
     pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
         if !canary("failed-call-keeps-puts") {
@@ -141,19 +135,19 @@ impl OpenUnit {
         self.taken.split_off(savepoint.taken.min(self.taken.len()))
     }
 
-    /// What was taken and put since `savepoint`.
+    /// Returns the messages taken and the puts made since `savepoint`.
     pub(crate) fn since(&self, savepoint: &Savepoint) -> (&[TakenMessage], &[Put]) {
         let taken = self.taken.get(savepoint.taken..).unwrap_or_default();
         let puts = self.puts.get(savepoint.puts..).unwrap_or_default();
         (taken, puts)
     }
 
-    /// Notes that a message was got.
+    /// Adds a message that was taken.
     pub(crate) fn got(&mut self, delivered: Arc<Delivered>, in_flight: Option<u32>) {
         self.hop = self.hop.max(delivered.message.header.hop_count);
         self.input_bytes += delivered.bytes_in_memory();
         if self.taken.is_empty() {
-            // One is the usual; a list begins with room for four else.
+            // Most units have one message, and `push` alone would allocate room for four.
             self.taken.reserve_exact(1);
         }
         self.taken.push(TakenMessage {
@@ -166,17 +160,16 @@ impl OpenUnit {
         });
     }
 
-    /// Adds a put.
     pub(crate) fn put(&mut self, put: Put) {
         if self.puts.is_empty() {
-            // As above; one takes some hundred bytes.
+            // Most units have one put, and each takes several hundred bytes.
             self.puts.reserve_exact(1);
         }
         self.output_bytes += put.body.len() as u64 + property_bytes(&put.header.properties);
         self.puts.push(put);
     }
 
-    /// Notes the answer to a request to `asked`.
+    /// Adds the reply to a request that was put to `asked`.
     pub(crate) fn got_reply(&mut self, asked: &QueueName, delivered: Arc<Delivered>) {
         self.call_reads
             .replies
@@ -187,7 +180,7 @@ impl OpenUnit {
         }
     }
 
-    /// Decides about one message; `None` gives it back as it was.
+    /// Sets the disposition of one message. `None` releases it unchanged.
     pub(crate) fn decide(&mut self, delivered: &Delivered, disposition: Option<Disposition>) {
         let id = delivered.message.header.id;
         if let Some(taken) = self
@@ -208,7 +201,7 @@ impl OpenUnit {
         }
     }
 
-    /// Decides about every message that has no decision yet: all of them are done.
+    /// Marks all messages as done, and gives `disposition` to those that have none.
     pub(crate) fn settle_rest(&mut self, disposition: &Disposition) {
         for taken in &mut self.taken {
             taken.disposition.get_or_insert_with(|| disposition.clone());
@@ -216,10 +209,10 @@ impl OpenUnit {
         }
     }
 
-    /// True when its `count` calls did nothing but handle their messages and put others: what
-    /// follows it then sees the same whether or not it is durable yet. A suspect's unit is awaited,
-    /// so that a crash finds one of them in flight; one that put under a key, so that the next unit
-    /// meets it.
+    /// Returns whether the unit's `count` calls only handled their messages and put others, so that
+    /// the next unit may begin before this one is durable. A unit with a suspect does not qualify,
+    /// so that a crash finds only one suspect in flight. Nor does a put with an idempotency key,
+    /// which the next unit must see.
     pub(crate) fn can_be_pipelined(&self, count: usize) -> bool {
         let is_suspect =
             |taken: &TakenMessage| taken.delivered.message.attempts.interrupted_count > 0;
@@ -233,8 +226,8 @@ impl OpenUnit {
             && self.puts.iter().all(|put| put.key.is_none())
     }
 
-    /// The unit as a commit asks for it. Puts, reads and writes are moved out; messages that have
-    /// no decision are not in it.
+    /// Builds the unit to commit, moving the puts, reads and writes out. Messages without a
+    /// disposition are left out.
     #[must_use]
     pub(crate) fn to_commit(&mut self, namespace: &str) -> Unit {
         let mut settles = Vec::with_capacity(self.taken.len());

@@ -1,7 +1,6 @@
-//! What a running task has done so far; its record is made from this.
+//! The progress of a running task, from which its record is made, and the outcomes of calls.
 //!
-//! Records of failed tasks are durable too: they are written with the failure's own commit
-//! ([`super::settle`]), so they cost no sync.
+//! The record of a failed task is written by the failure's own commit, so it needs no extra sync.
 
 use std::collections::HashSet;
 
@@ -16,31 +15,31 @@ use crate::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
 use crate::observe::stored_recordings::StoredRecordings;
 use crate::queues::event::TaskEnd;
 
-/// Message outcomes kept one by one in a record; later ones are only counted.
+/// The most message outcomes that a record lists. Later ones are only counted.
 pub(crate) const MAX_MESSAGE_OUTCOMES: usize = 32;
 
-/// Queues of a task's puts that are counted one by one; puts to others are counted nowhere.
+/// The most queues for which a record counts puts. Puts to further queues are not counted.
 pub(crate) const MAX_PUT_QUEUES: usize = 32;
 
-/// Messages that a task remembers having had, to tell fresh ones.
+/// The most messages that a task remembers, to tell whether it gets one for the first time.
 const MAX_SEEN: usize = 65_536;
 
-/// What a task has done so far. Lives in the session.
+/// What a task has done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Messages settled well.
+    /// The number of messages that were handled successfully and committed.
     pub(crate) committed: u64,
-    /// Messages that failed.
+    /// The number of failed attempts.
     pub(crate) failed: u64,
-    /// A message left the counted set durably.
+    /// Whether a durable commit has settled at least one message.
     pub(crate) has_progressed: bool,
-    /// State conflicts in a row.
+    /// Consecutive state conflicts.
     pub(crate) conflicts: u32,
-    /// The last thing that went wrong.
+    /// The outcome of the latest failure.
     pub(crate) outcome: Option<Outcome>,
-    /// It is not yet in a durable record.
+    /// Whether that failure is not yet in a durable record.
     pub(crate) unrecorded: bool,
-    /// The end of what the failed call wrote to its log.
+    /// The end of the failed call's log.
     pub(crate) log_tail: String,
     /// Recordings that are stored with the record.
     pub(crate) recordings: StoredRecordings,
@@ -48,14 +47,14 @@ pub(crate) struct Progress {
     pub(super) detail: Option<String>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
-    /// What is said of messages once they are committed.
+    /// Details for the record's entries of messages that are later committed.
     remarks: Vec<(MessageId, String)>,
     puts: Vec<PutCount>,
     had: HashSet<Sequence>,
 }
 
 impl Progress {
-    /// Notes that the task has a message; true when it had not had it before.
+    /// Records that the task got a message. Returns true if it had not got it before.
     pub(crate) fn seen(&mut self, id: MessageId) -> bool {
         if self.had.len() >= MAX_SEEN {
             self.had.clear();
@@ -63,7 +62,7 @@ impl Progress {
         self.had.insert(id.sequence)
     }
 
-    /// Notes how a message ended.
+    /// Records the outcome of a message.
     pub(crate) fn note(&mut self, id: MessageId, outcome: Outcome, detail: Option<String>) {
         if outcome == Outcome::Committed {
             self.committed += 1;
@@ -79,7 +78,7 @@ impl Progress {
         }
     }
 
-    /// Notes what the record says of a message if it is committed.
+    /// Sets the detail that the record shows for a message if it is committed.
     pub(super) fn remark(&mut self, id: MessageId, text: impl FnOnce() -> String) {
         if self.remarks.len() < MAX_MESSAGE_OUTCOMES {
             self.remarks.push((id, text()));
@@ -96,15 +95,15 @@ impl Progress {
         messages
     }
 
-    /// Notes puts that were committed.
+    /// Counts committed puts.
     pub(crate) fn put(&mut self, puts: &[PutCount]) {
         for put in puts {
             add(&mut self.puts, &put.queue, put.messages);
         }
     }
 
-    /// Notes that something went wrong: the latest is the task's outcome, but a deferral does not
-    /// hide a failure.
+    /// Records a failure. The latest one is the task's outcome, except that a deferral does not
+    /// replace a failure.
     pub(crate) fn fail(
         &mut self,
         id: Option<MessageId>,
@@ -124,7 +123,7 @@ impl Progress {
         self.backtrace = backtrace;
     }
 
-    /// The record as far as it goes, without the end.
+    /// Returns the task's record so far, without its end.
     pub(crate) fn record(&self, spec: &TaskSpec, started: Timestamp) -> TaskRecord {
         TaskRecord {
             id: spec.id,
@@ -150,7 +149,7 @@ impl Progress {
     }
 }
 
-/// The puts of a unit, by queue.
+/// Counts puts by queue.
 pub(crate) fn count_puts(puts: &[Put]) -> Vec<PutCount> {
     let mut counts: Vec<PutCount> = Vec::new();
     for put in puts {
@@ -169,7 +168,7 @@ fn add(counts: &mut Vec<PutCount>, queue: &QueueName, messages: u64) {
 }
 
 impl TaskEnd {
-    /// The end of a task; `tried` when it has looked for a message at least once.
+    /// Builds the event for a task's end. `tried` says whether it tried to get a message.
     pub(crate) fn new(
         spec: &TaskSpec,
         started: Timestamp,
@@ -199,7 +198,7 @@ impl TaskEnd {
     }
 }
 
-/// True when the guest is to blame.
+/// Returns whether the guest caused the failure, rather than the host.
 pub(crate) fn is_guest_fault(end: &CallEnd) -> bool {
     match end {
         CallEnd::Ok | CallEnd::HostFailed(_) => false,
@@ -208,7 +207,6 @@ pub(crate) fn is_guest_fault(end: &CallEnd) -> bool {
     }
 }
 
-/// The outcome of a call's end.
 pub(crate) fn outcome(end: &CallEnd) -> Outcome {
     match end {
         CallEnd::Ok => Outcome::Committed,
@@ -220,7 +218,7 @@ pub(crate) fn outcome(end: &CallEnd) -> Outcome {
     }
 }
 
-/// A call's end in a sentence.
+/// Returns the text that describes a call's end in a record.
 pub(crate) fn detail(end: &CallEnd) -> String {
     match end {
         CallEnd::Ok => String::new(),

@@ -1,8 +1,8 @@
-//! Puts of a handler: granted, bounded, counted into its unit of work, and dead letters past the
-//! hop limit.
+//! A handler's puts: checks grants and limits, adds the put to the unit of work, and makes a dead
+//! letter of a put that is past the hop limit.
 //!
-//! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and
-//! applications alike.
+//! The options of a put are validated in [`crate::contract::put`], for handlers and applications
+//! alike.
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
@@ -22,17 +22,18 @@ use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::route::Route;
 
-/// Where an output goes, and how much of it.
+/// The queue that receives a handler's output, and its size limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutputRoom {
     pub queue: QueueName,
-    /// The longest body that it takes, in bytes.
+    /// The longest body that the queue accepts, in bytes.
     pub most: u64,
 }
 
 impl Task {
-    /// Puts need a grant, to the task's own queue too. Only the definition's `output` needs none,
-    /// and a manager's own reply queue while a message that wants its answer there is in flight.
+    /// Checks the grant for a put, and returns its route. Even the task's own queue needs a grant.
+    /// The exceptions are the definition's `output`, and a manager's reply queue if a message of
+    /// the unit names it as its reply-to.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
@@ -51,7 +52,7 @@ impl Task {
             .map_err(|error| PortError::UnknownQueue(error.message))
     }
 
-    /// Checks a put and adds it to the open unit; answers its id.
+    /// Checks a put, adds it to the open unit, and returns its id.
     pub(super) fn add_put(
         &self,
         route: &Route,
@@ -76,7 +77,7 @@ impl Task {
             .filter(|put| put.queue == queue_state.name)
             .count() as u64;
         let depth = queue_state.depth() + own;
-        // A repeat needs no room, and the queue may have been altered since the first put.
+        // A repeated put needs no room, and must succeed even if the queue was altered since.
         if (request.options.idempotency_key.as_ref()).is_some_and(|key| key.len() <= MAX_TEXT)
             && (depth >= attributes.max_depth || is_refused_by(&request, attributes))
             && let Some(key) = key_for(&request, attributes.idempotency_window, self.shared.now())
@@ -98,8 +99,8 @@ impl Task {
         }
         let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
-            // The depth above is without what other tasks and this one have under way: the store
-            // has the last word. A dead letter past the hop limit is always taken.
+            // The depth above lacks the puts of submitted units, so the store checks it again. A
+            // dead letter past the hop limit is always accepted.
             put.max_depth = Some(attributes.max_depth);
         }
         if let Some(key) = &put.key
@@ -115,7 +116,7 @@ impl Task {
         Ok(id)
     }
 
-    /// Builds a put of the unit's, with its place in the trace where that is recorded.
+    /// Builds a put for the unit, and its send span if the trace is sampled.
     pub(crate) fn build_put(
         &self,
         unit: &OpenUnit,
@@ -216,7 +217,7 @@ impl Task {
         }
     }
 
-    /// What a put's idempotency key already stands for, in this unit or in the store.
+    /// Returns the message that already has this idempotency key, in the unit or in the store.
     fn known_key(
         &self,
         unit: &OpenUnit,
@@ -259,7 +260,7 @@ impl Task {
         })
     }
 
-    /// Whether [`Self::put_output`] would put to where the message wants its reply.
+    /// Returns whether the handler's output goes to the message's reply-to queue.
     #[must_use]
     pub fn output_is_reply(&self, message: &Delivered) -> bool {
         let reply_to = &message.message.header.reply_to;
@@ -295,7 +296,7 @@ impl Task {
     ) -> PutRequest {
         let header = &message.message.header;
         let now = message.skew.to_wall(self.shared.now());
-        // The copy has another id, and the waiting request is found by the original's.
+        // The copy gets a new id, but the waiting request is matched by the original's id.
         let is_awaited = header.reply_to.as_ref().is_some_and(is_reply_queue);
         let options = PutOptions {
             correlation_id: match is_awaited {
@@ -340,14 +341,14 @@ fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
         && expires.since(message.message.header.put_time) >= REPLY_LIFETIME - CLOCK_TOLERANCE
 }
 
-/// What an answer to a message carries as its correlation id.
+/// Returns the correlation id for a reply to the message.
 #[must_use]
 pub fn correlation(header: &Header) -> String {
     let own = header.correlation_id.clone();
     own.unwrap_or_else(|| header.id.to_string())
 }
 
-/// Whether a queue takes a body of that size.
+/// Checks that a queue accepts puts, and a body of this size.
 pub(crate) fn check_accepts(
     route: &Route,
     attributes: &QueueAttributes,

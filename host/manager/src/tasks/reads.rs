@@ -1,8 +1,8 @@
-//! What a call has read, as it read it: kept while its unit of work is open, for the record of a
-//! failure ([`super::failures`]). A unit that commits drops it.
+//! The values that a call has read, kept for the record in case it fails. They are dropped when its
+//! unit commits.
 //!
-//! It must cost the good path next to nothing: a value is shared with what the guest got, never
-//! copied, and past [`MAX_BYTES`] only its length is noted. Pure bookkeeping; it talks to no store.
+//! This must cost a successful call almost nothing. Values are shared with the guest and never
+//! copied, and beyond [`MAX_BYTES`] only their lengths are kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,38 +12,39 @@ use oncue_core::names::QueueName;
 
 use crate::contract::task::Delivered;
 
-/// Bytes of state values that are held for one call; of later values only the length is noted.
+/// The most bytes of state values that are kept for one call.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
 
-/// One look at a state key.
+/// The result of reading a state key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyRead {
-    /// The value; `None` when the key was absent.
+    /// The value, or `None` if the key was absent.
     Value(Option<Bytes>),
-    /// A value of so many bytes, too many to be held.
+    /// The length of a value that was too long to keep.
     Long(usize),
-    /// The call wrote the key before it looked: what it sees there is its own.
+    /// The call wrote the key before reading it, so the value is not an input.
     Own,
 }
 
 /// What one call has read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallReads {
-    /// The first look at each key.
+    /// The first read of each key.
     pub(crate) state: BTreeMap<String, KeyRead>,
-    /// Answers to requests, with the queue that was asked.
+    /// The replies to its requests, each with the queue to which the request was put.
     pub(crate) replies: Vec<(QueueName, Arc<Delivered>)>,
-    /// It listed the keys of its state.
+    /// Whether the call listed state keys.
     pub(crate) listed_keys: bool,
-    /// It browsed a queue or asked for a depth.
+    /// Whether the call browsed a queue or read a depth.
     pub(crate) browsed: bool,
     bytes: usize,
-    /// Other calls wrote in this unit before: what is in its writes may be theirs.
+    /// Whether earlier calls of the batch have written state, so that the unit's writes may be
+    /// theirs.
     is_later: bool,
 }
 
 impl CallReads {
-    /// Of a call that has read nothing; `is_later` when its unit has writes of earlier calls.
+    /// Creates an empty record. `is_later` says whether the unit has writes of earlier calls.
     pub(crate) fn new(is_later: bool) -> Self {
         Self {
             is_later,
@@ -51,7 +52,7 @@ impl CallReads {
         }
     }
 
-    /// Notes a look at a key that the unit has not written.
+    /// Records a read of a key that the unit has not written.
     pub(crate) fn record_read(&mut self, key: &str, value: Option<&Bytes>) {
         if self.state.contains_key(key) {
             return;
@@ -66,20 +67,21 @@ impl CallReads {
         self.state.insert(key.to_owned(), read);
     }
 
-    /// Whether a key that the unit has written is an earlier call's, and new to this one.
+    /// Returns whether a key in the unit's writes was written by an earlier call, and this call has
+    /// not used it yet.
     pub(crate) fn is_inherited(&self, key: &str) -> bool {
         self.is_later && !self.state.contains_key(key)
     }
 
-    /// Notes a look at a key that the unit has written: by this call, or by one before.
+    /// Records a read of a key that this call or an earlier call of the unit has written.
     pub(crate) fn record_read_of_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {
             self.record_read(key, value);
         }
     }
 
-    /// Notes that the call wrote a key. Of a unit's only call it need not be noted: it looks at
-    /// what it wrote through [`Self::looked_at_written`].
+    /// Records that the call wrote a key. This is needed only after earlier calls have written,
+    /// because otherwise every write in the unit is the call's own.
     pub(crate) fn record_write(&mut self, key: &str) {
         if self.is_later && !self.state.contains_key(key) {
             self.state.insert(key.to_owned(), KeyRead::Own);
@@ -110,7 +112,7 @@ mod tests {
         seen.record_read("a", value("1").as_ref());
         seen.record_read("a", value("2").as_ref());
         seen.record_read("b", None);
-        // The unit's only call: what it finds written is its own.
+        // This is the unit's only call, so every write in the unit is its own.
         seen.record_write("c");
         seen.record_read_of_written("c", value("3").as_ref());
         check(

@@ -1,5 +1,5 @@
-//! The inputs of the running call. Nobody knows yet whether it will fail, so this must be cheap:
-//! messages and values are shared, nothing is encoded, and the buffers serve the next call.
+//! Records the inputs of the running call, in case it fails. Most calls succeed, so this must be
+//! cheap: messages and values are shared, nothing is encoded, and buffers are reused.
 
 use bytes::Bytes;
 use oncue_core::definition::Recordings;
@@ -11,22 +11,22 @@ use crate::contract::recording::{
     Answer, Blob, BodyEnd, Call, Entry, GuestClock, HttpResponse, Readings,
 };
 
-/// Bytes of calls and answers.
+/// The most bytes of calls and results in one recording.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 
-/// What an entry, a message or a piece of a response counts beside its content, in bytes.
+/// Estimated bytes of an entry, a message or a part of a response, without its content.
 const OVERHEAD: usize = 128;
 
 /// The longest message body in a recording, in bytes. A longer one is read from its queue later.
 pub(super) const MAX_BODY: u64 = 32 << 10;
 
-/// Readings of each clock.
+/// The most readings of each clock in one recording.
 const MAX_READINGS: usize = 4096;
 
-/// Random bytes.
+/// The most random bytes in one recording.
 const MAX_RANDOM: usize = 32 << 10;
 
-/// The place of a call whose answer is still to come.
+/// Identifies a recorded call whose result will be added later.
 #[derive(Clone, Copy, Debug)]
 pub struct Slot {
     generation: u64,
@@ -36,19 +36,19 @@ pub struct Slot {
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     is_on: bool,
-    /// Apart from the rest, so that a handler that makes one put allocates nothing.
+    /// Stored inline, so that a handler that makes one put causes no allocation.
     first: Option<Entry>,
     rest: Vec<Entry>,
     pub(super) clocks: Readings,
     pub(super) random: Vec<u8>,
     bytes: usize,
-    /// Counts restarts: a response may arrive after the call that asked for it.
+    /// Counts restarts, because an HTTP response may arrive after its handler call has ended.
     generation: u64,
-    /// It has a message whose body is gone once its unit commits.
+    /// Whether a recorded message has a body that cannot be read once its unit commits.
     needs_store: bool,
-    /// Something did not fit.
+    /// Whether an input was dropped for lack of room.
     pub(super) is_cut: bool,
-    /// The instance did work before the first entry.
+    /// Whether the instance did work before the first entry.
     pub(super) is_reused: bool,
 }
 
@@ -60,7 +60,7 @@ impl Recorder {
         }
     }
 
-    /// Forgets everything: another call begins.
+    /// Clears the recorder for the next call.
     pub(crate) fn restart(&mut self) {
         self.first = None;
         self.rest.clear();
@@ -73,8 +73,8 @@ impl Recorder {
         (self.needs_store, self.is_cut, self.is_reused) = (false, false, false);
     }
 
-    /// A unit of a trigger-style call has ended. Earlier units are kept, since they made the
-    /// instance what it is, for as long as they leave the next one half of the room.
+    /// Handles the end of a unit in a trigger-style call. Earlier units shaped the instance's
+    /// state, so they are kept as long as half of the room remains for the next unit.
     pub(super) fn unit_ended(&mut self) {
         let Readings {
             wall,
@@ -95,12 +95,12 @@ impl Recorder {
         self.first.iter().chain(&self.rest)
     }
 
-    /// How many calls it has.
+    /// Returns the number of recorded calls.
     pub(crate) fn count(&self) -> usize {
         usize::from(self.first.is_some()) + self.rest.len()
     }
 
-    /// Empties a worker's recorder, which has only what the sandbox got by itself.
+    /// Takes the inputs from a worker's recorder, which has only clocks, random bytes and HTTP.
     pub(crate) fn take_inputs(&mut self) -> Inputs {
         let inputs = Inputs {
             requests: self.entries().cloned().collect(),
@@ -113,7 +113,8 @@ impl Recorder {
         inputs
     }
 
-    /// Adds those at the owner. `places` says for each request how many of its calls came before.
+    /// Merges a worker's inputs into the owner's recorder. For each HTTP request, `places` has the
+    /// number of the owner's recorded calls that preceded it.
     pub(crate) fn merge(&mut self, mut inputs: Inputs, places: &[usize]) {
         let mut all: Vec<_> = self
             .first
@@ -155,7 +156,7 @@ impl Recorder {
         self.is_reused |= inputs.is_reused;
     }
 
-    /// Takes so many bytes of the room, if they are left.
+    /// Reserves `bytes` of the recording's limit. Returns false if they do not fit.
     fn reserve(&mut self, bytes: usize) -> bool {
         let fits = bytes <= MAX_BYTES - self.bytes;
         self.bytes += if fits { bytes } else { 0 };
@@ -197,7 +198,7 @@ impl Recorder {
         entry.map(|entry| &mut entry.answer)
     }
 
-    /// Notes more of a response's body. After false nothing more of it may be noted.
+    /// Records the next part of a response's body. Returns false if no more may be recorded.
     pub(super) fn add_body(
         &mut self,
         slot: Slot,
@@ -213,7 +214,7 @@ impl Recorder {
         };
         response.end = if fits { end } else { BodyEnd::Unknown };
         if let Some((after, bytes)) = piece.filter(|_| fits) {
-            // A copy, because a piece keeps the connection's whole buffer alive.
+            // Copied, because the slice would keep the connection's whole buffer alive.
             response
                 .body
                 .push((after, Blob(Bytes::copy_from_slice(bytes))));
@@ -273,7 +274,7 @@ fn answer_bytes(answer: &Answer) -> usize {
         Answer::Refused(error) => return error.to_string().len(),
         _ => return 0,
     };
-    // A long body is the open unit's to account for: it is not held beyond that unit.
+    // A long body is accounted for by the open unit, and is not kept beyond that unit.
     let bytes = messages.iter().map(|message| {
         let message = &message.0.message;
         let body = Some(message.body.len()).filter(|size| *size <= MAX_BODY);

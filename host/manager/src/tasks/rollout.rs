@@ -12,17 +12,18 @@ pub(crate) struct Rollout {
     pub(crate) standing: Mutex<Standing>,
 }
 
-/// What changes of a rollout.
+/// The mutable state of a rollout.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
     pub(crate) policy: Policy,
     pub(crate) tally: Tally,
-    /// Why it is taken back. Set by the task that finds out, so that it gets no further message.
+    /// Why the next version is rolled back. The task that detects it sets this, so that the version
+    /// gets no further message.
     pub(crate) taken_back: Option<String>,
 }
 
 impl Standing {
-    /// Percent of the messages that the next version gets now.
+    /// Returns the percentage of messages that the next version gets now.
     pub(crate) fn share(&self) -> u8 {
         if self.taken_back.is_some() {
             0
@@ -31,7 +32,7 @@ impl Standing {
         }
     }
 
-    /// The verdict; one to take back is final.
+    /// Returns the verdict. A verdict to roll back is final.
     pub(crate) fn judge(&mut self) -> Verdict {
         if let Some(reason) = &self.taken_back {
             return Verdict::TakeBack(reason.clone());

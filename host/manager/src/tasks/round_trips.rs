@@ -1,5 +1,5 @@
-//! How long a guest on a worker has waited for the owner, beyond what it chose to. The sandbox
-//! leaves that out of `deadline`.
+//! Measures how long a guest on a worker has waited for the owner, beyond the waits that it asked
+//! for. The sandbox does not count that time against `deadline`.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::contract::clock::Clock;
 
-/// The waits of one message or unit.
+/// The waits during one message or unit.
 #[derive(Debug)]
 pub struct RoundTrips {
     clock: Arc<dyn Clock>,
@@ -18,7 +18,7 @@ pub struct RoundTrips {
 #[derive(Debug, Default)]
 struct Waits {
     ended: Millis,
-    /// From when on the open one counts, by `Clock::ran`.
+    /// The time, by `Clock::ran`, from which the current wait counts.
     due: Option<Millis>,
 }
 
@@ -31,12 +31,12 @@ impl RoundTrips {
         }
     }
 
-    /// A question leaves, for whose answer the guest chose to wait so long.
+    /// Begins a wait. The guest asked to wait for `chosen` milliseconds, which do not count.
     pub fn begin(&self, chosen: Millis) {
         self.waits.lock().due = Some(self.clock.ran() + chosen);
     }
 
-    /// The wait is over; answers what counts of it.
+    /// Ends the current wait, and returns the part of it that counts.
     pub fn end(&self) -> Millis {
         let mut waits = self.waits.lock();
         let delay = self.since(waits.due.take());
@@ -44,14 +44,14 @@ impl RoundTrips {
         delay
     }
 
-    /// All of them, with the one that is open.
+    /// Returns the total of all waits, including the current one.
     #[must_use]
     pub fn millis(&self) -> Millis {
         let waits = self.waits.lock();
         waits.ended + self.since(waits.due)
     }
 
-    /// A new message or unit begins.
+    /// Resets the total for a new message or unit.
     pub fn reset(&self) {
         *self.waits.lock() = Waits::default();
     }

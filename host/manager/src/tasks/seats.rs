@@ -1,4 +1,5 @@
-//! Seats: where whoever speaks with a worker meets the loop. Neither waits for the other.
+//! The registry of connected workers. Connections update it and the loop reads it, and neither
+//! waits for the other.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,16 +16,16 @@ use crate::contract::error::ApiError;
 use crate::contract::worker::{MAX_WORKERS, Offer, Orders, WorkerRights};
 use crate::queues::ManagerState;
 
-/// A seat that the loop has not seen yet, and who runs its tasks.
+/// A worker session that the loop has not seen yet, and the host that runs its tasks.
 type Arrival = (Arc<Seat>, Arc<dyn TaskHost>);
 
-/// The seats of one manager.
+/// The worker sessions of one manager.
 #[derive(Default)]
 pub(crate) struct Seats {
     list: Mutex<SeatList>,
-    /// The loop's list of drained machines, for others to follow.
+    /// The names of the drained machines, which the loop publishes.
     pub(crate) drained: watch::Sender<BTreeSet<String>>,
-    /// A worker came, went or changed its terms since the loop looked.
+    /// Whether a worker has joined, left or changed its terms since the loop last checked.
     has_news: Arc<AtomicBool>,
 }
 
@@ -36,7 +37,7 @@ struct SeatList {
 }
 
 impl Seats {
-    /// See [`crate::Handle::seat_worker`].
+    /// Registers a worker that has joined.
     pub(crate) fn seat(
         &self,
         shared: &Arc<ManagerState>,
@@ -93,7 +94,7 @@ impl Seats {
         self.has_news.load(Ordering::SeqCst)
     }
 
-    /// The new seats. The loop looks at all others afterwards.
+    /// Takes the new sessions. The loop checks the existing ones for changes afterwards.
     pub(crate) fn take_news(&self) -> Vec<Arrival> {
         self.has_news.store(false, Ordering::SeqCst);
         std::mem::take(&mut self.list.lock().arrivals)
@@ -106,7 +107,8 @@ fn checked(offer: Offer) -> Result<Offer, ApiError> {
         .map_err(|fault| ApiError::new(Code::InvalidWorker, fault))
 }
 
-/// A worker's place at a manager. Tasks are placed on it until it is closed or dropped.
+/// A worker's registration with a manager. Tasks are placed on the worker until this is closed or
+/// dropped.
 pub struct WorkerSeat {
     seat: Arc<Seat>,
     shared: Arc<ManagerState>,
@@ -114,11 +116,11 @@ pub struct WorkerSeat {
 }
 
 impl WorkerSeat {
-    /// Takes what the worker and its token say now. Tasks that the rights do not cover any more
-    /// are [cut off](TaskHost::cut_off). The loop is woken only by a difference.
+    /// Updates the worker's offer and its token's rights, and wakes the loop if they changed. Tasks
+    /// that the rights no longer cover are [cut off](TaskHost::cut_off).
     ///
     /// # Errors
-    /// `invalid-worker`. The rights are taken all the same.
+    /// `invalid-worker` for an invalid offer. The rights are updated even then.
     pub fn update(&self, offer: Offer, rights: WorkerRights) -> Result<(), ApiError> {
         let name = self.seat.name.clone();
         let offer = checked(Offer { name, ..offer }).inspect_err(|_| self.set_rights(&rights))?;
@@ -126,7 +128,7 @@ impl WorkerSeat {
         Ok(())
     }
 
-    /// [`Self::update`] with the offer as it was.
+    /// Updates only the rights.
     pub fn set_rights(&self, rights: &WorkerRights) {
         let terms = self.seat.terms.load();
         if terms.rights != *rights {
@@ -142,20 +144,20 @@ impl WorkerSeat {
         }
     }
 
-    /// What the manager wants of the worker now.
+    /// Returns the manager's current commands for the worker, and marks them as read.
     #[must_use]
     pub fn orders(&self) -> Orders {
         self.seat.has_unread_orders.store(false, Ordering::SeqCst);
         Orders::clone(&self.seat.orders.load())
     }
 
-    /// Whether there are orders that [`Self::orders`] has not answered yet.
+    /// Returns whether the commands have changed since [`Self::orders`] was last called.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         self.seat.has_unread_orders.load(Ordering::SeqCst)
     }
 
-    /// Resolves as soon as there are such orders. Any number may wait, and give up.
+    /// Waits until the commands have changed. Any number of callers may wait, and may cancel.
     pub async fn changed(&self) {
         let woken = self.seat.new_orders.notified();
         if !self.has_changed() {
@@ -163,7 +165,7 @@ impl WorkerSeat {
         }
     }
 
-    /// Counts an exchange: the worker was heard now.
+    /// Counts an exchange, and records that the worker is alive.
     pub fn count_exchange(&self) {
         self.seat.exchanges.fetch_add(1, Ordering::Relaxed);
         let now = self.shared.now();
@@ -175,8 +177,9 @@ impl WorkerSeat {
         self.seat.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// The worker is gone, and `why` says so to people: "it was silent for 10s". Its name is free
-    /// at once. The caller ends its tasks afterwards; their queues are then not backed off.
+    /// Unregisters the worker, which frees its name at once. `why` is shown to operators, for
+    /// example "it was silent for 10s". End its tasks only afterwards, so that their queues are not
+    /// backed off.
     pub fn close(&self, why: &str) {
         if self.seat.closed.set(why.to_owned()).is_ok() {
             self.tell_loop();

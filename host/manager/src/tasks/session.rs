@@ -144,12 +144,13 @@ impl TaskSession {
         }
     }
 
-    /// Resolves when the host cuts running tasks off: the guest is ended, nothing is charged.
+    /// Resolves when the guest must be ended because the host is stopping. No failed attempt is
+    /// counted.
     pub async fn stopped(&self) {
         dispatch!(self, stopped().await);
     }
 
-    /// Gets a message under syncpoint.
+    /// Gets a message within the unit of work.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -157,7 +158,7 @@ impl TaskSession {
         dispatch!(self, get(options).await)
     }
 
-    /// Looks at committed messages.
+    /// Returns a page of committed messages without taking them.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -170,7 +171,7 @@ impl TaskSession {
         dispatch!(self, browse(queue, cursor, max).await)
     }
 
-    /// Committed messages on a queue.
+    /// Returns the number of committed messages on a queue.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -190,21 +191,21 @@ impl TaskSession {
         dispatch!(self, request(request, wait).await)
     }
 
-    /// The handler commits its unit of work and begins another.
+    /// Commits the unit of work and begins another.
     ///
     /// # Errors
-    /// [`PortError::Conflict`] when a state key changed meanwhile: the unit is undone, uncharged.
-    /// Another error when the store does not write; then too the unit is undone.
+    /// [`PortError::Conflict`] if a state key has changed meanwhile, or another error if the store
+    /// refuses the commit. The unit is undone in either case.
     pub async fn commit(&self) -> Result<(), PortError> {
         dispatch!(self, commit().await)
     }
 
-    /// The handler undoes its unit of work and begins another: a failed unit, with blame.
+    /// Backs out the unit of work as a failed attempt, and begins another.
     pub async fn backout(&self) {
         dispatch!(self, backout().await);
     }
 
-    /// Reads a part of a body; less at its end.
+    /// Reads up to `length` bytes of a body, starting at `offset`.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -217,8 +218,7 @@ impl TaskSession {
         dispatch!(self, read_body(message, offset, length))
     }
 
-    /// Puts a message as part of the unit of work; answers its id. It becomes visible with the
-    /// commit.
+    /// Puts a message within the unit of work, and returns its id. The commit makes it visible.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -226,7 +226,7 @@ impl TaskSession {
         dispatch!(self, put(request))
     }
 
-    /// [`Self::put`], on a worker too.
+    /// Puts a message as [`Self::put`] does. The `async` forms also work on a worker.
     pub async fn put_async(&self, request: PutRequest) -> Result<MessageId, PortError> {
         match &self.kind {
             Kind::Proxy(proxy) => Box::pin(proxy.send_put(request)).await,
@@ -234,9 +234,9 @@ impl TaskSession {
         }
     }
 
-    /// Puts what a handler of a style without puts made of `message`: to the definition's `output`,
-    /// else to where the message wants its reply. It correlates to the message: by its correlation
-    /// id, else by its id. `None` when nobody wants it.
+    /// Puts the result of a handler whose style has no puts. It goes to the definition's `output`,
+    /// or else to the reply-to of `message`, and is correlated with `message`. Returns `None` if
+    /// there is no such queue.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -250,7 +250,7 @@ impl TaskSession {
         request.map(|request| self.put(request)).transpose()
     }
 
-    /// [`Self::put_output`], on a worker too.
+    /// Puts a handler's result as [`Self::put_output`] does.
     pub async fn put_output_async(
         &self,
         message: &Delivered,
@@ -263,14 +263,14 @@ impl TaskSession {
         self.put_async(request).await.map(Some)
     }
 
-    /// How much the queue takes that [`Self::put_output`] would put to; `None` when nobody wants an
-    /// output.
+    /// Returns the queue for a handler's output and its size limit, or `None` if there is no such
+    /// queue.
     #[must_use]
     pub fn output_room(&self, message: &Delivered) -> Option<OutputRoom> {
         self.room_for_output(message, || dispatch!(self, max_output()))
     }
 
-    /// Puts a copy of a message to another queue, properties and all; the body never enters the
+    /// Puts a copy of a message, with its properties, to another queue. The body never enters the
     /// guest.
     ///
     /// # Errors
@@ -280,7 +280,7 @@ impl TaskSession {
         self.put(self.forward_request(message, body, queue))
     }
 
-    /// [`Self::forward`], on a worker too.
+    /// Puts a copy of a message as [`Self::forward`] does.
     pub async fn forward_async(
         &self,
         message: &Delivered,
@@ -291,7 +291,7 @@ impl TaskSession {
             .await
     }
 
-    /// The value of a key, as this unit sees it.
+    /// Returns the value of a state key, including this unit's own writes.
     ///
     /// # Errors
     /// A bad key, or a failed read.
@@ -299,7 +299,7 @@ impl TaskSession {
         dispatch!(self, state_get(bucket, key))
     }
 
-    /// [`Self::state_get`], on a worker too.
+    /// Returns the value of a state key as [`Self::state_get`] does.
     pub async fn state_get_async(
         &self,
         bucket: &str,
@@ -311,15 +311,15 @@ impl TaskSession {
         }
     }
 
-    /// Writes a key.
+    /// Sets a state key.
     ///
     /// # Errors
-    /// A bad key, too large a value, or a unit that holds too much.
+    /// The key is invalid, or the value or the unit is too large.
     pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
         dispatch!(self, state_write(bucket, key, Some(value)))
     }
 
-    /// [`Self::state_set`], on a worker too.
+    /// Sets a state key as [`Self::state_set`] does.
     pub async fn state_set_async(
         &self,
         bucket: &str,
@@ -340,8 +340,9 @@ impl TaskSession {
         }
     }
 
-    /// Adds to a decimal number and answers the sum; an absent key counts as 0. Read, add and write
-    /// are one step, since the unit's commit rests on the revision read.
+    /// Adds `delta` to the decimal number in a state key, and returns the sum. An absent key counts
+    /// as 0. The increment is atomic, because the commit fails if the key has changed since it was
+    /// read.
     ///
     /// # Errors
     /// A bad key, or a value that is not a decimal 64-bit number.
@@ -351,7 +352,7 @@ impl TaskSession {
         Ok(after)
     }
 
-    /// [`Self::state_increment`], on a worker too.
+    /// Adds to a number as [`Self::state_increment`] does.
     pub async fn state_increment_async(
         &self,
         bucket: &str,
@@ -364,8 +365,8 @@ impl TaskSession {
         Ok(after)
     }
 
-    /// A page of the keys of a bucket, in order, with this unit's own writes; and where the next
-    /// page starts.
+    /// Returns a sorted page of a bucket's keys, including this unit's own writes, and the next
+    /// cursor.
     ///
     /// # Errors
     /// A failed read.
@@ -373,7 +374,7 @@ impl TaskSession {
         dispatch!(self, state_keys(bucket, cursor))
     }
 
-    /// [`Self::state_keys`], on a worker too.
+    /// Returns a page of keys as [`Self::state_keys`] does.
     pub async fn state_keys_async(
         &self,
         bucket: &str,
@@ -438,14 +439,15 @@ impl TaskSession {
         }
     }
 
-    /// The task has ended. Called once, last; what is still open is undone, uncharged.
+    /// Ends the task. Work that is still open is undone without counting an attempt. Later calls do
+    /// nothing.
     pub fn finish(&self, cost: TaskCost) {
         if !self.mark_finished() {
             dispatch!(self, finish(cost));
         }
     }
 
-    /// Finishes a task that its host has accepted and cannot begin. No message is charged.
+    /// Finishes a task that its host accepted but cannot run. No failed attempt is counted.
     pub fn fail_start(&self, why: String) {
         self.progress
             .lock()
@@ -453,7 +455,7 @@ impl TaskSession {
         self.finish(TaskCost::default());
     }
 
-    /// The host could not start the task: there is no end to report.
+    /// Finishes a task that its host refused to start, without reporting an end.
     pub(crate) fn abandon(&self) {
         self.mark_finished();
     }

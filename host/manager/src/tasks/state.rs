@@ -1,8 +1,8 @@
-//! Key-value state of a plugin, read and written in the unit of work.
+//! A plugin's key-value state, read and written within the unit of work.
 //!
-//! A key that was read is remembered with its revision: the commit applies only if all still hold.
-//! Buckets share one namespace per plugin and are told apart by a separator that no bucket name may
-//! contain.
+//! The revision of each key that was read is remembered, and the commit fails if one has changed.
+//! All buckets of a plugin share one namespace. A separator that no bucket name may contain keeps
+//! them apart.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
 use crate::contract::recording::{Answer, Blob, Call};
 
-/// Stands between bucket and key in the stored key.
+/// Separates the bucket from the key in a stored key.
 const SEPARATOR: char = '\u{1f}';
 
 /// Longest key, bucket included, in bytes.
@@ -20,22 +20,22 @@ pub const MAX_KEY: usize = 1024;
 /// Largest value, in bytes.
 pub const MAX_VALUE: usize = 4 << 20;
 
-/// State keys that one unit may read or write.
+/// The most state keys that one unit may read or write.
 pub const MAX_KEYS: usize = 10_000;
 
-/// Keys of one page.
+/// The most keys of one page.
 pub(super) const KEY_PAGE: usize = 1000;
 
 /// A page of keys, and the cursor of the next page.
 pub type KeyPage = (Vec<String>, Option<String>);
 
-/// Bucket and key of a stored key.
+/// Splits a stored key into its bucket and its key.
 pub(crate) fn split_key(stored: &str) -> (String, String) {
     let (bucket, key) = stored.split_once(SEPARATOR).unwrap_or(("", stored));
     (bucket.to_owned(), key.to_owned())
 }
 
-/// The number that a key holds, plus `delta`.
+/// Parses the decimal number in `value`, and adds `delta`.
 pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result<i64, PortError> {
     let before = match value {
         None => 0,
@@ -101,7 +101,7 @@ impl Task {
         Ok(written)
     }
 
-    /// Notes a state value that the running call has not written itself.
+    /// Records a state value that is an input of the running call.
     pub(super) fn record_state(&self, key: &str, value: Option<&Bytes>) {
         let call = Call::State {
             key: key.to_owned(),

@@ -1,4 +1,5 @@
-//! A task's side of its queue's target: it asks before it takes messages, and says how calls ended.
+//! A task's use of its queue's target. The task asks the target before it takes messages, and
+//! reports how its calls ended.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::contract::port::PortError;
 use crate::contract::task::Delivered;
 use crate::queues::event::Event;
 
-/// Shared by the loop and the target's tasks. Never held over a call to the store.
+/// A target, shared by the loop and its tasks. The lock is never held during a call to the store.
 pub(crate) type SharedTarget = Arc<Mutex<Target>>;
 
 /// A task's access to the target of its queue.
@@ -103,14 +104,15 @@ impl<'a> TargetGate<'a> {
         self.target.lock().circuit.outage().is_some()
     }
 
-    /// The handler has succeeded with a message.
+    /// Reports that the handler succeeded with a message.
     pub(super) fn succeeded(self, delivered: &Delivered) {
         self.report(|target| {
             target.succeeded(self.task.spec.id, delivered.message.header.id.sequence)
         });
     }
 
-    /// The handler has failed on these messages. Answers where they go if they are not to blame.
+    /// Reports that the handler failed on these messages. If the target's outage is the cause,
+    /// returns dispositions that count no attempt.
     pub(super) fn failed(
         self,
         members: &[Arc<Delivered>],
@@ -140,7 +142,7 @@ impl<'a> TargetGate<'a> {
         });
     }
 
-    /// Tells the target, if there is one, and the loop if that opens or closes its circuit.
+    /// Updates the target, and notifies the loop if that opens or closes its circuit.
     fn report<T>(self, news: impl FnOnce(&mut Target) -> T) -> T {
         let mut target = self.target.lock();
         let was_open = target.circuit.outage().is_some();

@@ -97,19 +97,19 @@ impl Task {
         }
     }
 
-    /// What is run.
+    /// Returns the description of the task.
     #[must_use]
     pub fn spec(&self) -> &TaskSpec {
         &self.spec
     }
 
-    /// The version that gets a share of this task's messages, during a rollout.
+    /// Returns the version that gets a share of this task's messages during a rollout.
     #[must_use]
     pub fn next_version(&self) -> Option<&ComponentVersion> {
         self.rollout.get().map(|rollout| &rollout.next)
     }
 
-    /// Whose state the task reads and writes.
+    /// Returns the namespace of the task's state.
     #[must_use]
     pub(crate) fn namespace(&self) -> &str {
         self.spec.component.plugin.as_str()
@@ -125,7 +125,7 @@ impl Task {
         self.traces.guest_begins(&self.shared);
     }
 
-    /// The guest is entered for a message: the probe is told, if there is one.
+    /// Records that the guest is about to be called for a message, and notifies the probe.
     pub fn entered(&self, message: &Delivered) {
         self.guest_begins();
         if let Some(probe) = &self.shared.probe {
@@ -133,7 +133,7 @@ impl Task {
         }
     }
 
-    /// Tells the probe, if there is one.
+    /// Lets the probe, if there is one, observe or refuse a call.
     pub(crate) fn probe(&self, call: SessionCall<'_>) -> Result<(), PortError> {
         match &self.shared.probe {
             None => Ok(()),
@@ -147,29 +147,31 @@ impl Task {
         self.signals.changed.notify_waiters();
     }
 
-    /// Has a get that waits look again whether the task should end: the quantum may be spent.
+    /// Wakes a waiting get, so that it checks again whether the task's quantum is used up.
     pub(crate) fn look_again(&self) {
         self.signals.changed.notify_waiters();
     }
 
-    /// Ends a request that waits: what it waits for cannot start beside this task.
+    /// Cancels a waiting request, because the queue that would reply cannot start while this task
+    /// runs.
     pub(crate) fn give_way(&self) {
         self.signals.giving_way.store(true, Ordering::SeqCst);
         self.signals.changed.notify_waiters();
     }
 
-    /// True when a request of this task was ended so.
+    /// Returns whether the loop has cancelled a request of this task.
     pub(crate) fn is_giving_way(&self) -> bool {
         self.signals.giving_way.load(Ordering::SeqCst)
     }
 
-    /// True when the host cuts running tasks off now.
+    /// Returns whether the host is cancelling all running tasks.
     #[must_use]
     pub fn stop_requested(&self) -> bool {
         self.shared.phase() == Phase::Cancelling
     }
 
-    /// The outcome of a call's end, as far as the session knows more than the call.
+    /// Returns the outcome of a call. A failure of the host counts as cancelled if the task was
+    /// told to stop.
     pub(crate) fn outcome(&self, end: &CallEnd) -> Outcome {
         let cut_off = self.is_giving_way() || self.stop_requested();
         match end {
@@ -231,16 +233,16 @@ impl Task {
             .read_body(&message.message.body, offset, length)?)
     }
 
-    /// The limit in bytes of what one unit writes, of what it gets, and of what handles hold.
+    /// Returns the limit in bytes for each of a unit's output, its input, and the guest's handles.
     #[must_use]
     pub fn byte_limit(&self) -> u64 {
         self.memory.byte_limit()
     }
 
-    /// The sandbox reports the bytes of the guest's memory and behind its handles.
+    /// Accounts for the bytes that the sandbox uses for the guest's memory and handles.
     ///
     /// # Errors
-    /// [`PortError::Cancelled`] when that exceeds the grant and other tasks have the reserve.
+    /// [`PortError::Cancelled`] if they exceed the grant and other tasks have used up the reserve.
     pub fn sandbox_holds(&self, bytes: u64) -> Result<(), PortError> {
         self.memory.sandbox.store(bytes, Ordering::Relaxed);
         let unit = self.unit.lock().bytes();
@@ -262,22 +264,22 @@ impl Task {
         self.notes.config_is_unset(name);
     }
 
-    /// A program ended with a failure status.
+    /// Records that a program exited with a failure status.
     pub fn exited(&self, status: i32) {
         self.notes.noticed.lock().exit_status = Some(status);
     }
 
-    /// The instance of the call that has just failed had served earlier calls.
+    /// Records that the call that just failed ran in an instance that had served earlier calls.
     pub fn instance_was_reused(&self) {
         self.recorder.lock().is_reused = true;
     }
 
-    /// Notes a call whose answer comes later; `None` if it is not recorded.
+    /// Records a call whose result comes later. Returns `None` if the call is not recorded.
     pub fn record_call(&self, call: Call) -> Option<Slot> {
         self.recorder.lock().add(call, Answer::Pending)
     }
 
-    /// Notes that answer.
+    /// Adds the result to a recorded call.
     pub fn record_answer(&self, slot: Slot, answer: Answer) {
         self.recorder.lock().answer(slot, answer);
     }
@@ -287,7 +289,7 @@ impl Task {
         self.recorder.lock().add_body(slot, piece, end)
     }
 
-    /// Reports work, now that what became of it is durable.
+    /// Emits the spans of work whose result is durable.
     pub(super) fn emit_trace(&self, trace: CallTrace) {
         if let Some(tracer) = &self.shared.tracer {
             let spans = trace.spans(&self.spec);

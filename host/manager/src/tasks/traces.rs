@@ -1,5 +1,5 @@
-//! A task's work in its messages' traces. Nothing here does anything for a message that carries no
-//! context, which is every message while nobody traces.
+//! Adds a task's work to the traces of its messages. It does nothing for a message without a trace
+//! context, which is every message while tracing is not in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +30,7 @@ impl TaskTraces {
     }
 
     pub(super) fn guest_begins(&self, shared: &ManagerState) {
-        // Only the task itself asks, so it sees its own change.
+        // Only the task itself calls this, so relaxed ordering is enough.
         let event = self.event_micros.load(Ordering::Relaxed);
         if event > 0 {
             self.event_micros.store(0, Ordering::Relaxed);
@@ -39,7 +39,7 @@ impl TaskTraces {
         }
     }
 
-    /// The trace of the work on a message, if it carries one.
+    /// Begins the trace of the work on a message, if the message has a trace context.
     pub(super) fn of(
         &self,
         shared: &ManagerState,

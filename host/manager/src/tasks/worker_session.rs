@@ -9,32 +9,33 @@ use tokio::sync::Notify;
 
 use crate::contract::worker::{Offer, Orders, WorkerRights};
 
-/// Identity of a seat. A worker that joins again has another.
+/// Identifies a worker session. A worker that joins again gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SeatId(pub(super) u64);
 
-/// What a worker and its token said last.
+/// A worker's latest offer, and the rights of its token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) offer: Offer,
     pub(crate) rights: WorkerRights,
 }
 
-/// One worker, as its seat, its tasks and the loop share it.
+/// One connected worker.
 #[derive(Debug)]
 pub(crate) struct Seat {
     pub(crate) id: SeatId,
     pub(crate) name: WorkerName,
     pub(crate) terms: ArcSwap<Terms>,
-    /// Why it is gone.
+    /// Why the session was closed.
     pub(crate) closed: OnceLock<String>,
-    /// A queue waits for room on it: ends its tasks' quanta.
+    /// Whether a queue is waiting for resources on this worker, so that its tasks end after a
+    /// quantum.
     pub(crate) starved: AtomicBool,
     pub(crate) exchanges: AtomicU64,
     pub(crate) messages: AtomicU64,
-    /// When it was heard last, in steady time.
+    /// When the worker last sent a request, in steady time.
     pub(crate) heard: AtomicU64,
-    /// When another last asked for its name, in steady time; 0 if none has.
+    /// When another worker last tried to join under this name, in steady time, or 0 if none has.
     pub(crate) contested: AtomicU64,
     pub(crate) orders: ArcSwap<Orders>,
     pub(super) has_unread_orders: AtomicBool,

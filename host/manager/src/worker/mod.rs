@@ -1,5 +1,5 @@
-//! A worker: runs the tasks of a manager on another machine, its *owner*. It keeps nothing that
-//! would be missed. The protocol is in `host/docs/design/workers.md`.
+//! A worker runs tasks for a queue manager on another machine, which is called its *owner*. It has
+//! no durable state. The protocol is in `host/docs/design/workers.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,35 +25,35 @@ mod term;
 /// How long a join may take, in milliseconds.
 const JOIN_TIMEOUT: Millis = 5_000;
 
-/// The pause after the first failure, which doubles, and the longest, in milliseconds.
+/// The pause after a failure starts at the first value, and doubles up to the second.
 const FIRST_PAUSE: Millis = 20;
 const LONGEST_PAUSE: Millis = 1_000;
 
-/// Carries a request to `Handle::exchange` of the owner, and its answer back.
+/// Carries a request to the owner's `Handle::exchange`, and the response back.
 pub trait OwnerLink: Send + Sync + 'static {
-    /// Two may be open at a time. The future is dropped when it takes too long.
+    /// Sends a request. Two may be open at a time. The future is dropped when it times out.
     fn exchange(&self, request: Bytes) -> Reply<'_>;
 }
 
-/// How a worker stands with its owner.
+/// The state of a worker's connection to its owner.
 #[derive(Clone, Debug)]
 pub enum Standing {
-    /// It has no seat and asks for one.
+    /// The worker is asking to join.
     Joining,
     Joined {
         manager: String,
     },
-    /// The last join has failed. It tries again.
+    /// The last attempt to join has failed, and will be repeated.
     Failed(LinkError),
     Left,
 }
 
-/// A worker. Cloning shares it.
+/// A handle to a worker. Clones refer to the same worker.
 #[derive(Clone)]
 pub struct Worker {
     host: Arc<dyn TaskHost>,
     link: Arc<dyn OwnerLink>,
-    /// What sessions need around them. Its store stays empty and it has no loop.
+    /// The manager state that sessions require. Its store stays empty and it has no loop.
     shared: Arc<ManagerState>,
     offer: watch::Sender<Offer>,
     orders: watch::Sender<Orders>,
@@ -62,7 +62,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A worker that has not joined yet.
+    /// Creates a worker that has not joined yet.
     #[must_use]
     pub fn new(
         mut offer: Offer,
@@ -97,43 +97,46 @@ impl Worker {
         }
     }
 
-    /// Tells the owner that a component is loaded, or why it is not.
+    /// Reports to the owner that a component is loaded, or why it could not be loaded.
     pub fn set_component(&self, digest: String, result: Result<(), String>) {
         self.offer
             .send_modify(|offer| drop(offer.components.insert(digest, result)));
     }
 
-    /// Tells the owner that a component is gone.
+    /// Reports to the owner that a component was unloaded.
     pub fn remove_component(&self, digest: &str) {
         self.offer
             .send_if_modified(|offer| offer.components.remove(digest).is_some());
     }
 
-    /// What the owner wants: components to load, and whether the worker is drained.
+    /// Subscribes to the owner's commands: which components to load, and whether the worker is
+    /// drained.
     #[must_use]
     pub fn orders(&self) -> watch::Receiver<Orders> {
         self.orders.subscribe()
     }
 
-    /// Whether it has joined.
+    /// Subscribes to the state of the connection.
     #[must_use]
     pub fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }
 
-    /// Takes no more tasks; [`Self::run`] returns when those that run have reached a boundary.
+    /// Stops accepting tasks. [`Self::run`] returns when the running ones have reached a unit
+    /// boundary.
     pub fn leave(&self) {
         self.offer.send_modify(|offer| offer.is_leaving = true);
     }
 
-    /// Leaves without waiting for calls, and tells the owner: their messages are no suspects.
+    /// Leaves without waiting for calls. The owner is notified, so their messages do not become
+    /// suspects.
     pub fn cut_off(&self) {
         self.leave();
         self.cut_off.notify_one();
     }
 
-    /// Joins, works, and joins again whenever the seat is lost, until it has left. Dropping the
-    /// future stops the tasks.
+    /// Joins the owner and runs its tasks, rejoining after each lost session, until the worker has
+    /// left. Dropping the future stops the tasks.
     pub async fn run(&self) {
         let incarnation = self.shared.random.secret() as u64;
         let (mut term, mut failures) = (0, 0);
@@ -150,7 +153,8 @@ impl Worker {
                         biased;
                         why = Term::new(self, seat, timeout, sent).run() => why,
                         () = self.cut_off.notified() => {
-                            // A join frees the seat before it. Unheard, silence does the same.
+                            // A new join ends the previous session. If it does not arrive, the
+                            // owner's timeout does so.
                             let _ = self.join(incarnation, term + 1).await;
                             break;
                         }
@@ -188,7 +192,8 @@ impl Worker {
         self.exchange(join, JOIN_TIMEOUT).await
     }
 
-    /// How long to wait after so many earlier failures. Varied, so that workers come apart.
+    /// Returns the pause after `failures` earlier failures, with jitter so that workers do not
+    /// retry together.
     fn pause(&self, failures: u32) -> Millis {
         let most = FIRST_PAUSE
             .saturating_mul(2_u64.saturating_pow(failures))

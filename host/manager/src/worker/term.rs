@@ -1,4 +1,4 @@
-//! A worker's time on one seat: when it sends a request, and what it does with the response.
+//! One session of a worker with its owner: when to send a request, and how to handle the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -18,19 +18,19 @@ use crate::contract::task::TaskId;
 use crate::tasks::TaskSession;
 use crate::tasks::proxy::{Inbox, ProxySession, Uplink};
 
-/// Requests that are open at a time: one that the owner holds, and one that relieves it.
+/// The most open requests: one long poll, and the next request, which ends that poll.
 const MAX_OPEN: usize = 2;
 
-/// Bytes above which a request is [large](is_large).
+/// A request with more bytes than this is [large](is_large).
 const LARGE_BYTES: usize = 64 << 10;
 
-/// By this factor at most a segment is longer than the last.
+/// The most by which the segment size is multiplied in one step.
 const MAX_GROWTH: usize = 4;
 
-/// After work has come, so many milliseconds are left for its result to go with the next request.
+/// After work has arrived, the next request waits this long so that it can carry the result.
 const LINGER: Millis = 2;
 
-/// How often the owner is told which tasks wait, at most, in milliseconds.
+/// The shortest interval between reports of which tasks are waiting.
 const WAITING_PERIOD: Millis = 1_000;
 
 /// The longest frame from the owner, in bytes.
@@ -38,22 +38,23 @@ const MAX_FRAME: u64 = 64 << 20;
 
 type Outcome = Result<Response, LinkError>;
 
-/// A request under way.
+/// A request that has no response yet.
 struct Open<'a> {
     number: u64,
     sent: Millis,
-    /// The longest segment either way, and the length of its own.
+    /// The limit on segments in both directions. `bytes` is the length of this request's segment.
     max_bytes: usize,
     bytes: usize,
     response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
 }
 
-/// Such a request is not held, and awaited: the next one would repeat its bytes.
+/// Returns whether a request is large. The owner responds to a large request at once, and no other
+/// is sent meanwhile, because it would repeat the same bytes.
 fn is_large(bytes: usize, max_bytes: usize) -> bool {
     bytes > LARGE_BYTES || bytes == max_bytes
 }
 
-/// Times are by `Clock::ran`. Dropping it stops its tasks.
+/// The state of one session. Times are by `Clock::ran`. Dropping it stops its tasks.
 pub(super) struct Term<'a> {
     worker: &'a Worker,
     seat: u64,
@@ -62,18 +63,19 @@ pub(super) struct Term<'a> {
     tasks: BTreeMap<TaskId, Arc<Inbox>>,
     open: Vec<Open<'a>>,
     number: u64,
-    /// When to send even with nothing to say; `None` while the latest request is open.
+    /// When to send a request even if there is no data. `None` while the latest request is open.
     poll_at: Option<Millis>,
-    /// Failed requests in a row.
+    /// Consecutive failed requests.
     failures: u32,
-    /// The longest segment. One that takes longer than a request may would never arrive.
+    /// The limit on segments. A segment that took longer than the request's timeout would never
+    /// arrive.
     max_bytes: usize,
     waiting: BTreeSet<TaskId>,
     waiting_at: Millis,
 }
 
 impl<'a> Term<'a> {
-    /// For a seat that was asked for at `sent`.
+    /// Begins a session whose join request was sent at `sent`.
     pub(super) fn new(worker: &'a Worker, seat: u64, timeout: Millis, sent: Millis) -> Self {
         let uplink = Arc::new(Uplink::new(Arc::clone(&worker.shared.clock)));
         uplink.renew(sent, timeout);
@@ -93,7 +95,7 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Exchanges until the seat is lost; answers why.
+    /// Exchanges frames until the session is lost, and returns the reason.
     pub(super) async fn run(mut self) -> String {
         let uplink = Arc::clone(&self.uplink);
         let mut offer = self.worker.offer.subscribe();
@@ -157,7 +159,7 @@ impl<'a> Term<'a> {
         };
         (self.number, self.poll_at) = (self.number + 1, None);
         let (number, bytes) = (self.number, segment.bytes.len());
-        // After a failure the lease is short, and only an answer renews it.
+        // After a failure little of the lease is left, and only a response renews it.
         let may_wait = !is_large(bytes, max_bytes) && self.failures == 0;
         let request = Request::Poll(Poll {
             seat: self.seat,
@@ -179,12 +181,12 @@ impl<'a> Term<'a> {
         });
     }
 
-    /// A request has ended. An error ends the term.
+    /// Handles the outcome of a request. An error ends the session.
     fn done(&mut self, request: &Open<'_>, outcome: Outcome) -> Result<(), String> {
         let is_latest = request.number == self.number;
         self.resize_segments(request, &outcome);
         let pause = match outcome {
-            // Tasks may have stopped for the lapse, so it is final.
+            // A lapse of the lease is final, because tasks may already have stopped.
             _ if self.uplink.has_lapsed() => return Ok(()),
             Ok(Response::Segment(segment)) => {
                 self.uplink.renew(request.sent, self.timeout);
@@ -199,7 +201,7 @@ impl<'a> Term<'a> {
             }
             Ok(Response::NoSeat(why)) => return Err(why),
             Ok(Response::Joined { .. }) => return Err("the host answered out of turn".to_owned()),
-            // The latest one carries its bytes too.
+            // The latest request carries the same bytes again.
             Err(_) if !is_latest => return Ok(()),
             Err(error) => {
                 if self.failures == 0 {
@@ -217,14 +219,15 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Segments grow while they would cross in half of a request's time; after a failure anew.
+    /// Grows the segment size while a segment would arrive within half of the request's timeout. A
+    /// failure resets it.
     fn resize_segments(&mut self, request: &Open<'_>, outcome: &Outcome) {
         let Ok(Response::Segment(segment)) = outcome else {
             self.max_bytes = FIRST_SEGMENT_BYTES;
             return;
         };
         let carried = request.bytes.max(segment.bytes.len());
-        // A few bytes may pass at once where many are throttled.
+        // A small transfer proves nothing, because a link may throttle only large ones.
         if carried * MAX_GROWTH >= self.max_bytes {
             let took = self.uplink.clock.ran().saturating_sub(request.sent).max(1);
             let possible = (carried as u64).saturating_mul(longest_hold(self.timeout)) / took;
@@ -278,7 +281,7 @@ impl Drop for Term<'_> {
     }
 }
 
-/// Takes out the first request that ends.
+/// Waits for the first request to complete, and removes it from `open`.
 async fn first_done<'a>(open: &mut Vec<Open<'a>>) -> (Open<'a>, Outcome) {
     poll_fn(|context| {
         for (index, request) in open.iter_mut().enumerate() {

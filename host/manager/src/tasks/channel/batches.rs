@@ -1,4 +1,5 @@
-//! A sender's commits. One ends the batch before and makes the next durable, before it is sent.
+//! The sender's commits. Each one removes the confirmed batch and makes the next batch durable
+//! before it is sent.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ impl Sender<'_> {
         self.channel.status.lock().size.limit(most)
     }
 
-    /// The batch in doubt as it travels, or as much of it as the way carries.
+    /// Builds the request for the batch in doubt, cut to the number of messages that the link
+    /// carries.
     pub(super) fn batch(&self, held: &[Message]) -> Result<Option<Batch>, ApiError> {
         let progress = self.channel.progress();
         let Some((batch, origins)) = progress.in_doubt.zip(progress.origins) else {
@@ -59,7 +61,7 @@ impl Sender<'_> {
         }))
     }
 
-    /// The target of the first held message is full.
+    /// Records that the target of the first held message is full.
     pub(super) fn found_full(&self, held: &[Message]) {
         if let Some((first, last)) = held.first().zip(held.last())
             && let Some(target) = envelope::target(&first.header)
@@ -69,8 +71,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Removes what the receiver has confirmed, and begins the next batch. False if there was
-    /// nothing to do.
+    /// Removes the messages that the receiver has confirmed, and begins the next batch. Returns
+    /// false if there was nothing to do.
     pub(super) async fn advance(
         &self,
         held: &mut Vec<Message>,
@@ -85,7 +87,7 @@ impl Sender<'_> {
         let left = members.into_iter().flatten();
         let left = Vec::from_iter(left.skip_while(|id| Some(*id) != cut));
         let (done, rest) = held.split_at(held.partition_point(|it| !left.contains(&it.header.id)));
-        // The rest must be back on the queue before anything behind it is taken.
+        // Unconfirmed messages must be back on the queue before any later message is taken.
         let continues = rest.is_empty() && self.may_send();
         let taken = if continues { self.take()? } else { Vec::new() };
         if confirmed.is_none() && taken.is_empty() {
@@ -170,7 +172,8 @@ impl Sender<'_> {
             .delivered(cut_at.as_ref(), attributes.full_retries);
     }
 
-    /// Takes what fits one batch. By arrival: a priority would reorder a group.
+    /// Takes the messages for one batch. They are taken in arrival order, because priority order
+    /// would reorder a group.
     pub(super) fn take(&self) -> Result<Vec<Message>, ApiError> {
         let mut take = Take {
             queue: self.channel.queue.clone(),
@@ -224,7 +227,7 @@ impl Sender<'_> {
             unit.writes.extend(own_name::keep(self.shared));
         }
         if let Err(error) = store.commit(unit).await {
-            // A store that goes on writing knows what became of it.
+            // If the store still accepts writes, its row shows whether the commit was applied.
             let is_stored = matches!(error, CommitError::Unknown(_))
                 && store.status().stopped.is_none()
                 && read_row::<Progress>(store, SENT, name)?.is_some_and(|(row, _)| row == progress);

@@ -1,7 +1,8 @@
-//! A channel's task: it sends batches until its queue is empty, a try fails, or it is stopped.
+//! A channel's task. It sends batches until its queue is empty, an attempt fails, or the channel is
+//! stopped.
 //!
-//! `batches` has its commits, `operator` what an operator does to it. The rules are
-//! [`oncue_core::channel`].
+//! `batches` has its commits, `refusals` handles messages that cannot be sent, and `operator` has
+//! stop, start and reset. The numbering rules are in [`oncue_core::channel`].
 
 mod batches;
 mod operator;
@@ -26,13 +27,13 @@ use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{Channel, Outage};
 use crate::queues::{ManagerState, Phase};
 
-/// The slowest line that carries any batch in time, bytes a second.
+/// The lowest bandwidth that a request's timeout allows for.
 const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 
-/// Characters that are kept of why a try failed: another machine may have written it.
+/// Characters that are kept of a failure's text, which may come from another machine.
 const MAX_REASON: usize = 500;
 
-/// Why a try has failed. No message is charged for it.
+/// Why an attempt to send has failed. It does not count as a failed attempt of any message.
 enum Failed {
     Fault(String),
     Full(String),
@@ -49,7 +50,7 @@ fn reason(error: &LinkError) -> String {
     format!("{:.MAX_REASON$}", error.to_string())
 }
 
-/// The sending end at work.
+/// The sending end of a channel.
 pub(crate) struct Sender<'a> {
     shared: &'a ManagerState,
     channel: &'a Channel,
@@ -60,7 +61,7 @@ impl<'a> Sender<'a> {
         Self { shared, channel }
     }
 
-    /// One task. At most one runs for a channel.
+    /// Sends until there is nothing to do. At most one call runs for a channel at a time.
     pub(crate) async fn run(&self) {
         loop {
             match self.round().await {
@@ -76,7 +77,7 @@ impl<'a> Sender<'a> {
         status.may_send && status.progress.stop.is_none() && self.shared.phase() == Phase::Running
     }
 
-    /// One request and what follows from its answer, or the making of a batch.
+    /// Either makes the next batch, or sends one request and handles its answer.
     async fn round(&self) -> Result<ControlFlow<()>, Failed> {
         let mut held = self.channel.held.lock().await;
         if !self.may_send() {
@@ -134,7 +135,7 @@ impl<'a> Sender<'a> {
             .map_err(|error| reason(&error))
     }
 
-    /// Why each address that does not lead to the receiver fails, if there are several.
+    /// Tries each address of a channel that has several, and returns the errors of those that fail.
     pub(crate) async fn failing_addresses(&self) -> Vec<String> {
         let (attributes, mut failures) = (self.channel.attributes(), Vec::new());
         for url in attributes.url.iter().filter(|_| attributes.url.len() > 1) {
@@ -183,7 +184,7 @@ impl<'a> Sender<'a> {
         decode(&answer).map_err(|error| Unanswered(format!("the answer cannot be read: {error}")))
     }
 
-    /// An answer for people.
+    /// Describes an answer for an operator.
     pub(crate) fn describe(&self, answer: &TransferAnswer) -> String {
         let (own, peer) = (&self.shared.name, &self.channel.name);
         match answer {
@@ -226,7 +227,7 @@ impl<'a> Sender<'a> {
         Ok(self.stop(&held, stop).await?)
     }
 
-    /// Acts on where the receiver stands.
+    /// Compares the receiver's position with the sender's, then continues or stops the channel.
     async fn compare(
         &self,
         held: &mut Vec<Message>,
@@ -236,7 +237,7 @@ impl<'a> Sender<'a> {
         let finding = progress.judge(channel.origin(), theirs);
         match finding {
             Finding::InStep => {
-                // Durable with the first batch.
+                // This becomes durable with the first batch.
                 progress.origins = Some(Origins {
                     sender: channel.origin(),
                     receiver: theirs.origin,

@@ -1,4 +1,4 @@
-//! Stop, start and reset. None needs the link, and none deletes a message.
+//! Stop, start and reset of a channel. They work without a connection, and delete no message.
 
 use oncue_core::channel::{Progress, Stop, StopCause, envelope};
 use oncue_core::code::Code;
@@ -11,7 +11,8 @@ use crate::contract::channel::{ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 
 impl Sender<'_> {
-    /// Answers how many messages were set aside. Must be polled to its end.
+    /// Performs an operator's action, and returns how many messages were set aside. The future must
+    /// be polled to completion.
     pub(crate) async fn operate(&self, action: ChannelAction) -> Result<u64, ApiError> {
         let mut held = self.channel.held.lock().await;
         let (name, mut progress) = (&self.channel.name, self.channel.progress());
@@ -62,7 +63,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Goes on from `progress`. The members of a batch that it has dropped wait again.
+    /// Continues from `progress`. If that has no batch in doubt, the held messages are released.
     pub(super) async fn resume(
         &self,
         held: &mut Vec<Message>,
@@ -75,15 +76,18 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// In small units while the channel is still stopped, so that a reset can be repeated. The
-    /// batch in doubt keeps its number and goes on empty: a late copy of it then still fits.
+    /// Makes dead letters of the messages that may have been delivered, and returns their number.
+    ///
+    /// It commits small units while the channel is still stopped, so an interrupted reset can be
+    /// repeated. The batch in doubt keeps its position and is sent empty, so that a late copy of it
+    /// does not cause a mismatch.
     async fn set_doubtful_aside(
         &self,
         held: &mut Vec<Message>,
         stop: &Stop,
     ) -> Result<u64, ApiError> {
         let moved = self.set_aside(held, stop).await;
-        // Looked up, since a commit that failed may have been made.
+        // A commit that reported an error may still have been applied, so the store is checked.
         let find = |it: &Message| self.shared.store.find(&self.channel.queue, it.header.id);
         if moved.is_ok()
             || held

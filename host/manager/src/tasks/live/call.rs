@@ -6,7 +6,7 @@ use crate::observe::traces::call::CallTrace;
 use crate::tasks::open_unit::{OpenUnit, Savepoint};
 use crate::tasks::reads::CallReads;
 
-/// Resets what the unit keeps of one call.
+/// Resets the unit's per-call state before the handler is called for `delivered`.
 #[inline]
 pub(crate) fn begin_call(session: &LiveSession, unit: &mut OpenUnit, delivered: &Delivered) {
     let header = &delivered.message.header;
@@ -18,7 +18,7 @@ pub(crate) fn begin_call(session: &LiveSession, unit: &mut OpenUnit, delivered: 
     unit.trace = session.traces.of(&session.shared, &session.spec, delivered);
 }
 
-/// Undoes the gets, puts and writes of a failed call; answers its trace.
+/// Undoes the gets, puts and writes of a failed call, and returns its trace.
 pub(crate) fn undo_call(
     session: &LiveSession,
     savepoint: &Savepoint,

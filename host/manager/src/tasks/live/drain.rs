@@ -1,9 +1,9 @@
-//! The message style: the manager drains the queue on the handler's behalf. Get one, call, settle,
-//! commit; in batches, one savepoint around each call and one durable write for all.
+//! The message style on a live session: get a message, call the handler, settle, commit. A batch
+//! has a savepoint before each call and one commit for all of them.
 //!
-//! Where the store allows it ([`super::pipeline`]) the next message is called while the last units
-//! wait for their sync, and some are fetched ahead. A unit that did more than handle its message
-//! and put others is awaited before the next call, and so is everything after a failed call.
+//! If the store allows [pipelining](super::pipeline), the next call runs while earlier units wait
+//! for their sync, and messages are prefetched. The drain still waits for the commit after a failed
+//! call, and after a unit that did more than handle its messages and put others.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -28,27 +28,25 @@ use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{detail, is_guest_fault};
 use crate::tasks::target::TargetGate;
 
-/// Messages of one fetch, at most.
+/// The most messages of one fetch.
 const FETCH_MAX: usize = 16;
 
-/// How long the messages of one fetch should take, in milliseconds: so long other tasks of the
-/// queue are kept from them.
+/// The target time for handling one fetch. Other tasks cannot get its messages for that long.
 const FETCH_MILLIS: Millis = 1;
 
-/// How often in a row a unit runs again because other tasks filled a queue before it. A full queue
-/// is then told to the handler; only a race can refuse the unit once more.
+/// How often in a row a unit is repeated because its commit found a queue full. On the repeat the
+/// handler's put sees the full queue, so only a race with other tasks can refuse the unit again.
 const MAX_FULL_RETRIES: u32 = 8;
 
 /// What the drain does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// Another unit.
+    /// Begin another unit.
     Go,
-    /// The same messages once more: their unit was undone, uncharged.
+    /// Take the same messages again. Their unit was undone without counting an attempt.
     Again,
-    /// No message is there: the task waits a moment for the next, or ends.
+    /// The queue is empty. Wait briefly for the next message, or end.
     Empty,
-    /// The task ends.
     End,
 }
 
@@ -57,8 +55,7 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
     let mut drain = Drain {
         session,
         handler,
-        // One start of `every` takes one message: its count of starts owed is the count of
-        // messages.
+        // Trigger type `every` starts one task for each message, so a task takes only one.
         single: session.spec.queue_attributes.trigger == TriggerType::Every,
         serial: false,
         full: 0,
@@ -75,17 +72,17 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
     }
     session.pipeline.release_prefetched(session);
     if let Err(error) = session.pipeline.flush(session).await {
-        // What was refused is back, and the rule is asked about it.
+        // The refused messages are back on the queue, and the trigger rule is evaluated for them.
         drain.refused(error).await;
     }
 }
 
-/// How many messages to fetch at once: twice as many as came the last time when those took no
-/// longer than they should, else half as many.
+/// Adapts the size of a fetch. It doubles if the last fetch was handled within [`FETCH_MILLIS`],
+/// and halves otherwise.
 #[derive(Default)]
 struct FetchSize {
     fetched_count: usize,
-    /// When they were fetched, by [`Clock::ran`](crate::contract::clock::Clock::ran).
+    /// The time of the last fetch, by [`Clock::ran`](crate::contract::clock::Clock::ran).
     began: Millis,
 }
 
@@ -102,8 +99,8 @@ impl FetchSize {
     }
 }
 
-/// What one task may fetch of its queue, so that something is left for the others. All that is
-/// there when nothing is durable yet: others look for that only while they run.
+/// Returns how many messages one task may fetch while leaving some for the queue's other tasks.
+/// There is no limit on uncommitted messages, because no new task is started for those.
 fn share(session: &LiveSession) -> usize {
     let depth = session.queue_state.depth();
     if depth == 0 {
@@ -113,16 +110,15 @@ fn share(session: &LiveSession) -> usize {
     usize::try_from(depth.div_ceil(tasks.max(1))).unwrap_or(usize::MAX)
 }
 
-/// A drain in progress.
 struct Drain<'a, H> {
     session: &'a LiveSession,
     handler: &'a mut H,
-    /// It ends after one unit.
+    /// Whether the task ends after one unit.
     single: bool,
-    /// The next unit begins with nothing under way and is awaited: the last chain was refused for
-    /// what it may have done to itself.
+    /// Whether the next unit has one message and is not pipelined. Set when a chain was refused,
+    /// because its own earlier units may have filled the queue.
     serial: bool,
-    /// Refusals in a row because a queue was full.
+    /// Consecutive commits that were refused because a queue was full.
     full: u32,
     idle: IdleWait,
     fetch_size: FetchSize,
@@ -131,7 +127,7 @@ struct Drain<'a, H> {
 /// How the calls of one unit ended.
 #[derive(Default)]
 struct Calls {
-    /// One of them did not end well, or was not made.
+    /// At least one call failed or was not made.
     failed: bool,
     /// The task ends after this unit.
     ended: bool,
@@ -174,7 +170,7 @@ impl<H: Handler> Drain<'_, H> {
         }
     }
 
-    /// True when a message is there, from the last fetch or a new one.
+    /// Fetches messages unless some are left from the last fetch. Returns whether there is one.
     async fn fetch(&mut self, batch: usize, one_by_one: bool) -> Result<bool, PortError> {
         let session = self.session;
         if !session.queue_state.attributes.load().get {
@@ -189,7 +185,7 @@ impl<H: Handler> Drain<'_, H> {
         }
         let (mut most, wanted) = (batch, self.handler.before_fetch());
         if session.pipeline.is_enabled {
-            // A task that never waits must let others of its worker run.
+            // A task that never waits must still let other tasks on its thread run.
             session.polling.stand_by(pin!(yield_now())).await;
             if batch == 1 && !one_by_one && !session.queue_state.is_limited() {
                 most = match wanted {
@@ -215,13 +211,14 @@ impl<H: Handler> Drain<'_, H> {
         Ok(has_messages)
     }
 
-    /// Waits a moment for the next message; false when the task is to end.
+    /// Waits briefly for the next message. Returns false if the task should end.
     async fn wait_for_message(&mut self) -> bool {
         let idle_timeout = self.handler.idle_timeout();
         self.idle.wait_for_message(self.session, idle_timeout).await
     }
 
-    /// No message can be taken now: perhaps because those under way hold their groups.
+    /// Handles an empty fetch. Messages may be blocked by groups that the submitted units hold, so
+    /// this waits for the oldest of those units.
     async fn handle_empty_fetch(&mut self) -> Next {
         let session = self.session;
         let answered = if self.single || !session.pipeline.may_take_uncommitted(session) {
@@ -246,7 +243,7 @@ impl<H: Handler> Drain<'_, H> {
         self.check_for_refusal().await
     }
 
-    /// Puts the next fetched messages into the open unit; answers how many.
+    /// Moves up to `batch` prefetched messages into the open unit, and returns their number.
     fn begin(&self, batch: usize) -> usize {
         let session = self.session;
         let mut count = 0;
@@ -261,8 +258,8 @@ impl<H: Handler> Drain<'_, H> {
         count
     }
 
-    /// Calls the handler for each message of the unit. An error: the whole unit is undone, because
-    /// one before it was.
+    /// Calls the handler for each message of the unit. An error means that the unit was undone
+    /// because an earlier unit was refused.
     async fn call_all(&mut self, count: usize) -> Result<Calls, CommitError> {
         let (mut calls, target) = (Calls::default(), TargetGate::of(self.session));
         for index in 0..count {
@@ -280,8 +277,8 @@ impl<H: Handler> Drain<'_, H> {
                 Settled::Failed if !target.is_some_and(TargetGate::is_circuit_open) => {
                     calls.failed = true;
                 }
-                // The instance or the target is gone and the rest of the batch has not been tried:
-                // it goes back uncharged.
+                // The instance has trapped or the target's circuit is open. The rest of the batch
+                // is released without counting an attempt.
                 Settled::Failed | Settled::Trapped => {
                     calls.failed = true;
                     break;
@@ -322,7 +319,7 @@ impl<H: Handler> Drain<'_, H> {
         if calls.ended { Next::End } else { next }
     }
 
-    /// After answers were taken: one of them may have been a refusal.
+    /// Handles a refusal among the commit results that were just collected.
     async fn check_for_refusal(&mut self) -> Next {
         if !self.session.pipeline.was_refused() {
             return Next::Go;
@@ -333,7 +330,7 @@ impl<H: Handler> Drain<'_, H> {
         }
     }
 
-    /// A unit was refused, and everything in flight is back.
+    /// Decides how to continue after a refused commit. All messages have been released.
     async fn refused(&mut self, error: CommitError) -> Next {
         let session = self.session;
         if matches!(error, CommitError::TooLarge { .. }) {
@@ -350,8 +347,9 @@ impl<H: Handler> Drain<'_, H> {
                 );
                 Next::Again
             }
-            // The put saw a depth without what was under way. Next time it sees all of this task's,
-            // and the handler is told; other tasks may be quicker once more.
+            // The put was checked against a depth that lacked the submitted units. The repeat sees
+            // all of this task's puts, so the handler gets the error, unless other tasks fill the
+            // queue first again.
             CommitError::QueueFull { .. } if self.full < MAX_FULL_RETRIES => {
                 self.full += 1;
                 self.serial = true;
@@ -367,7 +365,7 @@ impl<H: Handler> Drain<'_, H> {
     async fn call_one(&mut self, index: usize) -> Result<Settled, CommitError> {
         let session = self.session;
         if session.shared.in_flight.is_full() {
-            // What is under way has slots, too.
+            // Submitted units occupy slots too, and free them when they complete.
             session.pipeline.flush(session).await?;
         }
         if session.shared.is_lease_lapsed() {
@@ -380,7 +378,7 @@ impl<H: Handler> Drain<'_, H> {
         session.polling.call_begins(begun);
         let report = match session.rollout.get() {
             None => self.handler.call(&delivered).await,
-            // Boxed, so that other tasks do not carry its state.
+            // Boxed, so that it does not enlarge the future of tasks without a rollout.
             Some(rollout) => {
                 Box::pin(rollout.call(session, self.handler, &delivered, &savepoint)).await?
             }
@@ -394,7 +392,7 @@ impl<H: Handler> Drain<'_, H> {
                 target.succeeded(&delivered);
             }
             let mut unit = session.unit.lock();
-            // What the handler itself got in this call is part of the unit that it says is done.
+            // Messages that the handler got during this call are done too.
             for taken in unit.taken.iter_mut().skip(savepoint.taken) {
                 taken.disposition = Some(Disposition::Remove);
             }
@@ -411,8 +409,7 @@ impl<H: Handler> Drain<'_, H> {
             return Ok(Settled::Succeeded);
         }
         let used_up = limit_used_by_earlier_calls(session, index, &report);
-        // It failed after units that are not yet durable: only if they are does it count, and only
-        // if its message is.
+        // The failure counts only if the earlier units and the message itself become durable.
         session.pipeline.flush(session).await?;
         if is_guest_fault(&report.end) {
             session.pipeline.wait_for_inputs(session).await?;
@@ -432,7 +429,7 @@ enum Settled {
     NotTried,
 }
 
-/// Marks a message of the open unit as in flight; from here on the call can be undone alone.
+/// Marks a message of the open unit as in flight, and sets the savepoint for its call.
 fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
     let mut unit = session.unit.lock();
     let taken = unit.taken.get_mut(index)?;
@@ -443,7 +440,7 @@ fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>
     Some((delivered, savepoint))
 }
 
-/// Undoes what a failed call did, and decides what becomes of its message.
+/// Undoes a failed call, and decides whether its message is retried or moved.
 fn failed_call(
     session: &LiveSession,
     delivered: &Arc<Delivered>,
@@ -464,7 +461,7 @@ fn failed_call(
     {
         let mut unit = session.unit.lock();
         unit.decide(delivered, disposition.into_iter().next().flatten());
-        // Told with the failure's own commit.
+        // The trace is emitted when the failure has been committed.
         unit.keep_trace(delivered, trace);
     }
     match report.end {

@@ -1,4 +1,4 @@
-//! Copies a failed unit of work, within bounds, for [`crate::observe::failed_units`]. Nothing is
+//! Keeps a bounded copy of a failed unit of work for [`crate::observe::failed_units`]. Nothing is
 //! kept of a unit that commits.
 
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use crate::tasks::reads::{CallReads, KeyRead};
 use crate::tasks::state::split_key;
 use crate::tasks::task::Task;
 
-/// Bytes kept of one unit: bodies and state values together.
+/// The most bytes of bodies and state values that are kept of one unit.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
-/// Bytes kept of one body; a longer one is looked for in the queues when it is asked for.
+/// The most bytes that are kept of one body. A longer body is looked up in the queues on request.
 pub const MAX_BODY_BYTES: usize = 256 << 10;
 
-/// Messages, answers, puts and state keys kept of one unit, of each so many.
+/// The most messages, replies, puts and state keys that are kept of one unit, of each kind.
 const MAX_PARTS: usize = 256;
 
-/// What a unit counts beside its bodies and values, and what each part counts, nearly: in bytes.
+/// Estimated bytes of a unit and of each of its parts, without bodies and values.
 const UNIT_OVERHEAD: usize = 1024;
 const PART_OVERHEAD: usize = 256;
 
-/// Copies what is kept, within the bounds of one unit. Copies, because a part of a large buffer
-/// would keep all of it alive.
+/// Copies parts of a unit until the limits are reached. Sharing a slice instead would keep its
+/// whole buffer alive.
 struct Copier {
     left: usize,
     not_kept: usize,
@@ -48,7 +48,7 @@ impl Copier {
         }
     }
 
-    /// The first of many, the others counted.
+    /// Returns the first [`MAX_PARTS`] items, and counts the others as not kept.
     fn first<'a, T>(&mut self, all: &'a [T]) -> std::slice::Iter<'a, T> {
         let taken = all.len().min(MAX_PARTS);
         self.not_kept += all.len() - taken;
@@ -57,7 +57,7 @@ impl Copier {
 
     fn message(&mut self, task: &Task, queue: &QueueName, delivered: &Delivered) -> KeptMessage {
         let wanted = self.left.min(MAX_BODY_BYTES) as u64;
-        // One that cannot be read any more is kept without its body.
+        // A message whose body can no longer be read is kept without it.
         let read = task
             .read_stored_body(delivered, 0, wanted)
             .unwrap_or_default();
@@ -86,7 +86,8 @@ impl Copier {
     }
 }
 
-/// The same for a call of that version.
+/// Copies the work of a failed guest before it is undone. With `call`, that is the call's message
+/// and everything since its savepoint. Without it (trigger style), it is the whole unit.
 pub(super) fn keep_failure(
     task: &Task,
     version: &ComponentVersion,
@@ -137,7 +138,7 @@ fn copied(
         left: MAX_UNIT_BYTES,
         not_kept: 0,
     };
-    // The message comes first: without it nothing can be run again.
+    // Messages are copied first, because the call cannot be repeated without them.
     let messages: Vec<_> = copier
         .first(messages)
         .map(|delivered| copier.message(task, &delivered.queue, delivered))

@@ -15,7 +15,7 @@ use crate::contract::task::Delivered;
 use crate::queues::QueueState;
 use crate::tasks::target::TargetGate;
 
-/// Messages of one browse page for a guest.
+/// The most messages of one page that a guest browses.
 const MAX_BROWSE: u32 = 100;
 
 impl LiveSession {
@@ -126,7 +126,7 @@ impl LiveSession {
         Ok(Got::Message(delivered))
     }
 
-    /// Takes the messages of a message-style unit.
+    /// Takes up to `most` messages for a message-style unit, as far as the queue's target allows.
     pub(crate) fn take_next(&self, most: usize) -> Result<Vec<Message>, PortError> {
         let owner = self.pipeline.owner();
         let Some(target) = TargetGate::of(self) else {
@@ -136,8 +136,7 @@ impl LiveSession {
         Ok(taken.unwrap_or_default())
     }
 
-    /// As [`Self::take`] of the next messages of its own queue, those among them that are not yet
-    /// durable.
+    /// Takes the next messages of the task's queue, including those that are not yet durable.
     pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
         let (owner, chain) = self.pipeline.owner_and_chain();
         let take = self.take_request(owner, &self.queue_state, Select::Next, max);
@@ -149,8 +148,8 @@ impl LiveSession {
         self.delivered(queue_state, &queue_state.name, message, fresh)
     }
 
-    /// A message as the drain hands it to its call. Message style asks of none whether the task
-    /// had it before.
+    /// Prepares a message for a message-style call. Unlike [`Self::deliver`] it does not track
+    /// whether the task had the message before, which only the trigger style needs.
     #[inline]
     pub(crate) fn deliver_for_call(&self, message: Message) -> Arc<Delivered> {
         self.delivered(&self.queue_state, &self.spec.queue, message, true)
@@ -175,7 +174,7 @@ impl LiveSession {
         })
     }
 
-    /// Marks a message as in flight; answers its slot.
+    /// Marks a message as in flight, and returns its slot in the in-flight file.
     #[inline]
     pub(super) fn mark(&self, delivered: &Delivered) -> Option<u32> {
         let Delivered { queue, message, .. } = delivered;

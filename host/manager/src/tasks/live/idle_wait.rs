@@ -1,9 +1,8 @@
-//! A task that has emptied its queue waits a moment for the next message, before it ends.
+//! Lets a task that has emptied its queue wait briefly for the next message before it ends.
 //!
-//! Under a load that leaves the queue empty now and then, each message would else cost a turn of
-//! the loop, a start and an end, and two threads would have to wake for it one after the other. The
-//! rules are in `host/docs/design/wake-ups.md`: only what the trigger rule would start at once is
-//! waited for, one task a queue waits, and nobody else's start is held up by it.
+//! Without this, a light load would start and end a task for each message, and wake two threads in
+//! sequence. A task waits only if the trigger rule would start a new task at once, and never delays
+//! the start of another queue's task. The rules are in `host/docs/design/wake-ups.md`.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,17 +13,17 @@ use oncue_core::definition::TriggerType;
 use super::session::LiveSession;
 use crate::queues::wake::CountedWait;
 
-/// How a task has waited since the last message that it was given.
+/// How a task has waited since it last got a message.
 #[derive(Debug, Default)]
 pub(super) struct IdleWait {
-    /// It has looked once more.
+    /// The task has already skipped a wait once, to check the queue again.
     has_rechecked: bool,
-    /// It has waited beside another.
+    /// The task has waited in addition to the queue's first waiting task.
     extra_waiter: bool,
 }
 
 impl IdleWait {
-    /// Waits until a message is put or becomes ready, since the last look for one.
+    /// Waits until a message is put or becomes ready.
     pub(super) async fn wait_for_put(&mut self, session: &LiveSession) {
         let mut arrival = pin!(session.queue_state.arrivals.notified());
         arrival.as_mut().enable();
@@ -34,14 +33,14 @@ impl IdleWait {
         }
     }
 
-    /// Waits until another message may be there, at most until `idle_timeout` is over. False when
-    /// the task is to end.
+    /// Waits until another message may be ready, or `idle_timeout` resolves. Returns false if the
+    /// task should end.
     pub(super) async fn wait_for_message(
         &mut self,
         session: &LiveSession,
         idle_timeout: impl Future<Output = ()>,
     ) -> bool {
-        // One that waited beside another and was given nothing then is not needed.
+        // An additional waiter that got no message is not needed.
         if !may_idle_wait(session) || self.extra_waiter {
             return false;
         }
@@ -49,7 +48,7 @@ impl IdleWait {
         let mut arrival = pin!(session.queue_state.arrivals.notified());
         let mut boundary = pin!(session.signals.changed.notified());
         let mut stop = pin!(session.shared.stop.notified());
-        // Registered before it is told, so that what comes from then on is not missed.
+        // Register before announcing the wait, so that no notification is missed.
         arrival.as_mut().enable();
         boundary.as_mut().enable();
         stop.as_mut().enable();
@@ -71,18 +70,17 @@ impl IdleWait {
                 () = idle_timeout => false,
             }
         };
-        // What came since the last look was left to this task, perhaps.
+        // A message that arrived since the last fetch may have been left to this task.
         let has_arrived =
             self.should_recheck(session) || session.polling.stand_by(pin!(has_arrived)).await;
         drop((first, extra_waiter));
-        // What an operator has said meanwhile may forbid what was to be waited for.
+        // An operator's command during the wait may have paused or altered the queue.
         has_arrived && commands == session.shared.inbox.commands_heard() && may_idle_wait(session)
     }
 
-    /// Whether a task that is about to wait for a message, and will be told of those that come, is
-    /// to look for one again instead: what came since its last look was perhaps left to it. Once
-    /// after each message that it was given; where what is ready cannot be taken it waits, and the
-    /// loop is woken for what was left.
+    /// Returns whether the task should fetch again instead of waiting, because a ready message may
+    /// have been left to it. That happens once for each message it got. The second time, the ready
+    /// messages evidently cannot be taken, so the task waits and the loop is woken for them.
     fn should_recheck(&mut self, session: &LiveSession) -> bool {
         if session.queue_state.wakeups().ready() <= 0 {
             return false;
@@ -95,16 +93,16 @@ impl IdleWait {
     }
 }
 
-/// Has puts wake the task before they are durable, if it may begin on those.
+/// Registers the task to be woken by uncommitted puts, if it may take those.
 fn uncommitted_wait(session: &LiveSession) -> Option<CountedWait<'_>> {
     let wakeups = session.queue_state.wakeups();
     let may_take = session.pipeline.may_take_uncommitted(session);
     may_take.then(|| wakeups.begin_uncommitted_wait())
 }
 
-/// Whether the next message would start a task at once, as far as is known without the loop:
-/// of type `first` at any priority, with no consumer outside and nobody in want of this task's
-/// slot. A task that has done nothing yet has nothing to wait for.
+/// Returns whether the next message would start a task at once, as far as the task can tell: the
+/// trigger is `first` at any priority, no application consumes the queue, and no other queue needs
+/// this task's slot. A task that has not settled a message yet does not wait.
 fn may_idle_wait(session: &LiveSession) -> bool {
     let attributes = session.queue_state.attributes.load();
     attributes.trigger == TriggerType::First

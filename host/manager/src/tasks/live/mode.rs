@@ -147,7 +147,8 @@ impl Mode for LiveSession {
     }
 }
 
-/// Notes a call before it is made, since the deadline may end the guest while it waits.
+/// Runs `live` and records its result. The call is recorded first, because the deadline may end the
+/// guest while it waits.
 async fn recorded<T>(
     task: &Task,
     call: Call,
@@ -168,7 +169,7 @@ fn answer_of<T>(result: &Result<T, PortError>, answer: impl FnOnce(&T) -> Answer
         .map_or_else(|error| Answer::Refused(error.clone()), answer)
 }
 
-/// What a guest learns of a message by browsing: not its body.
+/// Returns a browsed message as it is recorded: without its body, which the guest does not see.
 fn browsed(queue: &QueueName, message: &Message) -> RecordedMessage {
     RecordedMessage(Arc::new(Delivered {
         queue: queue.clone(),

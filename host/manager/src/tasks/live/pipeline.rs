@@ -1,10 +1,9 @@
-//! Units of work that were submitted and are not yet known to be durable, and messages that were
-//! fetched ahead of their calls. The rules are in `host/docs/design/durability.md`.
+//! Submitted units of work that are not yet known to be durable, and prefetched messages. The rules
+//! are in `host/docs/design/durability.md`.
 //!
-//! All units of a task that wait for their sync form one chain and one owner holds all their
-//! messages: the store applies them in order, and a refused one undoes every later one. Here they
-//! are kept, awaited and taken note of; which unit may be submitted without waiting is decided by
-//! [`super::drain`]. A session that is lost hands what is pending to the loop.
+//! The submitted units of a task form one chain, and one owner holds all their messages. The store
+//! applies them in order, and a refused unit undoes every later one. [`super::drain`] decides which
+//! units may be submitted without waiting. If a session is lost, the loop takes over its units.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -33,14 +32,15 @@ use crate::tasks::open_unit::{OpenUnit, TakenMessage};
 use crate::tasks::progress::count_puts;
 use crate::tasks::task::Task;
 
-/// Units of one task that may wait for their sync. It must cover what a fast handler does during a
-/// sync; it bounds how much is run again after a refusal, and how many suspects a crash makes.
+/// The most units of one task that may wait for their sync. It must cover what a fast handler does
+/// during one sync. It also bounds the work that is repeated after a refusal, and the number of
+/// suspects after a crash.
 pub const PIPELINE_UNITS: usize = 256;
 
-/// Bytes of puts in those units.
+/// The most bytes of puts in those units.
 const PIPELINE_BYTES: u64 = 4 << 20;
 
-/// State conflicts in a row after which a unit runs alone in its namespace.
+/// Consecutive state conflicts after which a unit gets exclusive use of its namespace.
 const CONFLICTS_BEFORE_LOCK: u32 = 3;
 
 /// A unit that was submitted.
@@ -48,21 +48,21 @@ const CONFLICTS_BEFORE_LOCK: u32 = 3;
 struct Submitted {
     commit: Commit,
     owner: OwnerId,
-    /// Its messages; those without a decision go back once it is durable.
+    /// The unit's messages. Those without a disposition are released once it is durable.
     taken: Vec<TakenMessage>,
     puts: Vec<PutCount>,
-    /// How many they are, those to further queues among them.
+    /// The total number of puts, including those to queues that `puts` has no room for.
     put: u64,
-    /// Those of them that are dead letters, past the hop limit.
+    /// The number of puts that became dead letters because of the hop limit.
     dead: u64,
     bytes: u64,
     /// The trace of the unit as a whole (trigger style).
     trace: Option<Box<CallTrace>>,
-    /// Kept until it is answered: no unit of the namespace runs alone meanwhile.
+    /// Held until the commit completes, so that no other unit locks the namespace meanwhile.
     _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
 }
 
-/// What a session has under way.
+/// The current chain of units.
 #[derive(Debug)]
 struct ChainState {
     owner: OwnerId,
@@ -70,7 +70,7 @@ struct ChainState {
     submitted: VecDeque<Submitted>,
     bytes: u64,
     prefetched: VecDeque<Message>,
-    /// Why the first unit of the chain was refused that was.
+    /// The error of the first unit of the chain that was refused.
     refusal: Option<CommitError>,
     /// The handled messages of that unit, if it was refused as too large.
     oversized: Vec<(QueueName, MessageId)>,
@@ -104,8 +104,9 @@ impl ChainState {
     }
 }
 
-/// Whether a task may submit a unit before the last one is durable. Never with a network grant or a
-/// target: what has left the host cannot be undone. One start of `every` is one message.
+/// Returns whether a task may submit a unit before the previous one is durable. A task with a
+/// network grant or a target may not, because its outside effects cannot be undone. A task of
+/// trigger type `every` has only one message.
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
@@ -142,27 +143,27 @@ impl Pipeline {
         std::mem::take(&mut self.state.lock().oversized)
     }
 
-    /// Who holds the messages of the open unit and of those under way.
+    /// Returns the owner that holds the messages of the open unit and of the submitted units.
     pub(crate) fn owner(&self) -> OwnerId {
         self.state.lock().owner
     }
 
-    /// The same, and the chain of those units.
     pub(crate) fn owner_and_chain(&self) -> (OwnerId, Chain) {
         let state = self.state.lock();
         (state.owner, state.chain.clone())
     }
 
-    /// Whether the task may begin on messages that are not yet durable: what it does follows them
-    /// in its chain. Of type `first` only: the others count messages, or start for each.
+    /// Returns whether the task may take messages that are not yet durable, in which case its chain
+    /// depends on their commit. Only trigger type `first` allows it, because the others count
+    /// messages.
     pub(crate) fn may_take_uncommitted(&self, task: &Task) -> bool {
         self.is_enabled
             && task.spec.queue_attributes.trigger == TriggerType::First
             && !task.queue_state.is_limited()
     }
 
-    /// After three state conflicts in a row the next unit runs alone: no other unit of its
-    /// namespace that uses state commits before this one has ended.
+    /// Locks the state namespace for the next unit after repeated conflicts. Until that unit has
+    /// ended, no other unit that uses the namespace can commit.
     pub(crate) async fn lock_namespace_after(&self, task: &Task, conflicts: u32) {
         if conflicts >= CONFLICTS_BEFORE_LOCK && self.exclusive.lock().is_none() {
             let guard = task.shared.alone(task.namespace()).write_owned().await;
@@ -170,7 +171,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits while another unit of the namespace runs alone.
+    /// Waits while another task has locked the namespace, if the open unit uses state.
     async fn wait_for_namespace(&self, task: &Task) -> Option<OwnedRwLockReadGuard<()>> {
         let uses_state = {
             let unit = task.unit.lock();
@@ -183,18 +184,18 @@ impl Pipeline {
         Some(lock.read_owned().await)
     }
 
-    /// Commits the open unit and waits until it, and what was submitted before it, is durable.
-    /// Undecided messages go back uncharged. The session then has a new, empty unit.
+    /// Commits the open unit, and waits until it and all earlier units are durable. Messages
+    /// without a disposition are released. The task then has a new, empty unit.
     ///
     /// # Errors
-    /// As the store's commit. Nothing is in flight then: everything is back, uncharged.
+    /// The store's refusal. All messages have then been released, and no attempt is counted.
     pub(crate) async fn commit(&self, task: &Task) -> Result<(), CommitError> {
         self.submit(task).await;
         self.flush(task).await
     }
 
-    /// Submits the open unit; the session then has a new, empty one. Waits only while another unit
-    /// of the namespace runs alone, and only for a unit that uses state.
+    /// Submits the open unit and replaces it with an empty one. Waits only if the unit uses state
+    /// and another task has locked the namespace.
     pub(crate) async fn submit(&self, task: &Task) {
         let namespace_guard = self.wait_for_namespace(task).await;
         let (owner, chain) = self.owner_and_chain();
@@ -240,7 +241,7 @@ impl Pipeline {
         });
     }
 
-    /// Takes the answers that are there, without waiting.
+    /// Handles the commit results that have arrived, without waiting.
     pub(crate) fn collect_results(&self, task: &Task) {
         loop {
             let mut state = self.state.lock();
@@ -256,7 +257,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits until the oldest unit under way is answered; false when there is none.
+    /// Waits for the result of the oldest submitted unit. Returns false if there is none.
     pub(crate) async fn wait_for_oldest(&self, task: &Task) -> bool {
         let answered = poll_fn(|context| {
             let mut state = self.state.lock();
@@ -278,11 +279,11 @@ impl Pipeline {
         }
     }
 
-    /// Waits until every unit under way is answered.
+    /// Waits for the results of all submitted units.
     ///
     /// # Errors
-    /// Why the first of them was refused that was. Then nothing is in flight any more: it, what
-    /// followed it, the open unit and what was fetched are back, uncharged.
+    /// The first refusal. The messages of that unit, of later units and of the open unit have then
+    /// been released with the prefetched ones, and no attempt is counted.
     pub(crate) async fn flush(&self, task: &Task) -> Result<(), CommitError> {
         while self.wait_for_oldest(task).await {}
         let refusal = self.state.lock().refusal.take();
@@ -295,12 +296,12 @@ impl Pipeline {
         }
     }
 
-    /// Before a guest sees more than the message it was called for, or does what is seen before its
-    /// unit is committed: nothing of its task is under way any more, what was fetched ahead is
-    /// back, and the message is durable.
+    /// Waits until the submitted units and the call's message are durable, and releases prefetched
+    /// messages. This is needed before a guest reads anything but its own message, or does
+    /// something that is visible before its commit.
     ///
     /// # Errors
-    /// [`PortError::Cancelled`] when a unit under way was refused: this one is undone with it.
+    /// [`PortError::Cancelled`] if a submitted unit was refused, which undoes the open unit too.
     pub(crate) async fn flush_for_guest(&self, task: &Task) -> Result<(), PortError> {
         if !self.is_enabled {
             return Ok(());
@@ -316,11 +317,12 @@ impl Pipeline {
     /// Waits until every message in flight is durable.
     ///
     /// # Errors
-    /// When one does not come to be: what was done with it is undone.
+    /// The put of one of them was refused, which undoes the work on it.
     pub(crate) async fn wait_for_inputs(&self, task: &Task) -> Result<(), CommitError> {
         let (owner, chain) = self.owner_and_chain();
         if task.shared.store.has_uncommitted(owner) {
-            // A unit of the chain is answered after what the chain follows, and as that was.
+            // An empty unit of the chain completes after the commits that the chain depends on, and
+            // fails if they do.
             let unit = Unit {
                 chain: Some(chain.clone()),
                 ..Unit::default()
@@ -333,18 +335,18 @@ impl Pipeline {
         }
     }
 
-    /// True when a unit under way was refused, until [`Self::caught_up`] has told it.
+    /// Returns whether a unit was refused and [`Self::flush`] has not reported it yet.
     pub(crate) fn was_refused(&self) -> bool {
         self.state.lock().refusal.is_some()
     }
 
-    /// True when no other unit may be submitted before one is answered.
+    /// Returns whether a unit must complete before another may be submitted.
     pub(crate) fn is_full(&self) -> bool {
         let state = self.state.lock();
         state.submitted.len() >= PIPELINE_UNITS || state.bytes >= PIPELINE_BYTES
     }
 
-    /// What the store has said of a unit.
+    /// Handles the result of a unit's commit.
     fn complete(&self, task: &Task, submitted: Submitted, answer: Result<Receipt, CommitError>) {
         for taken in &submitted.taken {
             task.shared.in_flight.clear(taken.in_flight);
@@ -418,8 +420,8 @@ impl Pipeline {
         }
     }
 
-    /// The session ends with units under way: its host has lost it. They may still become durable,
-    /// or be refused, and then their messages are given back; the loop sees to that.
+    /// Passes the submitted units of a lost session to the loop. They may still become durable, and
+    /// the loop releases their messages if they are refused.
     pub(crate) fn hand_over(&self, task: &Task) {
         let mut state = self.state.lock();
         let submitted = std::mem::take(&mut state.submitted);
@@ -448,12 +450,11 @@ impl Pipeline {
         }
     }
 
-    /// Messages that are fetched and not yet called.
     pub(crate) fn prefetched_count(&self) -> usize {
         self.state.lock().prefetched.len()
     }
 
-    /// Copies of the first of them.
+    /// Returns copies of the first `most` prefetched messages.
     pub(crate) fn peek_prefetched(&self, most: usize) -> Vec<Message> {
         self.state
             .lock()
@@ -464,13 +465,13 @@ impl Pipeline {
             .collect()
     }
 
-    /// Keeps what was taken for the open unit's owner until its turn comes.
+    /// Queues messages that were taken for the open unit's owner.
     pub(crate) fn add_prefetched(&self, messages: Vec<Message>) {
         self.state.lock().prefetched.extend(messages);
     }
 
-    /// The next fetched message. One whose life ended while it waited for its turn goes back, so
-    /// that its expiry is seen to.
+    /// Returns the next prefetched message. A message that has expired meanwhile is released, so
+    /// that the loop can expire it.
     pub(crate) fn next_prefetched(&self, task: &Task) -> Option<Message> {
         loop {
             let message = self.state.lock().prefetched.pop_front()?;
@@ -483,7 +484,6 @@ impl Pipeline {
         }
     }
 
-    /// Gives back what was fetched and not called.
     pub(crate) fn release_prefetched(&self, task: &Task) {
         let mut state = self.state.lock();
         if state.prefetched.is_empty() {
@@ -496,8 +496,8 @@ impl Pipeline {
         task.shared.store.release(owner, &places);
     }
 
-    /// Gives everything back that is still in flight, uncharged, and begins a new chain with an
-    /// empty unit. Nothing is under way any more, or it was handed over.
+    /// Releases all messages without counting an attempt, and begins a new chain with an empty
+    /// unit. All submitted units must have completed or been handed over.
     pub(crate) fn release_all(&self, task: &Task) {
         self.release_prefetched(task);
         task.memory.return_borrowed(&task.shared);
@@ -510,8 +510,8 @@ impl Pipeline {
     }
 }
 
-/// The record of a task that has failed, to be durable with the failure's own commit and with
-/// no later one.
+/// Returns the record of a task that has just failed, to be written by the failure's own commit.
+/// Later commits get `None`.
 fn failure_row(task: &Task) -> Option<TaskRow> {
     let mut progress = task.progress.lock();
     if !std::mem::take(&mut progress.unrecorded) {
@@ -554,7 +554,7 @@ fn remember(task: &Task, submitted: &Submitted, receipt: &Receipt) {
     }
 }
 
-/// Reports what the unit did, in the traces of its messages.
+/// Emits the spans of a durable unit.
 fn emit_traces(task: &Task, submitted: &mut Submitted) {
     let calls = submitted.taken.iter_mut();
     let calls = calls.filter_map(|taken| taken.trace.take());

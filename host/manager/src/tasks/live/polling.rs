@@ -1,10 +1,10 @@
-//! Messages that come while a task of their queue is about to look for the next one anyway.
+//! Avoids waking the loop for messages that a running task is about to fetch anyway.
 //!
-//! To wake the loop for each of them costs more than a short handler: a thread wakes, asks the rule
-//! and finds the message taken. So a message is left to a task that is *about to poll*; the task
-//! wakes the loop when more is left than it works off soon, and when it is not about to poll any
-//! more. Soon is before another task, started for it, would begin ([`super::TaskHost::begins_in`]).
-//! The rules are in `host/docs/design/wake-ups.md`.
+//! Waking the loop costs more than a short handler: a thread wakes, evaluates the trigger rule, and
+//! finds the message already taken. So a new message is left to a task that is *about to poll*.
+//! That task wakes the loop when it stops polling, or when it cannot handle the backlog before a
+//! new task would begin ([`crate::tasks::TaskHost::begins_in`]). The rules are in
+//! `host/docs/design/wake-ups.md`.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -17,28 +17,28 @@ use oncue_core::message::Message;
 
 use crate::tasks::task::Task;
 
-/// What a session knows of it. Changed by the one task only.
+/// Whether a task is about to poll. Only the task itself changes this.
 #[derive(Debug, Default)]
 pub(crate) struct Polling {
-    /// It is counted on its queue as about to poll.
+    /// The task is counted as about to poll on its queue.
     is_polling: AtomicBool,
-    /// It waits for its turn, or for a message: it looks for one as soon as it goes on.
+    /// The task is suspended only until it is scheduled again or a message arrives.
     stands_by: AtomicBool,
-    /// When its last call began, by the stopwatch.
+    /// The stopwatch time at which the last call began, in microseconds.
     call_began: AtomicU64,
-    /// What its last call took, in nanoseconds.
+    /// The duration of the last call, in nanoseconds.
     call_nanos: AtomicU64,
 }
 
 impl Polling {
-    /// Runs `drain`, which stays where it is, so that the task's future has it once. The task is
-    /// about to poll only while it is on a worker, or stands by.
+    /// Runs `drain`, and stops polling whenever it is suspended outside of [`Self::stand_by`]. The
+    /// future is passed pinned, so that the task's future does not contain it twice.
     pub(crate) async fn run<T>(
         &self,
         task: &Task,
         mut drain: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        /// The drain is over, or was dropped.
+        /// Stops polling when the drain ends or is dropped.
         struct Over<'a>(&'a Polling, &'a Task);
         impl Drop for Over<'_> {
             fn drop(&mut self) {
@@ -56,8 +56,7 @@ impl Polling {
         .await
     }
 
-    /// Awaits what ends with the task's turn, or when messages became ready: it stays about to
-    /// poll.
+    /// Awaits a yield or the arrival of a message. The task remains about to poll meanwhile.
     pub(crate) async fn stand_by<T>(&self, mut wait: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
@@ -68,15 +67,13 @@ impl Polling {
         .await
     }
 
-    /// A call begins now.
     pub(crate) fn call_begins(&self, now: Duration) {
         let micros = crate::queues::micros_of(now);
         self.call_began.store(micros, Ordering::Relaxed);
     }
 
-    /// The guest gives way to others, and goes on with the task's next turn: a tick has come. The
-    /// task stays about to poll unless the call has lasted longer than another task would need to
-    /// begin; most calls that a tick meets have just begun.
+    /// Handles a guest's yield at a timer tick. The task remains about to poll unless the call has
+    /// already lasted longer than a new task needs to begin. Most calls that meet a tick are short.
     pub(crate) fn guest_yields(&self, task: &Task) {
         let began = self.call_began.load(Ordering::Relaxed);
         let lasts = task.shared.micros().saturating_sub(began);
@@ -85,8 +82,8 @@ impl Polling {
         }
     }
 
-    /// A call took so long, and the next one is thought to be like it. Only a task that would be
-    /// started for one message is left any.
+    /// Records a call's duration as the estimate for the next call. The task is about to poll if
+    /// the call was short and the trigger type is `first`.
     pub(crate) fn call_took(&self, task: &Task, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.call_nanos.store(nanos, Ordering::Relaxed);
@@ -99,7 +96,7 @@ impl Polling {
         }
     }
 
-    /// The task is not about to poll any more; the loop is woken for what was left to it.
+    /// Stops polling, and wakes the loop if messages were left to this task.
     fn stop(&self, task: &Task) {
         if self.is_polling.swap(false, Ordering::Relaxed) {
             task.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
@@ -109,8 +106,8 @@ impl Polling {
         }
     }
 
-    /// Takes messages by `take`, and wakes the loop when too much of what was left to tasks that
-    /// are about to poll is still there.
+    /// Calls `take`, then wakes the loop if the remaining backlog is too large for the polling
+    /// tasks.
     pub(crate) fn take<E>(
         &self,
         task: &Task,
@@ -122,13 +119,14 @@ impl Polling {
         taken
     }
 
-    /// The same before the next of so many messages that it has taken.
+    /// Checks the backlog as [`Self::take`] does, before the next of `taken` prefetched messages.
     pub(crate) fn check_backlog(&self, task: &Task, taken: usize) {
         self.wake_for_backlog(task, self.claim_backlog(task), taken);
     }
 
-    /// Whether something was left. The note falls first: what comes from now on sets it again. One
-    /// that is not about to poll leaves it to those that are.
+    /// Clears the flag that says messages were left to polling tasks, and returns whether it was
+    /// set. It is cleared before the fetch, so that later arrivals set it again. A task that is not
+    /// polling leaves the flag to the others.
     fn claim_backlog(&self, task: &Task) -> bool {
         self.is_polling.load(Ordering::Relaxed)
             && task.queue_state.wakeups().is_left()
@@ -145,9 +143,9 @@ impl Polling {
         }
     }
 
-    /// Whether another task would come too late for what is there: so many tasks that are about to
-    /// poll work it off soon, this one after what it has `taken`, or they keep all workers busy.
-    /// The message whose turn it is does not count: another task would not call its handler before.
+    /// Returns whether a new task would be of no use: either the polling tasks finish the backlog
+    /// before it would begin, or they already occupy all threads. The backlog includes the `taken`
+    /// messages except the first, which no other task could begin sooner.
     fn will_drain_soon(&self, task: &Task, about_to_poll: u32, taken: usize) -> bool {
         let ready = u128::try_from(task.queue_state.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;
@@ -158,7 +156,7 @@ impl Polling {
     }
 }
 
-/// Lets whoever else waits for this thread go first, once.
+/// Yields once to the other tasks of this thread.
 pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|context| {

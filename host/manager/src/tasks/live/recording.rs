@@ -1,4 +1,4 @@
-//! Makes a recording of a call that has failed.
+//! Builds the recording of a failed call.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::tasks::task::Task;
 const REUSED: &str = "the instance had handled other messages before (reuse, batch, or a long task \
     in trigger style); a replay starts with a fresh one and may differ";
 
-/// A body that a recording does not hold.
+/// Returns the placeholder for a body that a recording omits.
 pub(super) fn left_out(message: &Message) -> Body {
     Body::Stored {
         sequence: message.header.id.sequence,
@@ -24,7 +24,8 @@ pub(super) fn left_out(message: &Message) -> Body {
     }
 }
 
-/// The masked recording as JSON. Where it may be stored, it also joins the task's record.
+/// Returns the recording as JSON, with secrets masked. It is also added to the task's record if the
+/// process stores recordings.
 pub(super) fn record_failure(
     task: &Task,
     unit: &FailedUnit,
@@ -37,7 +38,7 @@ pub(super) fn record_failure(
     };
     let mut recording = recording(task, unit, message);
     for delivered in recording.messages_mut() {
-        // Its putter was promised that it stays off the disk.
+        // A non-persistent message must never be written to disk.
         is_stored &= delivered.message.header.persistent;
         let size = Some(delivered.message.body.len()).filter(|size| *size <= MAX_BODY);
         let body = size.and_then(|size| task.read_stored_body(delivered, 0, size).ok());

@@ -1,9 +1,9 @@
-//! Request and reply inside a handler: put at once, outside the unit, then await the answer.
+//! Request and reply inside a handler. The request is put at once, outside the unit of work.
 //!
-//! The put is under the idempotency key (id of the message in flight, ordinal of the call), so a
-//! handler that is tried again meets its first request and its first answer. The answer is taken in
-//! the unit: it goes with the commit, and comes back with a backout. Only a reply that descends
-//! from the request is taken; see [`crate::contract::reply`].
+//! Its idempotency key is the id of the message in flight and the request's ordinal, so a retried
+//! handler finds its first request and that request's reply. The reply is taken within the unit: a
+//! commit removes it and a backout returns it. Only a reply that descends from the request is
+//! taken; see [`crate::contract::reply`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,14 +28,13 @@ use crate::queues::{Phase, QueueState};
 use crate::tasks::puts::check_accepts;
 use crate::tasks::task::Task;
 
-/// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
-/// days).
+/// How long a request's idempotency key is kept. Seven days is far beyond any retry of its input.
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
 
-/// The least time between two searches for a reply among others with the same correlation id.
+/// The shortest pause between two searches for a reply among others with the same correlation id.
 const SEARCH_PAUSE: Millis = 20;
 
-/// Such other replies that are read at a time.
+/// How many replies a search reads at a time.
 const SEARCH_PAGE: usize = 64;
 
 /// The reply that a request waits for.
@@ -48,18 +47,18 @@ struct Awaited<'a> {
 
 enum Search {
     Found(Arc<Delivered>),
-    /// With the number of replies that have the correlation id and answer something else.
+    /// Carries the number of replies that have the same correlation id but answer other requests.
     Missing(u64),
 }
 
 enum PreparedRequest {
     Put(Box<Put>, Option<Sending>),
-    /// An earlier attempt has put it.
+    /// An earlier attempt has already put the request.
     Known(MessageId),
 }
 
-/// A slot lent to others while a request waits. Dropped before the task has it back (the call was
-/// ended), it asks for it without waiting.
+/// Lends the task's slot to other tasks while a request waits. If the call is ended first, dropping
+/// this reclaims the slot without waiting.
 struct LentSlot<'a>(Option<&'a LiveSession>);
 
 impl<'a> LentSlot<'a> {
@@ -95,14 +94,13 @@ impl Drop for LentSlot<'_> {
 }
 
 impl LiveSession {
-    /// Puts a request at once and waits for the message that answers it on the manager's own reply
-    /// queue: the one that carries the request's correlation id, else its id. While it waits, the
-    /// task gives its slot back.
+    /// Puts a request at once, and waits for its reply on the manager's reply queue. The reply has
+    /// the request's correlation id, or else its id. The task lends out its slot while it waits.
     ///
     /// # Errors
-    /// As a put; [`PortError::NoReply`] when no answer came within `wait` milliseconds;
-    /// [`PortError::Cancelled`] when the handler that should answer cannot start beside this task,
-    /// or its queue moves.
+    /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds;
+    /// [`PortError::Cancelled`] if the replying handler cannot start while this task runs, or its
+    /// queue is moving.
     pub(super) async fn request_live(
         &self,
         request: PutRequest,
@@ -111,7 +109,7 @@ impl LiveSession {
         self.probe(SessionCall::Request(&request.queue))?;
         self.may_put(&request.queue)?;
         self.pipeline.flush_for_guest(self).await?;
-        // After the wait, in which the queue may have been altered.
+        // Routed again, because the queue may have been altered during the wait.
         let (route, target) = (self.may_put(&request.queue)?, request.queue.clone());
         let replies = QueueName::replies();
         let reply_state = self.shared.queue_state(&replies).ok_or_else(|| {
@@ -127,11 +125,11 @@ impl LiveSession {
             request: id,
             correlation: asked.unwrap_or_else(|| id.to_string()),
         };
-        // A request that was made before may have its answer already.
+        // An earlier attempt's request may already have its reply.
         if let Search::Found(found) = self.take_reply(&awaited)? {
             return Ok(found);
         }
-        // Others may have to commit before the answer can come.
+        // Unlock the namespace, because the replying handler may need to commit to it.
         *self.pipeline.exclusive.lock() = None;
         let lent = LentSlot::new(self, route.target());
         let limit = Duration::from_millis(wait.min(MAX_WAIT));
@@ -152,7 +150,7 @@ impl LiveSession {
         }
     }
 
-    /// Makes a request durable, unless an earlier attempt has; answers its id.
+    /// Commits a request, unless an earlier attempt has done so, and returns its id.
     async fn commit_request(
         &self,
         route: &Route,
@@ -190,8 +188,7 @@ impl LiveSession {
         Ok(id)
     }
 
-    /// The put of a request: under the key of the message in flight and the call's ordinal, outside
-    /// the unit.
+    /// Builds the put of a request, keyed by the message in flight and the request's ordinal.
     fn build_request(
         &self,
         route: &Route,
@@ -201,7 +198,7 @@ impl LiveSession {
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let mut unit = self.unit.lock();
-        // Each answer stays in the unit.
+        // Replies stay in the unit until it ends, so they count against its limit.
         if unit.input_bytes >= self.byte_limit() {
             return Err(PortError::OutputLimit(format!(
                 "the unit of work holds {} bytes of messages and answers; make fewer requests for \
@@ -221,7 +218,7 @@ impl LiveSession {
                 format!("request/task/{}/{ordinal}", self.spec.id)
             }
         };
-        // A move changes the way, and a key stays on the queue that took the put.
+        // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let target = route.target().local();
         if self.shared.homes.is_used() && self.shared.has_home(&target) {
             let known = self.shared.key_on_any_way(&target, &key);
@@ -231,7 +228,7 @@ impl LiveSession {
         }
         let key = route.key(&key).into_owned();
         if let Err(refusal) = check_accepts(route, attributes, put.header.size) {
-            // An earlier attempt may have made it before the queue was altered.
+            // An earlier attempt may have put the request before the queue was altered.
             let known = self.shared.store.key(&put.queue, &key, self.shared.now());
             known.ok().flatten().ok_or(refusal)?;
         }
@@ -240,7 +237,7 @@ impl LiveSession {
             body_digest: None,
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
-        // Past the hop limit it is a dead letter, for which there is always room.
+        // Past the hop limit the request is a dead letter, to which no depth limit applies.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
         Ok(PreparedRequest::Put(Box::new(put), sending))
     }
@@ -248,7 +245,7 @@ impl LiveSession {
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
         let (owner, queue) = (self.unit.lock().owner, awaited.queue);
         let (mut others, mut reply) = (Vec::new(), None);
-        // Others stay taken during the search, so that each page is new.
+        // Other requests' replies stay taken during the search, so that no page repeats them.
         let searched = loop {
             let select = Select::Correlation(awaited.correlation.clone());
             let page = match self.take(owner, queue, select, others.len().clamp(1, SEARCH_PAGE)) {
@@ -303,7 +300,8 @@ impl LiveSession {
                         .to_owned(),
                 ));
             }
-            // A move waits for this task, and may hold whoever would answer.
+            // A queue's move waits for this task, and may be holding back the handler that would
+            // reply.
             if self.shared.hold_asker(awaited.target, &self.spec.queue)
                 || self.shared.move_waits_for(&self.spec.attributes)
             {
@@ -332,7 +330,7 @@ impl LiveSession {
     }
 }
 
-/// A request that is about to be put: at once, outside of the unit of work.
+/// Begins the send span of a request.
 fn request_span(task: &Task, sending: Sending, put: &Put) -> Span {
     let now = task.shared.trace_time();
     Span {
@@ -353,7 +351,7 @@ fn request_span(task: &Task, sending: Sending, put: &Put) -> Span {
     }
 }
 
-/// Reports that request, now that it is put.
+/// Emits the send span of a request that has been committed.
 fn emit_request_span(task: &Task, asked: Option<Span>, id: MessageId) {
     if let (Some(tracer), Some(mut span)) = (&task.shared.tracer, asked) {
         span.ended = task.shared.trace_time();

@@ -1,6 +1,6 @@
-//! Calls during a rollout. The task belongs to the current version and lends some calls to the next
-//! one. A failure there is undone like any other, but the message is neither charged nor delayed:
-//! the current version is called for it in the same unit of work, and that call decides.
+//! Calls during a rollout. The task belongs to the current version, and routes some calls to the
+//! next version. A failure of the next version is undone without counting an attempt or delaying
+//! the message. The current version is then called in the same unit of work, and its result counts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,10 +21,10 @@ use crate::tasks::progress::{backtrace, detail, is_guest_fault};
 use crate::tasks::rollout::Rollout;
 
 impl Rollout {
-    /// Calls one version for a message, or both; answers the call that decides about it.
+    /// Calls one or both versions for a message, and returns the report that counts.
     ///
     /// # Errors
-    /// The whole unit is undone, because one before it was.
+    /// The unit was undone because an earlier unit was refused.
     pub(super) async fn call<H: Handler>(
         &self,
         session: &LiveSession,
@@ -83,7 +83,8 @@ impl Rollout {
             None if is_ok || is_guest_fault(&report.end) => {
                 standing.tally.current.add(is_ok, report.fuel, micros);
             }
-            // Second calls get only what has failed once, and would spoil the comparison.
+            // A second call gets only messages that have failed once, which would bias the
+            // comparison.
             _ => {}
         }
         Ok(report)
@@ -92,7 +93,8 @@ impl Rollout {
     fn side(&self, ticket: Ticket, delivered: &Delivered) -> Side {
         let mut standing = self.standing.lock();
         let side = standing.tally.side(standing.share(), ticket);
-        // The next version may be what ended the host, and a second crash would be charged.
+        // The next version may have crashed the host, and a second crash would count against the
+        // message.
         if side == Side::Next && delivered.message.attempts.interrupted_count > 0 {
             standing.tally.return_group(ticket);
             return Side::Current;
@@ -100,7 +102,7 @@ impl Rollout {
         side
     }
 
-    /// Records a failed call of the next version, and leaves the unit as it was before it.
+    /// Records a failed call of the next version, and rolls the unit back to before the call.
     fn undo(
         &self,
         session: &LiveSession,
@@ -134,7 +136,7 @@ impl Rollout {
     }
 }
 
-/// A call, and its microseconds.
+/// Calls the handler, and returns its report and the duration in microseconds.
 async fn timed_call<H: Handler>(
     session: &LiveSession,
     handler: &mut H,

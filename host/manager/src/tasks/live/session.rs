@@ -14,10 +14,10 @@ use crate::queues::event::Event;
 use crate::tasks::task::Task;
 use crate::tasks::worker_session::Seat;
 
-/// Messages after which a task gives way to queues that are held for want of resources.
+/// A task ends after this many messages if other queues are waiting for resources.
 const QUANTUM_MESSAGES: u32 = 256;
 
-/// Milliseconds after which it does.
+/// The same limit in milliseconds.
 const QUANTUM_MILLIS: u64 = 100;
 
 /// A task whose gets, puts and state go to the store.
@@ -58,9 +58,9 @@ impl LiveSession {
         }
     }
 
-    /// True when no further unit should begin: the manager asked, the host is stopping or may
-    /// have lost the store, the task deadline is over, or the quantum is spent while another queue
-    /// is held for want of resources.
+    /// Returns whether no further unit should begin: the loop has asked the task to end, the host
+    /// is stopping or may have lost the store, the task deadline has passed, or the quantum is used
+    /// up while another queue waits for resources.
     pub(crate) fn should_end(&self) -> bool {
         if self.signals.stop_at_boundary.load(Ordering::SeqCst)
             || self.shared.phase() != Phase::Running
@@ -72,14 +72,14 @@ impl LiveSession {
             return true;
         }
         let served = self.pipeline.served.load(Ordering::Relaxed);
-        // The first look for a message is never cut off: on a busy host a task may wait longer for
-        // its worker than its quantum lasts, and would else end with nothing done, again and again.
+        // The quantum never prevents the first get. On a busy host a task may wait longer than its
+        // quantum for a thread, and would otherwise end again and again without doing anything.
         let tried = self.signals.tried.load(Ordering::Relaxed);
         let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
         spent && self.is_slot_wanted() && !self.has_sent_ahead()
     }
 
-    /// Whether a queue waits for room on the task's machine.
+    /// Returns whether a queue is waiting for resources on the task's machine.
     #[inline]
     pub(super) fn is_slot_wanted(&self) -> bool {
         let seat = self.seat.get();
@@ -87,12 +87,13 @@ impl LiveSession {
         starved.load(Ordering::Relaxed)
     }
 
-    /// A worker is busy with messages whose turn has not come. To end now would waste its work.
+    /// Returns whether a worker is already handling prefetched messages. Ending would waste that
+    /// work.
     fn has_sent_ahead(&self) -> bool {
         self.promised_id.get().is_some() && self.pipeline.prefetched_count() > 0
     }
 
-    /// The id of the put that is being built.
+    /// Returns the id for the next put.
     #[inline]
     pub(super) fn next_put_id(&self) -> MessageId {
         let promised = self.promised_id.get().and_then(|id| id.lock().take());
@@ -102,7 +103,8 @@ impl LiveSession {
     pub(crate) fn report_first_get(&self) {
         if !self.first_get_reported.swap(true, Ordering::SeqCst) {
             let begun = Event::FirstGet(self.spec.id);
-            // Where no second task may run beside this one, nothing can follow from it.
+            // With a single task per queue this event cannot start another, so the loop is not
+            // woken.
             if self.spec.queue_attributes.max_tasks == 1 {
                 self.shared.inbox.push_quietly(begun);
             } else {

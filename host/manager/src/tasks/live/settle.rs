@@ -1,5 +1,4 @@
-//! How an open unit of work ends: committed in one durable write, or undone with the blame where it
-//! belongs.
+//! Backs out a failed unit of work, and decides which messages get a failed attempt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +20,8 @@ use crate::tasks::progress::{backtrace, bare_report, detail, is_guest_fault, out
 use crate::tasks::target::TargetGate;
 
 impl LiveSession {
-    /// What becomes of messages of one queue that failed together: each member's new place, `None`
-    /// for a release.
+    /// Decides where messages of one queue go after they failed together. `None` releases a
+    /// message.
     pub(crate) fn after_failure(
         &self,
         members: &[Arc<Delivered>],
@@ -98,21 +97,21 @@ impl LiveSession {
         }
     }
 
-    /// The end of a call that failed, in its trace.
+    /// Ends the trace of a failed call.
     pub(crate) fn trace_failed(&self, trace: &mut CallTrace, report: &CallReport) {
         let outcome = self.outcome(&report.end);
         let why = detail(&report.end);
         trace.end(self.shared.trace_time(), outcome, Some(why), report.fuel);
     }
 
-    /// Counts a call of the handler, for monitoring.
+    /// Counts a call of the handler in the metrics.
     pub(crate) fn called(&self, report: &CallReport, time: Duration) {
         let outcome = self.outcome(&report.end);
         self.shared.metrics.called(outcome, time);
     }
 
-    /// A failed call as the host's failure, if the lease lapsed under this task: the handler may
-    /// have waited in vain for a commit or a reply. The task ends with it.
+    /// Turns a failed call into a failure of the host, and ends the task, if the store's lease
+    /// lapsed while it ran. The handler may have timed out waiting for a commit or a reply.
     pub(super) fn excuse_after_lapse(&self, report: &CallReport) -> Option<CallReport> {
         let lapsed = self.met_lapse.load(Ordering::SeqCst) || self.shared.is_lease_lapsed();
         if !(lapsed && is_guest_fault(&report.end)) {
@@ -129,7 +128,7 @@ impl LiveSession {
         })
     }
 
-    /// Notes in the task's record how an attempt on a message failed.
+    /// Adds a message's failed attempt to the task's record.
     pub(crate) fn note_failure(&self, delivered: &Delivered, end: &CallEnd) {
         let id = Some(delivered.message.header.id);
         self.progress
@@ -137,8 +136,9 @@ impl LiveSession {
             .fail(id, outcome(end), detail(end), backtrace(end));
     }
 
-    /// Undoes the open unit after a failure, with blame: one message is charged; of several none
-    /// is, and they are tried one by one from now on. A `depth` start's unit is charged as a whole.
+    /// Backs out the open unit after a failure. A single message gets a failed attempt. Of several,
+    /// none does, and they are tried one by one from now on. With trigger type `depth`, all of them
+    /// do.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
         let excuse_after_lapse = self.excuse_after_lapse(report);
         let report = excuse_after_lapse.as_ref().unwrap_or(report);
@@ -186,7 +186,7 @@ impl LiveSession {
                 unit.writes.clear();
             }
             unit.reads.clear();
-            // The answer to a request is no attempt's input: it goes back, whoever is charged.
+            // A reply is not an input, so it is released and never gets a failed attempt.
             unit.taken
                 .iter()
                 .filter(|taken| !taken.is_reply)
@@ -197,7 +197,7 @@ impl LiveSession {
         let blamed = is_guest_fault(&report.end) && !taken.is_empty();
         if !blamed || backout::blame(taken.len(), Style::Trigger, trigger) == Blame::Nobody {
             if blamed {
-                // Those of other queues too: it may be one of them that makes the units fail.
+                // This includes messages of other queues, since one of them may cause the failures.
                 let sequences = taken.iter().map(|taken| taken.message.header.id.sequence);
                 self.queue_state.failed_together(sequences);
             } else if is_guest_fault(&report.end)
@@ -209,7 +209,7 @@ impl LiveSession {
             self.progress
                 .lock()
                 .fail(None, outcome, detail, backtrace(&report.end));
-            // Nothing is left to become durable.
+            // No commit follows, so the trace is emitted now.
             let trace = self.unit.lock().trace.take();
             if let Some(trace) = trace {
                 self.emit_trace(*trace);

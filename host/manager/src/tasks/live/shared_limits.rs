@@ -1,5 +1,6 @@
-//! The calls of a batch share the limits of one unit, and the units of a task its `task-deadline`.
-//! No message is charged for what those before it have used.
+//! The calls of a batch share the limits of one unit, and the units of a task share its
+//! `task-deadline`. A message gets no failed attempt for a limit that earlier messages have used
+//! up.
 
 use std::sync::atomic::Ordering;
 
@@ -9,10 +10,10 @@ use super::session::LiveSession;
 use crate::contract::task::CallReport;
 use crate::tasks::state::MAX_KEYS;
 
-/// Bytes of puts and state at which a batch is committed early; the rest is taken again.
+/// A batch is committed early once its puts and state writes have this many bytes.
 const BATCH_BYTES: u64 = 16 << 20;
 
-/// Whether the open unit lacks room for one more call like the `calls` that it holds.
+/// Returns whether the open unit lacks room for another call of the average size of its `calls`.
 pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
     let unit = session.unit.lock();
     let would_pass = |used: usize, max: usize| used + used / calls > max;
@@ -21,8 +22,9 @@ pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
         || would_pass(unit.reads.len() + unit.writes.len(), MAX_KEYS)
 }
 
-/// Why the failed call at `index` of its batch may have failed for others. As the first of the
-/// next task it has all limits to itself. Asked before the call is undone.
+/// Returns the reason if the call at `index` of its batch may have failed because earlier calls
+/// used up a limit. It is then repeated first in a new task. Must be called before the call is
+/// undone.
 #[cold]
 pub(super) fn limit_used_by_earlier_calls(
     session: &LiveSession,

@@ -1,5 +1,5 @@
-//! The trigger style: the handler works the queue itself. Its unit of work ends when it says so, or
-//! with its call.
+//! The trigger style on a live session. A unit of work ends when the handler commits or backs out,
+//! or when its call ends.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl LiveSession {
         })
     }
 
-    /// Commits what is open, with all that is still undecided.
+    /// Commits the open unit, removing every message that has no disposition yet.
     async fn commit_rest(&self) -> Result<(), CommitError> {
         {
             let mut unit = self.unit.lock();
@@ -53,8 +53,7 @@ impl LiveSession {
     }
 }
 
-/// Ends the unit of work of a trigger-style call: committed when it returned ok, else undone. The
-/// caller then finishes the session.
+/// Commits the open unit if the call succeeded, and backs it out otherwise.
 pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
     session.report_first_get();
     session.fuel.fetch_add(report.fuel, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! The session's calls on a worker. Puts and state are answered at once on a host and may have to
-//! wait here, so each has a twin that is `async` and works in both places.
+//! A guest's calls on a worker, each of which becomes an operation for the owner. Puts and state
+//! calls are synchronous on a host but may have to wait here, so a worker uses their `async` forms.
 
 use std::sync::Arc;
 
@@ -108,7 +108,7 @@ impl Mode for ProxySession {
 
     async fn backout(&self) {
         self.send_observed(true);
-        // It fails only for a task that is stopped, whose unit is undone too.
+        // This fails only if the task is stopped, which undoes its unit too.
         let _ = self.ask(Operation::Backout).await;
     }
 

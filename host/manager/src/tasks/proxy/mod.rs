@@ -1,12 +1,9 @@
-//! The worker's side of a task: a session that has no store, and passes its guest's calls to the
-//! real one at the owner.
+//! The session of a task on a worker. It has no store, and forwards its guest's calls to the live
+//! session at the owner.
 //!
-//! | Module | What |
-//! |---|---|
-//! | `uplink` | the streams and the lease |
-//! | `run` | calls the handler for each message of a window, and reports |
-//! | `questions` | asks the owner, or guesses its answer |
-//! | `calls` | the session's calls, as questions |
+//! `uplink` has the streams and the lease, `run` calls the handler for each message of a window,
+//! `calls` turns the guest's calls into operations, and `speculation` sends them or predicts their
+//! results.
 
 use std::sync::Arc;
 
@@ -47,7 +44,7 @@ pub(crate) struct Inbox {
     arrived: Notify,
 }
 
-/// What has come from the owner.
+/// What the owner has sent and the task has not yet taken.
 #[derive(Default)]
 struct Received {
     pieces: Vec<u8>,
@@ -56,21 +53,21 @@ struct Received {
     has_ended: bool,
 }
 
-/// What only the task changes.
+/// State that only the task itself changes.
 #[derive(Default)]
 struct Running {
     call: u64,
     question: u64,
-    /// The calls after this one.
+    /// The messages that follow the current call.
     window: Window,
     speculation: Speculation,
     max_output: Option<u64>,
-    /// For how long the guest had waited on a silent link when it was ended.
+    /// How long the link had been silent when the guest's last wait for the owner ended.
     unanswered: Millis,
 }
 
 impl Inbox {
-    /// Takes an order that came at `now`.
+    /// Stores a command from the owner that arrived at `now`.
     pub(crate) fn receive(&self, order: Order, now: Timestamp) {
         let mut inbox = self.received.lock();
         let mut complete = |parcel: &mut Parcel| {
@@ -80,7 +77,7 @@ impl Inbox {
         };
         match order {
             Order::Piece { offset, bytes } => {
-                // The owner may have broken off an earlier body.
+                // The owner may have abandoned an earlier body, whose pieces are dropped here.
                 inbox.pieces.truncate(offset as usize);
                 inbox.pieces.extend_from_slice(&bytes);
             }
@@ -135,7 +132,8 @@ impl ProxySession {
         }
     }
 
-    /// It asks the clock, since a process that was frozen runs on before the exchange has noticed.
+    /// Returns whether the guest must be ended. It checks the lease itself, because a process that
+    /// was frozen resumes its tasks before the connection notices the lapse.
     fn is_stopped(&self) -> bool {
         self.inbox.received.lock().has_ended || self.uplink.has_lapsed()
     }

@@ -1,4 +1,4 @@
-//! Stands for the drain on a worker: makes the calls that the owner sends, and reports their ends.
+//! Replaces the drain on a worker: makes the calls that the owner sends, and reports their results.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ struct NextCall {
 }
 
 impl ProxySession {
-    /// Makes calls until the owner ends the task.
+    /// Calls the handler until the owner ends the task.
     pub(super) async fn run_calls(&self, handler: &mut impl Handler) {
         let next = || match self.is_stopped() {
             true => Some(None),
@@ -67,7 +67,7 @@ impl ProxySession {
 
     async fn call(&self, handler: &mut impl Handler, message: &Arc<Delivered>) {
         self.task.recorder.lock().restart();
-        // So the owner can tell a worker that dies of a suspect from one that never had it.
+        // Announcing a suspect lets the owner tell whether a lost worker had begun it.
         let is_suspect = message.message.attempts.interrupted_count > 0;
         if is_suspect && self.ask(Operation::Begin).await.is_err() {
             return;
@@ -78,7 +78,8 @@ impl ProxySession {
         self.report(report, self.task.shared.micros().saturating_sub(begun));
     }
 
-    /// Reports the end of a call. After a failure the owner takes the rest of the window back.
+    /// Reports the end of a call. After a failure the rest of the window is dropped, because the
+    /// owner takes it back.
     pub(super) fn report(&self, mut report: CallReport, micros: u64) {
         let has_failed = report.end != CallEnd::Ok;
         let mut running = self.running.lock();
@@ -88,7 +89,7 @@ impl ProxySession {
         let (is_last, delay) = (running.window.messages.is_empty(), running.unanswered);
         drop(running);
         let is_late = self.task.outcome(&report.end) == Outcome::PastDeadline;
-        // A link that is only slow is no excuse: its handler may be what floods it.
+        // Only a silent link excuses the call. A slow link may be flooded by the handler itself.
         if is_late && delay > self.task.spec.attributes.task_deadline / 2 {
             report.end = CallEnd::HostFailed(format!(
                 "ran past task-deadline while a worker waited {} for the host; not charged; check \
@@ -115,7 +116,7 @@ impl ProxySession {
     }
 }
 
-/// Takes what the sandbox has told the session, if anything.
+/// Takes the refusals and notes that the task has collected, and its recorded inputs if asked to.
 fn observed(task: &Task, with_inputs: bool) -> Option<Observed> {
     let refusals = std::mem::take(&mut *task.notes.refusals.lock());
     let noticed = std::mem::take(&mut *task.notes.noticed.lock());

@@ -1,4 +1,5 @@
-//! Gets a guest its answer: from the owner, or by a guess that the owner checks afterwards.
+//! Gets the result of a guest's call, either from the owner or by speculation. The owner verifies
+//! each predicted result afterwards, and repeats the call if it was wrong.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +14,17 @@ use crate::contract::port::PortError;
 use crate::contract::waiting::until;
 use crate::tasks::task::Task;
 
-/// State keys that are remembered, and the bytes of each with its value.
+/// The most state keys that are cached, and the most bytes of one key with its value.
 const MAX_KNOWN: usize = 256;
 const MAX_KNOWN_BYTES: usize = 4096;
 
-/// What guesses are made of, during one window.
+/// What the worker knows during one window to predict results.
 #[derive(Default)]
 pub(super) struct Speculation {
     ids: Option<Ids>,
-    /// What may yet be sent without waiting for the owner.
+    /// The bytes that may still be sent without waiting for the owner.
     bytes_left: u64,
-    /// State as it was last read or written.
+    /// The value that was last read or written for each state key.
     known: BTreeMap<StateKey, Option<Bytes>>,
 }
 
@@ -63,7 +64,7 @@ impl Speculation {
     }
 }
 
-/// Ends a wait, also when the guest is ended in its midst.
+/// Records the end of a wait for the owner, even if the guest is ended during it.
 struct Wait<'a>(&'a ProxySession);
 
 impl Drop for Wait<'_> {
@@ -74,7 +75,7 @@ impl Drop for Wait<'_> {
 }
 
 impl ProxySession {
-    /// What the real session answers, or is thought to.
+    /// Returns the result of an operation, predicted if possible and otherwise from the owner.
     pub(super) async fn ask(&self, operation: Operation) -> Result<Value, PortError> {
         let (bytes, limit) = (operation.bytes(), self.task.byte_limit());
         if bytes > limit + WINDOW_BYTES {

@@ -1,4 +1,4 @@
-//! The worker's end of the streams, shared by its tasks, and the lease under which they run.
+//! The worker's end of the streams, which its tasks share, and the lease under which they run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,24 +12,24 @@ use crate::contract::clock::Clock;
 use crate::contract::exchange::frames::Up;
 use crate::contract::exchange::stream::Stream;
 
-/// How long a frame that holds up no guest waits for others to go with it, in milliseconds.
+/// How long a frame that no guest waits for is delayed, so that others can be sent with it.
 const GATHER: Millis = 20;
 
 pub(crate) struct Uplink {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) state: Mutex<Outbox>,
-    /// `send_at` has come nearer.
+    /// Notified when `send_at` becomes earlier.
     pub(crate) changed: Notify,
-    /// Until then the owner gives no message of these tasks to another, by `Clock::ran`.
+    /// The time, by `Clock::ran`, until which the owner does not reassign these tasks' messages.
     lease: AtomicU64,
-    /// When a request was last answered.
+    /// When the owner last responded.
     heard: AtomicU64,
 }
 
 #[derive(Default)]
 pub(crate) struct Outbox {
     pub(crate) stream: Stream,
-    /// When bytes that no request has carried yet are to go.
+    /// When the bytes that no request has carried yet should be sent.
     pub(crate) send_at: Option<Millis>,
 }
 
@@ -58,8 +58,8 @@ impl Uplink {
         }
     }
 
-    /// The owner has answered a request that left at `sent`. The last fifth of its timeout is for
-    /// calls to stop in.
+    /// Extends the lease after the owner has responded to a request that was sent at `sent`. The
+    /// lease ends a fifth of the timeout early, which leaves calls time to stop.
     pub(crate) fn renew(&self, sent: Millis, timeout: Millis) {
         let mut length = timeout - timeout / 5;
         if canary("worker-outlives-lease") {
@@ -70,7 +70,7 @@ impl Uplink {
         self.heard.store(self.clock.ran(), Ordering::Relaxed);
     }
 
-    /// For how long no request was answered.
+    /// Returns the time since the owner last responded.
     pub(super) fn silence(&self) -> Millis {
         let heard = self.heard.load(Ordering::Relaxed);
         self.clock.ran().saturating_sub(heard)

@@ -1,5 +1,5 @@
-//! The time by which a worker is judged. It stands still while the owner does: a frozen or
-//! overloaded owner has heard nothing, and neither the worker nor a message is to blame for that.
+//! The clock for a worker's timeouts. It stops while the owner is frozen or overloaded, because the
+//! owner cannot receive then, and neither the worker nor a message is at fault.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use crate::contract::clock::Clock;
 
 pub(super) struct ActiveClock {
     clock: Arc<dyn Clock>,
-    /// An owner that runs asks for the time at least so often.
+    /// An owner that is running reads the clock at least this often.
     period: Millis,
     times: Mutex<Times>,
 }
 
 struct Times {
-    /// By `Clock::ran`.
+    /// The time of the last reading, by `Clock::ran`.
     last_read: Millis,
     elapsed: Millis,
 }
@@ -34,7 +34,7 @@ impl ActiveClock {
         }
     }
 
-    /// For how long the owner has listened.
+    /// Returns how long the owner has been running, without its long pauses.
     pub(super) fn now(&self) -> Millis {
         let mut times = self.times.lock();
         let ran = self.clock.ran();

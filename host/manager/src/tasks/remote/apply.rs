@@ -1,4 +1,4 @@
-//! Makes the steps of a worker's call on the real session, which checks grants and limits.
+//! Applies the steps of a worker's call to the live session, which checks grants and limits.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,14 +14,15 @@ use crate::contract::port::{Got, PortError};
 use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::mode::Mode as _;
 
-/// HTTP requests whose place in a recording is kept; it has no room for more.
+/// The most HTTP requests whose position is tracked. A recording has no room for more.
 const MAX_REQUESTS: usize = 8192;
 
-/// Bytes of what a refusal names.
+/// The most bytes of a refusal's description.
 const MAX_REFUSAL: u64 = 1024;
 
 impl RemoteTask<'_> {
-    /// Plays a call to its report and its microseconds; `None` if it rests on a wrong guess.
+    /// Applies the steps of a call, and returns its report and its duration in microseconds.
+    /// Returns `None` if the worker predicted a result wrongly.
     pub(super) async fn apply_call(&mut self) -> Option<(CallReport, u64)> {
         self.expect_within(self.session.spec.attributes.deadline);
         self.request_positions.clear();
@@ -92,7 +93,8 @@ impl RemoteTask<'_> {
             ids,
         }));
         self.prefetch.speculation_pause = self.prefetch.speculation_pause.saturating_sub(1);
-        // Round trips put the guest's deadline off, as far as the task's; a rollout prolongs that.
+        // Each round trip extends the guest's deadline, up to the task's deadline. A rollout may
+        // add a second call to that.
         let (session, limits) = (self.session, &self.session.spec.attributes);
         let ran = session.shared.now().since(session.started);
         if let Some(left) = (limits.task_deadline + 2 * limits.deadline).checked_sub(ran) {
@@ -100,7 +102,7 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Performs an operation; true if the session answers what the guest was told.
+    /// Performs an operation, and returns whether its result is the one that the worker predicted.
     async fn verify(&mut self, operation: Operation, predicted: Value) -> bool {
         let promised = match (&mut self.prefetch.ids, &operation, &predicted) {
             (Some(ids), Operation::Put(_), Value::Id(id)) => {
@@ -174,7 +176,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Waits for as long as the guest does: a further step means that its deadline has ended it.
+    /// Awaits `wait` for as long as the guest does. A further step means that the guest's deadline
+    /// has ended its call.
     async fn while_awaited<T>(
         &self,
         wait: impl Future<Output = Result<T, PortError>>,
@@ -214,7 +217,7 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// A report within the bounds that a sandbox keeps: its texts are stored.
+    /// Truncates a worker's report to the limits of a local sandbox, because its texts are stored.
     fn bounded(&self, mut report: CallReport) -> CallReport {
         report.fuel = report.fuel.min(MAX_FUEL);
         shorten(&mut report.log_tail, self.max_log());

@@ -1,4 +1,4 @@
-//! The owner's end of one worker's streams, and the tasks that they serve.
+//! The owner's end of the connection to one worker: its streams and its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
@@ -24,42 +24,43 @@ use crate::tasks::host::{StartError, TaskHost};
 use crate::tasks::seats::WorkerSeat;
 use crate::tasks::session::TaskSession;
 
-/// Why a worker's tasks are given up.
+/// How a worker was lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// It may have died of a message.
+    /// The worker fell silent, so a message may have crashed it.
     Silent,
-    /// It has stopped them itself.
+    /// The worker stopped its tasks itself.
     Survived,
 }
 
-/// One seat's streams. Times are by [`Self::now`].
+/// The connection of one worker session. Times are by [`Self::now`].
 pub(crate) struct Connection {
     pub(crate) name: WorkerName,
     timeout: Millis,
     clock: Arc<dyn Clock>,
     active_clock: ActiveClock,
     state: Mutex<State>,
-    /// Held by whoever waits for room, so that tasks get it in turn.
+    /// Held while waiting for capacity, so that tasks get it in order.
     capacity_queue: tokio::sync::Mutex<()>,
-    /// Bytes were written or acknowledged, a request came, or the line closed.
+    /// Notified when bytes are written or acknowledged, a request arrives, or the connection
+    /// closes.
     traffic: Notify,
-    /// The offer has changed, the last task has ended, or the line closed.
+    /// Notified when the offer changes, the last task ends, or the connection closes.
     changed: Notify,
-    /// Why nothing is exchanged any more. Set under the lock of `state`.
+    /// Why the connection was closed. Set while `state` is locked.
     closed: OnceLock<String>,
     loss: OnceLock<Loss>,
 }
 
 struct State {
     stream: Stream,
-    /// Until the line is closed.
+    /// `None` once the connection is closed.
     seat: Option<Arc<WorkerSeat>>,
     is_leaving: bool,
-    /// The highest number of a request, and when it came.
+    /// The highest request number so far. `heard` is when that request arrived.
     number: u64,
     heard: Millis,
-    /// When a segment was last too short for what there was to send, either way.
+    /// When a segment, in either direction, was last too short for the data that was waiting.
     congested: Option<Millis>,
     tasks: BTreeMap<TaskId, Arc<Mailbox>>,
     waiting: BTreeSet<TaskId>,
@@ -93,7 +94,8 @@ impl Connection {
         }
     }
 
-    /// Answers the future that looks after the seat until the worker is lost or has left.
+    /// Attaches the worker's registration. Returns a future that forwards the loop's commands and
+    /// watches for silence, until the worker is lost or has left.
     pub(crate) fn attach(
         self: &Arc<Self>,
         seat: WorkerSeat,
@@ -133,14 +135,14 @@ impl Connection {
         }
     }
 
-    /// Takes what a request brings.
+    /// Processes the frames of a worker's request.
     pub(crate) fn receive(&self, poll: &Poll, rights: &WorkerRights) {
         let mut state = self.state.lock();
-        // The latest request is repeated when its token changes.
+        // The worker repeats its latest request when its token changes.
         if let Some(seat) = state.seat.as_ref().filter(|_| poll.number >= state.number) {
             seat.set_rights(rights);
         }
-        // A later request has brought the same bytes.
+        // An older request is ignored, because a later one has carried the same bytes.
         let Some(seat) = state.seat.clone().filter(|_| poll.number > state.number) else {
             return;
         };
@@ -168,7 +170,7 @@ impl Connection {
             match frame {
                 Up::Offer(offer) => {
                     state.is_leaving = offer.is_leaving;
-                    // Its next join is told what is wrong.
+                    // The worker gets the reason when it joins again.
                     seat.update(offer, rights.clone())
                         .or(Err(Violation("its offer is not valid")))?;
                     self.changed.notify_waiters();
@@ -177,7 +179,7 @@ impl Connection {
                     tasks.retain(|task| state.tasks.contains_key(task));
                     state.waiting = tasks;
                 }
-                // A task that has ended, or is another worker's, has no mailbox here.
+                // A task that has ended, or belongs to another worker, has no mailbox here.
                 Up::Step { task, call, step } => {
                     if let Some(mailbox) = state.tasks.get(&task) {
                         seat.count_messages(matches!(step, Step::Report(..)).into());
@@ -189,7 +191,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers a request as soon as there is something to send, or a later request has come.
+    /// Responds to a request as soon as there is something to send, or a later request has arrived.
     pub(crate) async fn respond(&self, poll: &Poll) -> Response {
         let is_due = || {
             let state = self.state.lock();
@@ -206,7 +208,7 @@ impl Connection {
         }
     }
 
-    /// Sends a frame. Whoever sends many, or a large one, awaits [`Self::room`] first.
+    /// Sends a frame. Await [`Self::wait_for_capacity`] before sending many frames or a large one.
     pub(crate) fn send(&self, frame: &Down) {
         if !self.is_closed() {
             self.state.lock().stream.write(frame);
@@ -214,7 +216,7 @@ impl Connection {
         }
     }
 
-    /// Resolves when the worker has taken most of what was sent.
+    /// Waits until the worker has acknowledged most of what was sent.
     pub(super) async fn wait_for_capacity(&self) {
         let has_room = || (self.state.lock().stream.backlog() as u64 <= WINDOW_BYTES).then_some(());
         let timeout = Duration::from_millis(self.timeout);
@@ -231,22 +233,22 @@ impl Connection {
         }
     }
 
-    /// See [`Listening`].
+    /// Returns the time by the connection's [`ActiveClock`].
     pub(super) fn now(&self) -> Millis {
         self.active_clock.now()
     }
 
-    /// When bytes last had to wait for the link.
+    /// Returns when data last had to wait for the link.
     pub(super) fn congested(&self) -> Option<Millis> {
         self.state.lock().congested
     }
 
-    /// How much later than expected something may come: the link may stall once each way.
+    /// Returns how late a step may arrive. The link may stall once in each direction.
     pub(super) fn grace(&self) -> Millis {
         self.timeout.saturating_mul(2)
     }
 
-    /// Counts a repeated join as a sign of life. False if it comes too late.
+    /// Counts a repeated join as a sign of life. Returns false if the connection is already closed.
     pub(crate) fn renew(&self, rights: &WorkerRights) -> bool {
         let mut state = self.state.lock();
         if let Some(seat) = &state.seat {
@@ -256,8 +258,8 @@ impl Connection {
         !self.is_closed()
     }
 
-    /// How long the worker may yet be silent; `None` once the line has ended. When either side
-    /// stops it ends with its last task.
+    /// Returns how much longer the worker may be silent, or `None` once it is lost. If either side
+    /// is stopping, the connection is closed after its last task.
     fn time_left(&self, is_stopping: bool) -> Option<Millis> {
         let mut state = self.state.lock();
         let left = state
@@ -278,14 +280,15 @@ impl Connection {
         (!self.is_lost()).then_some(left)
     }
 
-    /// Exchanges nothing more. Its tasks are given up only when their calls must have stopped.
+    /// Closes the connection after a protocol violation. Its tasks are given up only after the
+    /// timeout, when the worker must have stopped their calls.
     pub(super) fn evict(&self, violation: &Violation) {
         self.close(&mut self.state.lock(), violation.0, None);
     }
 
-    /// The worker runs none of its tasks any more.
+    /// Closes the connection of a worker that has stopped all its tasks.
     pub(crate) fn release(&self, why: &str) {
-        // What had it expelled may be a message.
+        // If the worker was evicted, one of its messages may have been the cause.
         let loss = if self.is_closed() {
             Loss::Silent
         } else {
@@ -315,7 +318,7 @@ impl Connection {
         self.loss.get().is_some()
     }
 
-    /// Resolves when its tasks are to be given up, with the reason.
+    /// Waits until the connection's tasks must be given up, and returns the reason.
     pub(super) async fn lost(&self) -> (Loss, &String) {
         until(&self.changed, || {
             self.loss.get().copied().zip(self.closed.get())
@@ -323,7 +326,7 @@ impl Connection {
         .await
     }
 
-    /// What comes for this task from here on is dropped.
+    /// Removes a task. Later frames for it are dropped.
     pub(super) fn forget(&self, task: TaskId) {
         let mut state = self.state.lock();
         state.tasks.remove(&task);
@@ -333,11 +336,11 @@ impl Connection {
     }
 }
 
-/// A worker as the loop sees it.
+/// The [`TaskHost`] through which the loop starts tasks on a worker.
 pub(crate) struct RemoteHost {
     pub(crate) entrance: Option<Arc<dyn Entrance>>,
     pub(crate) connection: Arc<Connection>,
-    /// Where its tasks run on the owner's side.
+    /// Runs the owner's side of the worker's tasks.
     pub(crate) futures: Weak<FutureSet>,
 }
 
@@ -354,7 +357,7 @@ impl TaskHost for RemoteHost {
 
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
         if let Some(entrance) = &self.entrance {
-            // Placement has held these names to the worker's token.
+            // Placement has already checked that the worker's token covers these secrets.
             let names = session.spec.attributes.grants.secrets.iter();
             let values =
                 names.map(|name| Ok((name.clone(), entrance.secret(&self.connection.name, name)?)));

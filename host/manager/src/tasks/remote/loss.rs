@@ -1,5 +1,6 @@
-//! A lost worker is a crash for the messages that it had: they go back uncharged, as suspects. A
-//! suspect runs alone, and is charged if a worker that has begun it is lost.
+//! Treats the loss of a worker like a crash. Its messages are returned as suspects, without a
+//! failed attempt. A suspect runs alone, and gets a failed attempt if a worker that began it is
+//! lost.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,8 @@ use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
 
 impl RemoteTask<'_> {
-    /// Undoes what is open. What gets no decision here goes back when the session finishes.
+    /// Undoes the open unit. Messages that get no disposition here are released when the session
+    /// finishes.
     pub(super) async fn handle_loss(&mut self, loss: Loss, why: &str) {
         let session = self.session;
         self.cost.fuel = session.fuel.load(Ordering::Relaxed);
@@ -54,7 +56,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Leaves a unit with all messages in hand and nothing else; answers those that the worker had.
+    /// Reduces the open unit to its messages and the prefetched ones. Returns those that the worker
+    /// had received.
     fn undo_all(&self) -> Vec<Arc<Delivered>> {
         let session = self.session;
         let mut unit = session.unit.lock();

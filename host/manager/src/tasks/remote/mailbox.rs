@@ -1,4 +1,4 @@
-//! Where the exchange leaves what it has for a task, so that it never waits for one.
+//! Buffers a worker's frames for one task, so that the connection never waits for a task.
 
 use std::collections::VecDeque;
 
@@ -9,12 +9,12 @@ use crate::contract::exchange::frames::Step;
 use crate::contract::exchange::stream::Violation;
 use crate::contract::waiting::until;
 
-/// Bytes that a task may send beyond the limit of its unit: guesses, logs, a recording.
+/// The bytes that a task may send beyond its unit's limit, for predictions, logs and a recording.
 const SPARE_BYTES: u64 = 128 << 20;
 
-/// The steps of one task that are not yet played.
+/// The steps of one task that have not been applied yet.
 pub(super) struct Mailbox {
-    /// Told when the worker has lost the right to the task.
+    /// Notified when the worker's token no longer covers the task.
     pub(super) cut_off: Notify,
     pub(super) max_bytes: u64,
     steps: Mutex<Steps>,
@@ -23,7 +23,7 @@ pub(super) struct Mailbox {
 
 #[derive(Default)]
 struct Steps {
-    /// Each with its call and its bytes.
+    /// Each step with its call number and its size in bytes.
     queue: VecDeque<(u64, Step, u64)>,
     bytes: u64,
 }
@@ -51,7 +51,7 @@ impl Mailbox {
         Ok(())
     }
 
-    /// The next step, with the number of its call.
+    /// Waits for the next step, and returns it with its call number.
     pub(super) async fn next(&self) -> (u64, Step) {
         until(&self.arrived, || {
             let mut steps = self.steps.lock();
@@ -62,7 +62,7 @@ impl Mailbox {
         .await
     }
 
-    /// Resolves when a step is there.
+    /// Waits until there is a step, without taking it.
     pub(super) async fn filled(&self) {
         until(&self.arrived, || {
             self.steps.lock().queue.front().map(|_| ())

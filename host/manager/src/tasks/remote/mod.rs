@@ -1,14 +1,9 @@
-//! The owner's side of a task that runs on a worker. Session and drain are the usual ones; the
-//! handler that they see plays what the guest did over there.
+//! The owner's side of a task that runs on a worker. It uses an ordinary live session and drain,
+//! with a handler that applies the steps which the guest made on the worker.
 //!
-//! | Module | What |
-//! |---|---|
-//! | `line` | one worker's streams |
-//! | `listening` | the time by which it is judged |
-//! | `mailbox` | what has come for one task |
-//! | `window` | the handler: messages and ids that are sent ahead |
-//! | `play` | a call's steps, made on the session |
-//! | `loss` | what becomes of the messages of a lost worker |
+//! `connection` has a worker's streams, `active_clock` measures its timeouts, and `mailbox` buffers
+//! the frames for one task. `window` is the handler and sends messages and ids ahead, `apply`
+//! applies a call's steps, and `loss` handles the messages of a lost worker.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -38,7 +33,7 @@ mod window;
 
 pub(crate) use connection::{Connection, RemoteHost};
 
-/// Bytes of a reason or a backtrace, and of what a log may have beyond its limit.
+/// The most bytes of a reason or a backtrace. A log may exceed its limit by as much.
 const MAX_TEXT: u64 = 64 << 10;
 
 /// A task on a worker.
@@ -46,18 +41,19 @@ struct RemoteTask<'a> {
     session: &'a LiveSession,
     connection: &'a Connection,
     mailbox: &'a Mailbox,
-    /// Told when the worker ends the task in the midst of a call.
+    /// Notified when the worker ends the task during a call.
     aborted: &'a Notify,
     has_started: bool,
-    /// The number of the call that is played.
+    /// The number of the call that is being applied.
     call: u64,
-    /// When that call is overdue, by [`Line::now`].
+    /// When that call is overdue, by [`Connection::now`].
     due: Millis,
-    /// The worker has asked something during that call, so it got that far.
+    /// Whether the worker has sent a question during that call, which proves that it began the
+    /// call.
     has_asked: bool,
-    /// An answer has ended that call, for a reason of the owner's.
+    /// Whether the owner has cancelled that call for a reason of its own.
     was_cancelled: bool,
-    /// Why the worker could not make the last call, if the cause lies with it or its link.
+    /// Why the last call failed, if the worker or its link was the cause.
     worker_error: Option<String>,
     /// For each HTTP request of the guest, how many recorded calls came before it.
     request_positions: Vec<usize>,
@@ -65,7 +61,7 @@ struct RemoteTask<'a> {
     cost: TaskCost,
 }
 
-/// Takes a task off its line, also after a panic.
+/// Removes a task from its connection, even after a panic.
 struct TaskGuard<'a>(&'a Connection, TaskId);
 
 impl Drop for TaskGuard<'_> {
@@ -113,7 +109,7 @@ async fn run(session: Arc<TaskSession>, connection: Arc<Connection>, mailbox: Ar
 }
 
 impl RemoteTask<'_> {
-    /// Works until the task is done or the worker fails it.
+    /// Runs the task until it is done, or the worker is lost or aborts it.
     async fn supervise(&mut self) {
         let (connection, aborted) = (self.connection, self.aborted);
         tokio::select! {
@@ -127,8 +123,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Starts the task on the worker, once. That goes with the first message, so a task that
-    /// finds none costs no exchange.
+    /// Starts the task on the worker, unless that was done. It is sent with the first message, so a
+    /// task that finds no message causes no traffic.
     fn start(&mut self) {
         if std::mem::replace(&mut self.has_started, true) {
             return;
@@ -150,7 +146,7 @@ impl RemoteTask<'_> {
         let (session, spec) = (self.session, &self.session.spec);
         if spec.component.style.works_the_queue() {
             self.start();
-            // It is given no ids, so it has no guess to be wrong about.
+            // A trigger-style task gets no ids, so it never speculates.
             if let Some((report, _)) = self.apply_call().await {
                 session.end_call(report).await;
             }
@@ -160,7 +156,7 @@ impl RemoteTask<'_> {
         if !self.has_started {
             return;
         }
-        // As after any start that fails, the next task goes to another machine.
+        // Reported as a failed start, so that the next task goes to another machine.
         if let Some(why) = &self.worker_error
             && session.pipeline.served.load(Ordering::Relaxed) == 0
         {
@@ -184,8 +180,8 @@ impl RemoteTask<'_> {
         self.due = (self.connection.now() + time).saturating_add(self.connection.grace());
     }
 
-    /// How long the next step may yet take. The message or the result may be queued on a slow link,
-    /// which excuses a worker for up to `task-deadline`.
+    /// Returns how long to wait for the next step. A message or a result may be queued on a slow
+    /// link, so congestion extends the wait by up to `task-deadline`.
     fn step_timeout(&self) -> Duration {
         let limits = &self.session.spec.attributes;
         let after = |congested| congested + limits.deadline + self.connection.grace();
@@ -209,7 +205,7 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Takes the worker's seat. [`Self::supervise`] goes on from there.
+    /// Evicts the worker and never returns. [`Self::supervise`] then handles the loss.
     async fn evict<T>(&self, why: &'static str) -> T {
         self.connection.evict(&Violation(why));
         pending().await
@@ -221,14 +217,14 @@ impl RemoteTask<'_> {
             self.fail(Outcome::StartFailed, &why);
         }
         shorten(&mut cost.log_tail, self.max_log());
-        // They are summed up.
+        // These figures are summed later, so they are capped to prevent an overflow.
         for figure in [&mut cost.fuel, &mut cost.guest_micros, &mut cost.log_cut] {
             *figure = MAX_FUEL.min(*figure);
         }
         self.cost = cost;
     }
 
-    /// Bytes of a log tail: one that is not text takes three in it.
+    /// Returns the most bytes of a log tail. Each byte that is not UTF-8 becomes three.
     fn max_log(&self) -> u64 {
         3 * self.session.spec.attributes.log_limit + MAX_TEXT
     }

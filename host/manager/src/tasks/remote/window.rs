@@ -1,5 +1,5 @@
 //! The handler that the drain calls for a task on a worker. It sends the fetched messages ahead as
-//! one window, so that most calls find their result waiting.
+//! one *window*, so that the results of most calls have already arrived when the drain needs them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,67 +20,67 @@ use crate::tasks::handler::Handler;
 use crate::tasks::live::call::{begin_call, undo_call};
 use crate::tasks::progress::bare_report;
 
-/// How long the calls of a window should take: so long other tasks are kept from its messages.
+/// The target time for the calls of a window. Other tasks cannot get its messages for that long.
 const WINDOW_MICROS: u64 = 50_000;
 
-/// After so long the rest of a window goes back.
+/// After this time the remaining messages of a window are released.
 const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
 
-/// By this factor a window that went well lets the next one grow, and the supply of ids too.
+/// The factor by which the window and the supply of ids grow after a successful window.
 pub(super) const GROWTH: usize = 4;
 
-/// Ids that are sent beyond the expected need, and the most that are sent.
+/// The number of ids that are sent beyond the expected need, and the most that are sent at once.
 const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
-/// After a wrong guess nothing is guessed for so many calls and questions together.
+/// After a wrong prediction, speculation is off for this many calls and questions.
 const SPECULATION_PAUSE: u32 = 64;
 
-/// A body above so many bytes goes in pieces of that size.
+/// A larger body is sent in pieces of this size.
 const PIECE_BYTES: u64 = SEGMENT_BYTES as u64;
 
 /// How long a task that has emptied its queue waits for the next message.
 const IDLE_WAIT: Duration = Duration::from_millis(10);
 
-/// What was sent ahead, and how much to send next.
+/// The current window, and the measurements that size the next one.
 #[derive(Default)]
 pub(super) struct Prefetch {
-    /// The message of the call that is played.
+    /// The message of the call that is being applied.
     pub(super) current: Option<MessageId>,
-    /// Those of the calls after it.
+    /// The messages of the calls after it.
     pub(super) sent: VecDeque<MessageId>,
-    /// The worker's ids; `None` while it must not guess.
+    /// The ids that the worker may use for puts. `None` while it must not speculate.
     pub(super) ids: Option<Ids>,
-    /// Puts of this call, and since the last ids were sent.
+    /// The number of puts in this call. `recent_puts` counts those since ids were last sent.
     pub(super) call_puts: usize,
     pub(super) recent_puts: usize,
-    /// This call has done what cannot be undone.
+    /// Whether this call has done something that cannot be undone.
     pub(super) is_final: bool,
     side: Option<Side>,
-    /// The highest number of a call.
+    /// The highest call number so far.
     last_number: u64,
-    /// Messages that the next window may have, as far as waste goes.
+    /// The most messages of the next window. It shrinks when work is wasted.
     size: usize,
-    /// What is left of [`CAREFUL_STEPS`].
+    /// The remaining steps of [`SPECULATION_PAUSE`].
     pub(super) speculation_pause: u32,
-    /// This call is made again, and must not rest on a guess once more.
+    /// Whether this call is a repeat, which must not speculate again.
     is_repeat: bool,
     has_void_calls: bool,
     last_bytes: u64,
     last_micros: u64,
-    /// Calls that were played since the last fetch, and their time.
+    /// The number of calls applied since the last fetch. `applied_micros` is their total time.
     applied: u64,
     applied_micros: u64,
 }
 
 impl Prefetch {
-    /// The worker makes no more calls of this window. The next one is half as large.
+    /// Drops the rest of the window, which the worker will not call, and halves the next window.
     pub(super) fn cut(&mut self) {
         self.sent.clear();
         self.size /= 2 * GROWTH;
     }
 
-    /// Whatever the worker makes of the rest of the window does not count.
+    /// Discards any results that the worker sends for the rest of the window.
     fn void(&mut self) {
         if !self.sent.is_empty() {
             self.has_void_calls = true;
@@ -137,7 +137,8 @@ impl Handler for RemoteTask<'_> {
 
     fn before_fetch(&mut self) -> Option<usize> {
         let (most, prefetch) = (self.max_window(), &mut self.prefetch);
-        // Its messages were given back. If they come again, their ids are too old.
+        // The window's messages were released. If they are fetched again, the ids sent with them
+        // are too old.
         prefetch.void();
         if prefetch.applied > 0 {
             let by_time = WINDOW_MICROS * prefetch.applied / prefetch.applied_micros.max(1);
@@ -158,7 +159,7 @@ fn host_failure(why: String) -> CallReport {
     bare_report(CallEnd::HostFailed(why))
 }
 
-/// Bytes of all in a message that may be long.
+/// Returns the bytes of all parts of a message that can be long.
 fn parcel_bytes(message: &Message) -> u64 {
     let record = message.dead_letter.as_ref().map_or(0, |record| {
         let texts = record.backtrace.iter().chain(&record.log_tail);
@@ -168,7 +169,7 @@ fn parcel_bytes(message: &Message) -> u64 {
 }
 
 impl RemoteTask<'_> {
-    /// During a rollout each call depends on how the last one ended.
+    /// Returns the largest window. It is 1 during a rollout, where each call depends on the last.
     fn max_window(&self) -> usize {
         let session = self.session;
         match session.pipeline.is_enabled && session.rollout.get().is_none() {
@@ -177,7 +178,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// A question is answered only after the calls before it are settled, and the deadline runs.
+    /// Returns whether a call may have timed out only because its question had to wait until the
+    /// earlier calls of the window were settled.
     fn may_have_timed_out_in_window(&self, report: &CallReport) -> bool {
         let is_late = self.session.outcome(&report.end) == Outcome::PastDeadline;
         is_late && self.has_asked && !self.prefetch.is_final
@@ -196,7 +198,7 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Sends a message, and those that will be called after it.
+    /// Sends a message together with those that will be called after it.
     async fn send_window(&mut self, first: &Delivered) -> Result<(), PortError> {
         self.start();
         self.prefetch.void();
@@ -211,7 +213,7 @@ impl RemoteTask<'_> {
             if !fits || is_suspect(first) || is_suspect(&next) {
                 break;
             }
-            // One that cannot be read fails when its turn comes.
+            // A message that cannot be read is left out, and fails when its own call comes.
             let Ok(parcel) = self.pack(&next).await else {
                 break;
             };
@@ -231,7 +233,7 @@ impl RemoteTask<'_> {
         Ok(())
     }
 
-    /// The rest of the batch, and what is fetched.
+    /// Returns the rest of the batch, followed by the prefetched messages.
     fn messages_after(&self, first: &Delivered) -> Vec<Arc<Delivered>> {
         let (session, most) = (self.session, self.max_window() - 1);
         let unit = session.unit.lock();
@@ -246,7 +248,7 @@ impl RemoteTask<'_> {
         rest.skip(1).cloned().chain(fetched).take(most).collect()
     }
 
-    /// Makes a message ready to send. A large body is sent from here, piece by piece.
+    /// Builds the parcel for a message. A large body is sent right away, in pieces.
     pub(super) async fn pack(&self, delivered: &Delivered) -> Result<Parcel, PortError> {
         let (session, message) = (self.session, &delivered.message);
         let size = message.body.len();
@@ -276,8 +278,9 @@ impl RemoteTask<'_> {
         })
     }
 
-    /// New ids, if the worker may guess. An id is also a place in a queue, so it must be drawn
-    /// after all that its put can follow from: the window's messages, and the last answer.
+    /// Draws new ids if the worker may speculate. An id also sets a message's position in its
+    /// queue, so it must be drawn after everything that can cause its put: the window's messages
+    /// and the last answer.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
         let (spec, prefetch) = (&self.session.spec, &mut self.prefetch);
         let left = prefetch.ids.take();

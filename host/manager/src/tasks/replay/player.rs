@@ -1,8 +1,8 @@
-//! Hands the inputs of a recording to a guest again.
+//! Supplies a guest with the inputs of a recording.
 //!
-//! A call gets the first unused answer to an equal call, so that another version may ask in another
-//! order. Clocks and random numbers go on when the recorded ones run out. What the world would have
-//! said to a new question is never guessed: the replay ends there, as diverged. Inputs that were
+//! A call gets the first unused result of an equal call, so another version may make its calls in
+//! another order. Clocks and random numbers continue when the recorded ones run out. A call that
+//! was not recorded gets no invented result, and ends the replay as diverged. Inputs that were
 //! shifted or skipped are reported with the result, since they can turn a failure into a success.
 
 use std::collections::BTreeMap;
@@ -18,21 +18,21 @@ use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
 use crate::contract::task::TaskCost;
 use crate::tasks::progress::{backtrace, detail, outcome};
 
-/// Puts that a replay reports.
+/// The most puts that a replay reports.
 const MAX_PUTS: usize = 100;
 
-/// Bytes of each.
+/// The most bytes that it reports of each.
 const MAX_PUT_BYTES: usize = 4 << 10;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// How far one clock has been played.
+/// The position in the recorded readings of one clock.
 #[derive(Clone, Copy, Default)]
 struct ClockPosition {
     next: usize,
-    /// The last recorded reading that was given, and what the real clock showed then.
+    /// The last recorded reading that was returned, and the real clock's reading at that time.
     anchor: Option<(u64, u64)>,
-    /// The handler read it more often than was recorded.
+    /// Whether the handler read the clock more often than was recorded.
     is_overrun: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Player {
     more_random: fastrand::Rng,
     /// Random bytes that the handler has drawn.
     drawn: usize,
-    /// A call that may have waited was answered at once.
+    /// Whether a call that was allowed to wait has returned at once.
     pub(super) has_skipped_wait: bool,
     /// The state as the replay has seen or committed it, by stored key.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
@@ -86,13 +86,13 @@ impl Player {
         }
     }
 
-    /// The place of the first unused answer to an equal call.
+    /// Returns the index of the first unused result of an equal call.
     pub(super) fn find(&self, call: &Call) -> Option<usize> {
         (self.first_unused..self.used.len())
             .find(|at| !self.used[*at] && self.recording.calls[*at].call == *call)
     }
 
-    /// The recorded answer to a call, once.
+    /// Returns the recorded result of a call, and marks it as used.
     pub(super) fn take(&mut self, call: &Call) -> Option<Answer> {
         let found = self.find(call);
         if found != Some(self.first_unused) {
@@ -106,7 +106,8 @@ impl Player {
         Some(self.recording.calls[found].answer.clone())
     }
 
-    /// As [`Self::take`]; a queue that refused the last recorded put refuses further ones too.
+    /// Returns the recorded result of a put. If the last recorded put to a queue was refused,
+    /// further puts to it are refused too.
     pub(super) fn take_put(&mut self, request: &PutRequest) -> Option<Answer> {
         let queue = request.queue.clone();
         if self.puts.len() < MAX_PUTS {
@@ -140,7 +141,8 @@ impl Player {
         }
     }
 
-    /// The next reading; past the last one the clock runs on from there, at the pace of `real`.
+    /// Returns the next recorded reading. After the last one, the clock continues at the pace of
+    /// `real`.
     pub(super) fn read(&mut self, clock: GuestClock, real: u64) -> u64 {
         let position = &mut self.clocks[clock as usize];
         if let Some(reading) = self.recording.clocks.of(clock).get(position.next) {
@@ -193,7 +195,8 @@ impl Player {
         altered
     }
 
-    /// The call has ended. A success that never got a message of the failed unit proves nothing.
+    /// Records the end of the call. A success counts as diverged if the handler never got a message
+    /// of the failed unit, because it then proves nothing.
     pub(super) fn ended(&mut self, end: &CallEnd) {
         self.differs(None);
         let entries = || self.recording.calls.iter().zip(&self.used);

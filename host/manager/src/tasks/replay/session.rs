@@ -1,7 +1,7 @@
-//! A guest's calls to queues and state: made and recorded on a host, looked up in a replay.
+//! A guest's calls in a replay.
 //!
-//! Only the world's part of an answer is replayed. Grants, limits and the unit's own writes are
-//! worked out anew, so that another version or manifest meets the rules that a host would apply.
+//! Only results that came from outside the task are replayed. Grants, limits and the unit's own
+//! writes are evaluated again, so that another version or manifest meets the rules of a host.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -45,17 +45,17 @@ impl ReplaySession {
         Self { task, player }
     }
 
-    /// In a replay: the next recorded answer to such a call.
+    /// Returns the next recorded result of an equal call.
     pub(crate) fn recorded_answer(&self, call: &Call) -> Option<Answer> {
         let mut call = call.clone();
         if let Call::Http { url, .. } = &mut call {
-            // Spelled as in the recording; the replay's own secrets are their placeholders.
+            // The recording has placeholders for secrets, so the URL is masked in the same way.
             Secrets::with_placeholders(self.task.notes.secrets()).mask_url(url);
         }
         self.player.lock().take(&call)
     }
 
-    /// Ends a replay at a call to which it has no answer.
+    /// Ends the replay at a call for which no result was recorded.
     pub(crate) fn unanswered(&self, call: &Call) -> PortError {
         let hint = if matches!(call, Call::State { .. }) {
             "; give one with --state KEY=VALUE"
@@ -93,7 +93,7 @@ impl ReplaySession {
         }
     }
 
-    /// Takes the open unit of a replay away: no store ever sees it.
+    /// Replaces the open unit with an empty one, and returns it. It is never committed.
     fn take_unit(&self) -> OpenUnit {
         let mut unit = self.task.unit.lock();
         let next = OpenUnit::new(unit.owner);
@@ -289,7 +289,7 @@ fn assumed_queue(queue: &QueueName) -> Arc<QueueState> {
     QueueState::new(queue.clone(), Arc::new(attributes), &Counts::default())
 }
 
-/// Whether a put was refused for the state or the attributes of its queue.
+/// Returns whether a put was refused because of the state or the attributes of its queue.
 fn is_refusal_by_queue(error: &PortError) -> bool {
     match error {
         PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
