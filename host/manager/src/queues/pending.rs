@@ -2,7 +2,7 @@
 
 use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::OwnerId;
+use oncue_core::unit_of_work::{OwnerId, Settle, Unit};
 use oncue_store::Commit;
 
 use crate::observe::traces::Span;
@@ -18,4 +18,14 @@ pub struct Pending {
     pub(crate) held: Option<HeldBy>,
     /// The spans to emit once it is durable.
     pub(crate) spans: Vec<Span>,
+}
+
+/// Returns the unit of work that settles messages which `owner` has claimed.
+#[inline]
+pub(crate) fn settlement(owner: OwnerId, settles: Vec<Settle>) -> Unit {
+    Unit {
+        owner: Some(owner),
+        settles,
+        ..Unit::default()
+    }
 }

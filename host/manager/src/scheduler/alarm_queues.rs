@@ -122,11 +122,8 @@ impl AlarmQueues {
         cleared: bool,
         now: Timestamp,
     ) -> Option<Notice> {
-        if self
-            .by_name
-            .keys()
-            .any(|receiver| could_cause(catalog, receiver, alarm))
-        {
+        let mut receivers = self.by_name.keys();
+        if receivers.any(|receiver| could_cause(catalog, receiver, alarm)) {
             return None;
         }
         let body = Body {
@@ -196,19 +193,15 @@ impl Receiver {
             }
             fits
         });
-        let mut puts: Vec<_> = notices
-            .iter()
-            .filter_map(|it| self.message(shared, it, now))
-            .collect();
+        let to_put = |notice| self.message(shared, notice, now);
+        let mut puts: Vec<_> = notices.iter().filter_map(to_put).collect();
         let Some(first) = puts.first_mut() else {
             return;
         };
         let omitted = self.outbox.omitted;
         if omitted > 0 {
-            first
-                .header
-                .properties
-                .push((OMITTED_PROPERTY.to_owned(), omitted.to_string()));
+            let property = (OMITTED_PROPERTY.to_owned(), omitted.to_string());
+            first.header.properties.push(property);
         }
         let commit = shared.store.commit(Unit {
             puts,

@@ -99,10 +99,8 @@ impl Alarms {
 
     /// What the next start is to know.
     pub(crate) fn raised_times(&self) -> RaisedTimes {
-        let listed = self
-            .listed
-            .iter()
-            .map(|(key, listed)| (stored_name(key), listed.since));
+        let listed = self.listed.iter();
+        let listed = listed.map(|(key, listed)| (stored_name(key), listed.since));
         listed.chain(self.before.clone()).take(MAX_STORED).collect()
     }
 

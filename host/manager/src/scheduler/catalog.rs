@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use oncue_core::admission::Demand;
+use oncue_core::code::Code;
 use oncue_core::definition::{
-    Fault, ProcessDefinition, QueueDefinition, QueuePatch, Raw, TriggerType, Usage,
+    Fault, Patch as _, ProcessDefinition, QueueDefinition, QueuePatch, Raw, TriggerType, Usage,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
-use oncue_core::process_table::{ComponentState, ComponentVersion, ProcessTable};
+use oncue_core::process_table::{ComponentState, ComponentVersion, ProcessEntry, ProcessTable};
 use oncue_core::queue_table::{QueueEntry, QueueTable};
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Millis;
 use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{Facts, HoldReason};
 
 use super::rollouts::Rollouts;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginUpdate;
-use crate::contract::status::HostEvent;
 use crate::queues::ManagerState;
 
 /// Backout queues of backout queues that are followed to find a circle.
@@ -104,30 +104,26 @@ impl Catalog {
 
     /// Returns a process's definition in the manifest of the plugin with the same name.
     pub(super) fn process_of_manifest(&self, process: &ProcessName) -> ProcessDefinition {
-        let mut plugins = self.plugins.values();
-        plugins
-            .find(|plugin| plugin.name.as_str() == process.as_str())
+        self.plugin_named(process)
             .and_then(|plugin| plugin.definitions.as_ref())
             .map(|manifest| ProcessDefinition::from_manifest(manifest.process.clone()))
             .unwrap_or_default()
+    }
+
+    fn plugin_named(&self, process: &ProcessName) -> Option<&PluginUpdate> {
+        let mut plugins = self.plugins.values();
+        plugins.find(|plugin| plugin.name.as_str() == process.as_str())
     }
 
     /// Returns the plugin that provides a process's component: the one with the process's name, or
     /// else the one with the component's file. If several share the file, the one named after it
     /// wins.
     pub(super) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {
-        let own = self
-            .plugins
-            .iter()
-            .find(|(name, _)| name.as_str() == process.as_str());
-        if let Some((_, update)) = own {
-            return Some(update);
+        if let Some(own) = self.plugin_named(process) {
+            return Some(own);
         }
-        let component = self
-            .processes
-            .get(process)?
-            .attributes
-            .component_for(process);
+        let attributes = &self.processes.get(process)?.attributes;
+        let component = attributes.component_for(process);
         let sharing = self.plugins.values().filter(|update| {
             let file = std::path::Path::new(&update.file);
             file.file_name()
@@ -138,10 +134,8 @@ impl Catalog {
 
     /// Returns the component version that serves a queue.
     pub(super) fn handler_of<'a>(&'a self, entry: &'a QueueEntry) -> Option<&'a ComponentVersion> {
-        let (name, process) = self
-            .processes
-            .bound(entry.attributes.process.as_ref())
-            .ok()?;
+        let bound = self.processes.bound(entry.attributes.process.as_ref());
+        let (name, process) = bound.ok()?;
         Some(process.version(name).ok()?.0)
     }
 
@@ -180,8 +174,25 @@ impl Catalog {
             if queue == name {
                 return definition.resolve().backout_queue;
             }
-            self.queues.get(queue)?.attributes.backout_queue.clone()
+            self.backout_queue(queue)
         })
+    }
+
+    /// Returns a process's entry, or `unknown-process`.
+    pub(super) fn process(&self, name: &ProcessName) -> Result<&ProcessEntry, ApiError> {
+        self.processes.get(name).ok_or_else(|| {
+            let text = format!("process \"{name}\" is not defined; define it, or drop its plugin");
+            ApiError::new(Code::UnknownProcess, text)
+        })
+    }
+
+    /// Returns the number of a queue's running tasks, or `None` if the queue is not defined.
+    pub(super) fn running(&self, queue: &QueueName) -> Option<u32> {
+        Some(self.queues.get(queue)?.gate.running())
+    }
+
+    pub(super) fn backout_queue(&self, queue: &QueueName) -> Option<QueueName> {
+        self.queues.get(queue)?.attributes.backout_queue.clone()
     }
 }
 
@@ -212,23 +223,7 @@ pub(crate) fn find_cycle(
 /// A manifest's patch for a queue, with the binding that the manifest means.
 pub(super) fn bound(patch: &QueuePatch, process: &ProcessName) -> QueuePatch {
     let binding = Raw::Table(vec![("process".to_owned(), Raw::Text(process.to_string()))]);
-    let binding = QueuePatch::parse(&binding).expect("a process name is a valid binding");
-    let mut bound = binding;
-    oncue_core::definition::Patch::merge(&mut bound, patch);
-    bound
-}
-
-/// Logs and publishes the change of a definition.
-pub(super) fn announce_change(
-    shared: &ManagerState,
-    what: &'static str,
-    name: &str,
-    now: Timestamp,
-) {
-    tracing::info!(what, name, "definition changed");
-    shared.emit(|| HostEvent::Defined {
-        what,
-        name: name.to_owned(),
-        time: now,
-    });
+    let mut binding = QueuePatch::parse(&binding).expect("a process name is a valid binding");
+    binding.merge(patch);
+    binding
 }

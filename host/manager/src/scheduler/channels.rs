@@ -80,9 +80,8 @@ impl Drop for Running {
     fn drop(&mut self) {
         let progressed = self.channel.status.lock().sent_batches > self.sent_batches;
         let queue = self.channel.queue.clone();
-        self.shared
-            .inbox
-            .push(Event::ChannelEnded(self.task, queue, progressed));
+        let ended = Event::ChannelEnded(self.task, queue, progressed);
+        self.shared.inbox.push(ended);
     }
 }
 

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use oncue_core::unit_of_work::{RecordChange, Unit};
+use oncue_core::unit_of_work::{OwnerId, RecordChange, Settle, Unit};
 
 use crate::observe::traces::Span;
 use crate::queues::ManagerState;
-use crate::queues::pending::{HeldBy, Pending};
+use crate::queues::pending::{HeldBy, Pending, settlement};
 
 /// The commits that have been submitted and have not completed.
 pub(crate) struct Commits {
@@ -36,8 +36,14 @@ impl Commits {
         self.submit_traced(unit, held, Vec::new());
     }
 
-    /// Submits a unit, and emits `spans` once it is durable.
-    pub(super) fn submit_traced(&mut self, unit: Unit, held: Option<HeldBy>, spans: Vec<Span>) {
+    /// Submits the settlement of claimed messages, and emits `spans` once it is durable.
+    pub(super) fn settle(&mut self, owner: OwnerId, settles: Vec<Settle>, spans: Vec<Span>) {
+        let held = settles.iter().map(|it| (it.queue.clone(), it.sequence));
+        let held = Some((owner, held.collect()));
+        self.submit_traced(settlement(owner, settles), held, spans);
+    }
+
+    fn submit_traced(&mut self, unit: Unit, held: Option<HeldBy>, spans: Vec<Span>) {
         let commit = self.shared.store.commit(unit);
         self.pending.push(Pending {
             commit,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oncue_core::alarm::{Alarm, Change, News};
+use oncue_core::alarm::{Alarm, Change};
 use oncue_core::fairness::Fairness;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
@@ -13,6 +13,7 @@ use super::catalog::Catalog;
 use super::commits::Commits;
 use super::rows::row;
 use super::task_table::TaskTable;
+use crate::contract::status::HostEvent;
 use crate::queues::ManagerState;
 
 /// What a feature of the loop may read, and the ways in which it may act outside its own state.
@@ -37,8 +38,8 @@ impl Context {
         now: Timestamp,
     ) {
         for change in changes {
-            self.alarms
-                .report(&self.catalog, Subject::Queue(queue.clone()), change, now);
+            let subject = Subject::Queue(queue.clone());
+            self.alarms.report(&self.catalog, subject, change, now);
         }
     }
 
@@ -50,26 +51,9 @@ impl Context {
         raised: Option<String>,
         now: Timestamp,
     ) {
-        let Some(entry) = self.catalog.queues.get_mut(queue) else {
-            return;
-        };
-        if let Some(change) = entry.watch.turn(alarm, raised) {
-            self.alarms
-                .report(&self.catalog, Subject::Queue(queue.clone()), change, now);
-        }
-    }
-
-    /// Clears the alarms of a deleted queue.
-    pub(super) fn clear_alarms(&mut self, queue: &QueueName, raised: Vec<Alarm>, now: Timestamp) {
-        for alarm in raised {
-            let news = News::Cleared;
-            self.alarms.report(
-                &self.catalog,
-                Subject::Queue(queue.clone()),
-                Change { alarm, news },
-                now,
-            );
-        }
+        let entry = self.catalog.queues.get_mut(queue);
+        let change = entry.and_then(|entry| entry.watch.turn(alarm, raised));
+        self.report_alarms(queue, change, now);
     }
 
     /// Raises an alarm with the given detail, or clears it for `None`. The list itself records
@@ -100,9 +84,8 @@ impl Context {
             && let Some(queue) = self.shared.queue_state(name)
         {
             let raised = self.alarms.view(&self.shared).alarms;
-            self.alarms
-                .receivers
-                .add(&self.catalog, queue, &raised, now);
+            let receivers = &mut self.alarms.receivers;
+            receivers.add(&self.catalog, queue, &raised, now);
         }
     }
 
@@ -118,17 +101,13 @@ impl Context {
     /// Stores a change of trigger control. The store commits in order, so this precedes every
     /// commit of the task that the change led to.
     pub(super) fn write_control(&mut self, queue: &QueueName) {
-        if self.catalog.frozen.contains(queue) {
-            return;
+        if !self.catalog.frozen.contains(queue)
+            && let Some(entry) = self.catalog.queues.get_mut(queue)
+            && let Some(record) = entry.gate.take_control_change()
+        {
+            let change = row(RecordKind::Control, queue.as_str(), &record);
+            self.commits.write(vec![change]);
         }
-        let Some(entry) = self.catalog.queues.get_mut(queue) else {
-            return;
-        };
-        let Some(record) = entry.gate.take_control_change() else {
-            return;
-        };
-        self.commits
-            .write(vec![row(RecordKind::Control, queue.as_str(), &record)]);
     }
 
     /// Clears the holds of the queues that are bound to a process, and schedules them.
@@ -145,5 +124,15 @@ impl Context {
                 }
             }
         }
+    }
+
+    /// Logs and publishes the change of a definition.
+    pub(super) fn announce(&self, what: &'static str, name: &str, now: Timestamp) {
+        tracing::info!(what, name, "definition changed");
+        self.shared.emit(|| HostEvent::Defined {
+            what,
+            name: name.to_owned(),
+            time: now,
+        });
     }
 }

@@ -198,13 +198,10 @@ impl DeadLetterAlarms {
 
     /// Records the backout queue of a queue that was defined, altered or deleted.
     pub(super) fn update_queue(&mut self, catalog: &Catalog, queue: &QueueName) {
-        let known = &mut self.backout_queues;
-        match catalog.queues.get(queue) {
-            Some(entry) => known.extend(entry.attributes.backout_queue.clone()),
-            None => {
-                known.remove(queue);
-            }
+        if catalog.queues.get(queue).is_none() {
+            self.backout_queues.remove(queue);
         }
+        self.backout_queues.extend(catalog.backout_queue(queue));
     }
 
     /// Raises or clears `queue-dead-letters`, once in each sweep.
@@ -215,11 +212,7 @@ impl DeadLetterAlarms {
         }
         let mut has_changed = false;
         self.holders.retain(|queue, holder| {
-            let Some(state) = cx
-                .shared
-                .queue_state(queue)
-                .filter(|state| state.depth() > 0)
-            else {
+            let Some(state) = cx.shared.queue_state(queue).filter(|it| it.depth() > 0) else {
                 has_changed = true;
                 return false;
             };

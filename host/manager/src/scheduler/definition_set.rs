@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    AttributeInfo, CHANNEL_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch,
-    ProcessDefinition, QUEUE_ATTRIBUTES, QueueDefinition, Raw,
+    CHANNEL_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch, ProcessDefinition,
+    QUEUE_ATTRIBUTES, QueueDefinition, Raw,
 };
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
-use super::catalog::{Catalog, announce_change, find_cycle};
+use super::catalog::{Catalog, find_cycle};
 use super::channels::{ChannelTable, PlannedChannel};
 use super::context::Context;
 use super::definitions::channels::{
@@ -22,11 +22,12 @@ use super::definitions::channels::{
 use super::homes::holds::home_fault;
 use super::machines::Machines;
 use super::main_loop::Manager;
-use super::staged::Staged;
+use super::staged::{Staged, at_once};
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 
 /// What an order comes to: definitions that change, and how.
+#[derive(Default)]
 struct Plan {
     processes: Vec<(ProcessName, ProcessDefinition)>,
     queues: Vec<(QueueName, QueueDefinition)>,
@@ -45,7 +46,7 @@ impl Manager {
         let plan = plan(&self.cx.catalog, set);
         check_plan(&self.cx, &self.machines, &self.channels, &plan)?;
         match agreed {
-            None => Ok(Staged::nothing().then(|_, _| Ok(plan.changes))),
+            None => Ok(at_once(plan.changes)),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
                 Code::DefinitionsChanged,
                 "definitions were changed by others meanwhile, and nothing was done; look at the \
@@ -57,26 +58,17 @@ impl Manager {
 
     fn stage_plan(&mut self, plan: Plan, now: Timestamp) -> Staged<Vec<DefinitionChange>> {
         if plan.changes.is_empty() {
-            return Staged::nothing().then(|_, _| Ok(Vec::new()));
+            return at_once(Vec::new());
         }
-        let processes: Vec<_> = plan
-            .processes
-            .iter()
-            .map(|(name, _)| name.clone())
-            .collect();
+        let processes = Vec::from_iter(plan.processes.iter().map(|(name, _)| name.clone()));
         let queues: Vec<_> = plan.queues.iter().map(|(name, _)| name.clone()).collect();
         let staged = self.stage_definitions(plan.processes, plan.queues, now);
         with_channels(staged, plan.channels).then(|manager, now| {
             for name in processes {
-                announce_change(
-                    &manager.shared,
-                    Defined::Process.as_str(),
-                    name.as_str(),
-                    now,
-                );
+                manager.cx.announce("process", name.as_str(), now);
             }
             for name in queues {
-                announce_change(&manager.shared, Defined::Queue.as_str(), name.as_str(), now);
+                manager.cx.announce("queue", name.as_str(), now);
             }
             Ok(plan.changes)
         })
@@ -84,53 +76,46 @@ impl Manager {
 }
 
 fn plan(catalog: &Catalog, set: DefinitionSet) -> Plan {
-    let mut plan = Plan {
-        processes: Vec::new(),
-        queues: Vec::new(),
-        channels: Vec::new(),
-        changes: Vec::new(),
-    };
+    let mut plan = Plan::default();
     for (name, layer) in set.processes {
         let known = catalog.processes.get(&name).map(|entry| &entry.definition);
         let wanted = with_layer(known, || catalog.process_of_manifest(&name), &layer);
-        if known.is_none_or(|known| *known != wanted) {
-            let layers = Layers {
-                what: Defined::Process,
-                attributes: PROCESS_ATTRIBUTES,
-                before: known.map(|known| known.overlay.to_raw()),
-                after: wanted.overlay.to_raw(),
-            };
-            layers.compare(name.as_str(), &mut plan.changes);
+        if known != Some(&wanted) {
+            let before = known.map(|known| known.overlay.to_raw());
+            plan.compare(
+                Defined::Process,
+                name.as_str(),
+                before,
+                wanted.overlay.to_raw(),
+            );
             plan.processes.push((name, wanted));
         }
     }
     for (name, layer) in set.queues {
         let known = catalog.queues.get(&name).map(|entry| &entry.definition);
         let wanted = with_layer(known, || catalog.queue_of_manifest(&name), &layer);
-        if known.is_none_or(|known| *known != wanted) {
-            let layers = Layers {
-                what: Defined::Queue,
-                attributes: QUEUE_ATTRIBUTES,
-                before: known.map(|known| known.overlay.to_raw()),
-                after: wanted.overlay.to_raw(),
-            };
-            layers.compare(name.as_str(), &mut plan.changes);
+        if known != Some(&wanted) {
+            let before = known.map(|known| known.overlay.to_raw());
+            plan.compare(
+                Defined::Queue,
+                name.as_str(),
+                before,
+                wanted.overlay.to_raw(),
+            );
             plan.queues.push((name, wanted));
         }
     }
     for (name, layer) in set.channels {
-        let (known, wanted) = (
-            channel_definition(&catalog.shared, &name),
-            Layered::from_operator(&layer),
-        );
+        let known = channel_definition(&catalog.shared, &name);
+        let wanted = Layered::from_operator(&layer);
         if known.as_ref() != Some(&wanted) {
-            let layers = Layers {
-                what: Defined::Channel,
-                attributes: CHANNEL_ATTRIBUTES,
-                before: known.map(|known| known.overlay.to_raw()),
-                after: wanted.overlay.to_raw(),
-            };
-            layers.compare(name.as_str(), &mut plan.changes);
+            let before = known.map(|known| known.overlay.to_raw());
+            plan.compare(
+                Defined::Channel,
+                name.as_str(),
+                before,
+                wanted.overlay.to_raw(),
+            );
             plan.channels.push((name, wanted));
         }
     }
@@ -149,29 +134,16 @@ fn check_plan(
     let under = |what: Defined, name: &str, fault: Fault| fault.under(&[what.as_str(), name]);
     for (name, definition) in &plan.processes {
         let mut found = definition.check();
-        let capacity = machines.check_capacity(name, definition);
-        found.extend(
-            capacity
-                .err()
-                .map(|error| Fault::new("memory", error.message)),
-        );
+        let refusal = machines.check_capacity(name, definition).err();
+        found.extend(refusal.map(|error| Fault::new("memory", error.message)));
         let found = found.into_iter();
         faults.extend(found.map(|fault| under(Defined::Process, name.as_str(), fault)));
     }
-    let planned: BTreeMap<&QueueName, Option<QueueName>> = plan
-        .queues
-        .iter()
-        .map(|(name, definition)| (name, definition.resolve().backout_queue))
-        .collect();
+    let planned = plan.queues.iter();
+    let planned = BTreeMap::from_iter(planned.map(|(name, it)| (name, it.resolve().backout_queue)));
     let next = |queue: &QueueName| match planned.get(queue) {
         Some(next) => next.clone(),
-        None => cx
-            .catalog
-            .queues
-            .get(queue)?
-            .attributes
-            .backout_queue
-            .clone(),
+        None => cx.catalog.backout_queue(queue),
     };
     for (name, definition) in &plan.queues {
         let mut found = definition.check_for(name);
@@ -210,34 +182,29 @@ fn with_layer<P: Patch>(
     }
 }
 
-/// The operator's layer before and afterwards.
-struct Layers {
-    what: Defined,
-    attributes: &'static [AttributeInfo],
-    /// None: the definition is new.
-    before: Option<Raw>,
-    after: Raw,
-}
-
-impl Layers {
-    fn compare(&self, name: &str, changes: &mut Vec<DefinitionChange>) {
+impl Plan {
+    /// Records how the operator's layer changes. `before` is `None` for a new definition.
+    fn compare(&mut self, what: Defined, name: &str, before: Option<Raw>, after: Raw) {
+        let attributes = match what {
+            Defined::Process => PROCESS_ATTRIBUTES,
+            Defined::Queue => QUEUE_ATTRIBUTES,
+            Defined::Channel => CHANNEL_ATTRIBUTES,
+        };
+        let changes = &mut self.changes;
         let change = |change, attribute, from, to| DefinitionChange {
             change,
-            what: self.what,
+            what,
             name: name.to_owned(),
             attribute,
             from,
             to,
         };
-        if self.before.is_none() {
+        if before.is_none() {
             changes.push(change("+", None, None, None));
         }
-        for info in self.attributes {
-            let from = self
-                .before
-                .as_ref()
-                .and_then(|layer| value_of(layer, info.name));
-            let to = value_of(&self.after, info.name);
+        for info in attributes {
+            let from = before.as_ref().and_then(|layer| value_of(layer, info.name));
+            let to = value_of(&after, info.name);
             if from == to {
                 continue;
             }

@@ -6,7 +6,7 @@ use oncue_core::canary::canary;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Settle};
 use oncue_store::{Due, DueWhat};
 
 use super::catalog::Catalog;
@@ -28,32 +28,33 @@ const DUE_UNITS: usize = 16;
 
 /// Settles the messages whose delay, lease or lifetime has ended.
 pub(crate) struct DueMessages {
-    grace: Grace,
+    /// The length of the grace period after an outage in which no consumer could settle. Everything
+    /// that is due waits, because an ack would miss a message that is claimed only to be examined.
+    grace: Millis,
+    is_grace_owed: bool,
+    grace_until: Option<Timestamp>,
     keeps_expired_dead_letters: bool,
 }
 
 impl DueMessages {
     pub(crate) fn new(lease_grace: Millis, keeps_expired_dead_letters: bool) -> Self {
-        let grace = Grace {
-            length: lease_grace,
-            is_owed: lease_grace > 0,
-            until: None,
-        };
         Self {
-            grace,
+            grace: lease_grace,
+            is_grace_owed: lease_grace > 0,
+            grace_until: None,
             keeps_expired_dead_letters,
         }
     }
 
     /// Returns when the grace period ends, if one is in effect.
     fn grace_end(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Timestamp> {
-        if std::mem::take(&mut self.grace.is_owed)
+        if std::mem::take(&mut self.is_grace_owed)
             && catalog.queues.iter().any(|entry| entry.counts.leased > 0)
         {
-            self.grace.until = Some(now.after(self.grace.length));
+            self.grace_until = Some(now.after(self.grace));
         }
-        self.grace.until = self.grace.until.filter(|until| *until > now);
-        self.grace.until
+        self.grace_until = self.grace_until.filter(|until| *until > now);
+        self.grace_until
     }
 
     /// Applies everything that is due, and returns the next due time. A later change that makes
@@ -65,7 +66,8 @@ impl DueMessages {
         now: Timestamp,
     ) -> Option<Timestamp> {
         if cx.catalog.host.store_stopped {
-            self.grace.owe();
+            // A running grace period is not extended, or a flapping database would stop all timers.
+            self.is_grace_owed = self.grace > 0 && self.grace_until.is_none();
             return None;
         }
         if let Some(end) = self.grace_end(&cx.catalog, now) {
@@ -85,21 +87,10 @@ impl DueMessages {
                     return next;
                 }
             };
-            let places = dues
-                .iter()
-                .map(|d| (d.queue.clone(), d.message.header.id.sequence))
-                .collect();
             let mut spans = Vec::new();
-            let settles = dues
-                .into_iter()
-                .map(|due| self.settle(cx, stalls, due, &mut spans));
-            let settles = settles.collect();
-            let unit = Unit {
-                owner: Some(owner),
-                settles,
-                ..Unit::default()
-            };
-            cx.commits.submit_traced(unit, Some((owner, places)), spans);
+            let settle = |due| self.settle(cx, stalls, due, &mut spans);
+            let settles = dues.into_iter().map(settle).collect();
+            cx.commits.settle(owner, settles, spans);
         }
         cx.shared.store.next_due()
     }
@@ -118,17 +109,13 @@ impl DueMessages {
             return None;
         }
         let attributes = &catalog.queues.get(queue)?.attributes;
-        let kept = backout::keep_expired(queue, attributes, record, message.attempts);
-        Some(kept)
+        let attempts = message.attempts;
+        Some(backout::keep_expired(queue, attributes, record, attempts))
     }
 
     /// Decides what becomes of a due message, and adds its trace spans to `spans`.
     fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
-        let Due {
-            queue,
-            message,
-            what,
-        } = due;
+        let (queue, message, what) = (due.queue, due.message, due.what);
         let sequence = message.header.id.sequence;
         let free = Disposition::Requeue(message.attempts);
         let disposition = match what {
@@ -183,20 +170,5 @@ impl DueMessages {
             sequence,
             disposition,
         }
-    }
-}
-
-/// A grace period after an outage in which no consumer could settle. Everything that is due waits,
-/// because an ack would miss a message that is claimed only to find out why it is due.
-struct Grace {
-    length: Millis,
-    is_owed: bool,
-    until: Option<Timestamp>,
-}
-
-impl Grace {
-    /// One that has begun is not prolonged, or a database that keeps failing would stop all timers.
-    fn owe(&mut self) {
-        self.is_owed = self.length > 0 && self.until.is_none();
     }
 }

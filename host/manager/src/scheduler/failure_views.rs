@@ -48,15 +48,11 @@ pub(super) fn urgency(shared: &ManagerState, entry: &QueueEntry) -> Urgency {
 pub(super) fn queue_failures(
     catalog: &Catalog,
 ) -> impl Iterator<Item = (&QueueEntry, FailuresView)> {
-    catalog
-        .shared
-        .failing
-        .queues()
-        .into_iter()
-        .filter_map(|queue| {
-            let entry = catalog.queues.get(&queue)?;
-            Some((entry, catalog.shared.failures_of(&queue, &entry.counts)?))
-        })
+    let queues = catalog.shared.failing.queues();
+    queues.into_iter().filter_map(|queue| {
+        let entry = catalog.queues.get(&queue)?;
+        Some((entry, catalog.shared.failures_of(&queue, &entry.counts)?))
+    })
 }
 
 /// Returns a function that adds the failures of a plugin's queues to its view.
@@ -65,10 +61,8 @@ pub(super) fn with_failures(catalog: &Catalog) -> impl FnMut(PluginView) -> Plug
     for (entry, failures) in queue_failures(catalog) {
         let process = entry.attributes.process.as_ref();
         if let Some(plugin) = process.and_then(|process| catalog.plugin_of(process)) {
-            let sum = sums
-                .remove(&plugin.name)
-                .into_iter()
-                .fold(failures, FailuresView::and);
+            let earlier = sums.remove(&plugin.name).into_iter();
+            let sum = earlier.fold(failures, FailuresView::and);
             sums.insert(plugin.name.clone(), sum);
         }
     }

@@ -41,14 +41,9 @@ impl HostAlarms {
         let unshared = unshared(member);
         let is_away = stopped == Some(StopReason::Unconfirmed);
         let away = (is_away || view.database_error.is_some()).then(|| {
-            let why = view
-                .database_error
-                .as_deref()
-                .unwrap_or("it does not confirm the lease");
-            format!(
-                "host \"{}\" cannot reach the database: {why}",
-                view.answered_by
-            )
+            let (host, why) = (&view.answered_by, view.database_error.as_deref());
+            let why = why.unwrap_or("it does not confirm the lease");
+            format!("host \"{host}\" cannot reach the database: {why}")
         });
         let is_stale = away.is_some();
         let grace = if is_away { 0 } else { lease };
@@ -57,6 +52,7 @@ impl HostAlarms {
             return;
         }
         let unreached = listed(view.unreached.iter().cloned());
+        let wall = cx.shared.to_wall(now);
         let causes = [
             (Alarm::NoFollower, no_follower(&view), RESTART_LEASES),
             (Alarm::HostLagging, lagging(&view), RESTART_LEASES),
@@ -64,11 +60,7 @@ impl HostAlarms {
             (Alarm::HostSilent, silent(&view), ROSTER_LEASES),
             (Alarm::HostUnreachable, unreached, RESTART_LEASES),
             (Alarm::DuplicateHostName, namesakes(&view), ROSTER_LEASES),
-            (
-                Alarm::UnplannedTakeover,
-                unplanned(&view, cx.shared.to_wall(now)),
-                0,
-            ),
+            (Alarm::UnplannedTakeover, unplanned(&view, wall), 0),
         ];
         for (alarm, cause, leases) in causes {
             self.set_after(cx, alarm, cause, leases * lease, now);
@@ -132,22 +124,16 @@ fn unshared(member: &Member) -> Option<String> {
     let roster = member.roster()?;
     let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
     listed(alive.filter_map(|row| {
-        let (_, why) = row
-            .report
-            .notes
-            .iter()
-            .find(|(key, _)| key.starts_with(UNSHARED))?;
+        let mut notes = row.report.notes.iter();
+        let (_, why) = notes.find(|(key, _)| key.starts_with(UNSHARED))?;
         Some(format!("host \"{}\": {why}", row.report.identity.name))
     }))
 }
 
 fn silent(view: &HostsView) -> Option<String> {
     listed(view.with_role(HostRole::Silent).map(|host| {
-        format!(
-            "host \"{}\" has been silent for {}",
-            host.name,
-            coarse(host.heard_age)
-        )
+        let (name, age) = (&host.name, coarse(host.heard_age));
+        format!("host \"{name}\" has been silent for {age}")
     }))
 }
 
@@ -160,10 +146,8 @@ fn namesakes(view: &HostsView) -> Option<String> {
     }
     urls.retain(|_, urls| urls.len() > 1);
     listed(urls.iter().map(|(name, urls)| {
-        format!(
-            "the hosts at {} share the name \"{name}\"",
-            urls.join(" and ")
-        )
+        let urls = urls.join(" and ");
+        format!("the hosts at {urls} share the name \"{name}\"")
     }))
 }
 

@@ -77,13 +77,12 @@ fn record_interrupted(
     record.detail = Some(DETAIL.to_owned());
     record.backtrace = None;
     record.ended = record.ended.max(Some(last_known));
-    record
-        .messages
-        .extend(held.iter().map(|(id, _)| MessageOutcome {
-            id: *id,
-            outcome: Outcome::Interrupted,
-            detail: None,
-        }));
+    let outcomes = held.iter().map(|(id, _)| MessageOutcome {
+        id: *id,
+        outcome: Outcome::Interrupted,
+        detail: None,
+    });
+    record.messages.extend(outcomes);
     record.messages.truncate(MAX_MESSAGE_OUTCOMES);
     let mut recordings = StoredRecordings::default();
     for recording in stored_recordings::read(&row) {

@@ -110,25 +110,7 @@ impl Manager {
         self.schedules.put_due(&mut self.cx, now);
         let swept = self.sweep(now);
         if swept {
-            self.shared.backups.release_idle(now);
-            self.retention.prune(&mut self.cx, now);
-            self.cx.catalog.rollouts.judge(self.cx.ran);
-            self.suspects.limit_turn(&self.shared, now);
-            check_clock_alarm(&mut self.cx, now);
-            check_damage_alarm(&mut self.cx, now);
-            self.store_state
-                .host_alarms
-                .check(&mut self.cx, self.store_state.stopped, now);
-            self.channels.sweep(&mut self.cx);
-            self.schedules.check_alarms(&mut self.cx, now);
-            self.targets.sweep(&mut self.cx, now);
-            self.homes.sweep(&mut self.cx, now);
-            self.cx
-                .alarms
-                .expire_previous(&self.cx.catalog, self.stats.started, now);
-            self.checkpoints.write_if_due(&mut self.cx, now);
-            self.machines.lend_fuel_of_waiting(&mut self.cx);
-            self.machines.sweep(&mut self.cx, now);
+            self.run_periodic_checks(now);
         }
         self.follow_workers(now);
         while let Some(queue) = self.cx.ready.next() {
@@ -147,6 +129,27 @@ impl Manager {
             }
         }
         self.next_turn(now, due)
+    }
+
+    /// Runs the checks that are due once in each round of the sweep.
+    fn run_periodic_checks(&mut self, now: Timestamp) {
+        let (cx, started) = (&mut self.cx, self.stats.started);
+        self.shared.backups.release_idle(now);
+        self.retention.prune(cx, now);
+        cx.catalog.rollouts.judge(cx.ran);
+        self.suspects.limit_turn(&self.shared, now);
+        check_clock_alarm(cx, now);
+        check_damage_alarm(cx, now);
+        let store = &mut self.store_state;
+        store.host_alarms.check(cx, store.stopped, now);
+        self.channels.sweep(cx);
+        self.schedules.check_alarms(cx, now);
+        self.targets.sweep(cx, now);
+        self.homes.sweep(cx, now);
+        cx.alarms.expire_previous(&cx.catalog, started, now);
+        self.checkpoints.write_if_due(cx, now);
+        self.machines.lend_fuel_of_waiting(cx);
+        self.machines.sweep(cx, now);
     }
 
     fn next_turn(&self, now: Timestamp, due: Option<Timestamp>) -> Timestamp {
@@ -179,10 +182,8 @@ impl Manager {
         };
         // Not before: the changes of a queue that is still being defined wait for its entry.
         let delta = queue_state.take_delta();
-        let removals = queue_state.removals();
-        entry
-            .watch
-            .notice(&entry.counts, &delta, removals, self.cx.ran);
+        let (removals, ran) = (queue_state.removals(), self.cx.ran);
+        entry.watch.notice(&entry.counts, &delta, removals, ran);
         entry.apply(&delta, now);
         if let Some(marked) = queue_state.take_marked() {
             let note = self.notes.note(&queue_state.name);
@@ -206,19 +207,16 @@ impl Manager {
 
     /// Adds to `begun` the queue of a task that has made its first get.
     fn handle(&mut self, event: Event, now: Timestamp, begun: &mut Vec<QueueName>) {
+        let cx = &mut self.cx;
         match event {
-            Event::FirstGet(task) => {
-                begun.extend(self.cx.tasks.first_get(&mut self.cx.catalog, task))
-            }
-            Event::TaskWaits(task, target) => self.machines.task_waits(&mut self.cx, task, target),
-            Event::TaskResumes(task, answer) => {
-                self.machines.task_resumes(&mut self.cx, task, answer)
-            }
+            Event::FirstGet(task) => begun.extend(cx.tasks.first_get(&mut cx.catalog, task)),
+            Event::TaskWaits(task, target) => self.machines.task_waits(cx, task, target),
+            Event::TaskResumes(task, answer) => self.machines.task_resumes(cx, task, answer),
             Event::Orphaned(units) => {
-                self.cx.commits.pending.extend(units);
-                self.cx.commits.poll();
+                cx.commits.pending.extend(units);
+                cx.commits.poll();
             }
-            Event::CircuitChanged(target) => self.targets.refresh(&mut self.cx, &target, now),
+            Event::CircuitChanged(target) => self.targets.refresh(cx, &target, now),
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
             Event::ChannelEnded(task, queue, sent) => {
@@ -238,13 +236,7 @@ impl Manager {
 
     /// Schedules the evaluation of every queue that is not idle.
     pub(super) fn evaluate_all(&mut self) {
-        for entry in self
-            .cx
-            .catalog
-            .queues
-            .iter()
-            .filter(|entry| !entry.is_idle())
-        {
+        for entry in self.cx.catalog.queues.iter().filter(|it| !it.is_idle()) {
             self.cx.ready.push(&entry.name);
         }
         self.channels.sweep(&mut self.cx);
@@ -305,9 +297,8 @@ impl Manager {
     /// True when nothing of the manager's own is under way: for tests, which step it by hand.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.cx.commits.pending.is_empty()
-            && self.orders.is_idle()
-            && self.cx.tasks.running.is_empty()
+        let Context { commits, tasks, .. } = &self.cx;
+        commits.pending.is_empty() && self.orders.is_idle() && tasks.running.is_empty()
     }
 
     /// Sweeps the queues of the slice that is due. Returns true when the round is complete.
@@ -416,11 +407,8 @@ impl Manager {
     /// Reads the clocks for a turn, and returns the steady time.
     pub(crate) fn read_clocks(&mut self) -> Timestamp {
         self.cx.ran = self.shared.clock.ran();
-        if !self
-            .shared
-            .time
-            .agrees(self.cx.ran, self.shared.clock.now())
-        {
+        let wall = self.shared.clock.now();
+        if !self.shared.time.agrees(self.cx.ran, wall) {
             self.follow_wall_clock();
         }
         self.shared.time.at(self.cx.ran)

@@ -24,7 +24,6 @@ mod interrupted_tasks;
 pub(crate) mod machines;
 pub mod main_loop;
 pub(crate) mod notes;
-pub mod numbers;
 pub(crate) mod orders;
 pub mod plugins;
 pub(crate) mod progress_alarms;

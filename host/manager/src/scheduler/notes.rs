@@ -47,10 +47,7 @@ impl Notes {
 
     /// Schedules the evaluation of the queues whose timer has expired.
     pub(super) fn fire_timers(&mut self, ready: &mut Fairness, now: Timestamp) {
-        while let Some(Reverse(timer)) = self.timers.peek() {
-            if timer.at > now {
-                break;
-            }
+        while self.next_timer().is_some_and(|at| at <= now) {
             if let Some(Reverse(timer)) = self.timers.pop()
                 && let Some(note) = self.by_queue.get_mut(&timer.queue)
                 && note.next_check == Some(timer.at)
@@ -66,10 +63,8 @@ impl Notes {
         let note = self.by_queue.entry(queue.clone()).or_default();
         if note.next_check.is_none_or(|earlier| at < earlier) {
             note.next_check = Some(at);
-            self.timers.push(Reverse(Timer {
-                at,
-                queue: queue.clone(),
-            }));
+            let queue = queue.clone();
+            self.timers.push(Reverse(Timer { at, queue }));
         }
     }
 }

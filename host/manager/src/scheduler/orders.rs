@@ -8,7 +8,6 @@ use std::task::Poll;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{RecordChange, Unit};
 use oncue_store::Commit;
 
 use super::alarms::Subject;
@@ -17,10 +16,9 @@ use super::definitions::{pause, set_trigger};
 use super::machines::draining::drain_machine;
 use super::main_loop::Manager;
 use super::schedules::runs::run_schedule;
-use super::staged::{Finish, Staged, answering};
+use super::staged::{Finish, Staged, answering, reply};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::queues::ManagerState;
 
 /// The order that is being written, and those behind it.
 #[derive(Default)]
@@ -85,6 +83,7 @@ impl Manager {
     }
 
     fn begin_order(&mut self, order: Command, now: Timestamp) {
+        let cx = &mut self.cx;
         let staged = match order {
             Command::DefineQueue(name, patch, answer) => {
                 self.define_queues(name, patch, answer, now)
@@ -100,71 +99,49 @@ impl Manager {
                 answering(self.alter_process(name, &patch, now), answer)
             }
             Command::DeleteProcess(name, answer) => {
-                answering(delete_process(&self.cx.catalog, name), answer)
+                answering(delete_process(&cx.catalog, name), answer)
             }
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
             Command::Channel(name, order) => self.channel_order(name, order, now),
             Command::Home(order) => self.home_command(order, now),
-            Command::Pause(target, paused, answer) => {
-                answering(pause(&self.cx, target, paused), answer)
-            }
+            Command::Pause(target, paused, answer) => answering(pause(cx, target, paused), answer),
             Command::Drain(name, on, answer) => {
-                answering(drain_machine(&self.cx, &self.machines, name, on), answer)
+                answering(drain_machine(cx, &self.machines, name, on), answer)
             }
             Command::Trigger(name, on, answer) => {
-                answering(set_trigger(&mut self.cx.catalog, name, on), answer)
+                answering(set_trigger(&mut cx.catalog, name, on), answer)
             }
             Command::RunSchedule(name, answer) => {
-                answering(run_schedule(&self.cx.catalog, name, now), answer)
+                answering(run_schedule(&cx.catalog, name, now), answer)
             }
             Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
             Command::PluginsRead(answer) => {
                 self.plugins_read();
-                let _ = answer.send(());
-                return;
+                return reply(answer, ());
             }
             Command::TokensFault(fault, answer) => {
-                self.cx
-                    .set_alarm(Subject::Host, Alarm::TokensUnusable, fault, now);
-                let _ = answer.send(());
-                return;
+                cx.set_alarm(Subject::Host, Alarm::TokensUnusable, fault, now);
+                return reply(answer, ());
             }
             Command::Circuit(target, action, answer) => {
-                let _ =
-                    answer.send(
-                        self.targets
-                            .operate_circuit(&mut self.cx, &target, action, now),
-                    );
-                return;
+                let view = self.targets.operate_circuit(cx, &target, action, now);
+                return reply(answer, view);
             }
             question => return self.answer(question, now),
         };
-        if staged.rows.is_empty() {
+        if staged.unit.records.is_empty() {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
-            self.orders.writing = Some((
-                commit_rows(&self.shared, staged.rows, staged.work),
-                staged.finish,
-            ));
+            let commit = self.shared.store.commit(staged.unit);
+            self.orders.writing = Some((commit, staged.finish));
             self.cx.catalog.frozen = staged.frozen;
         }
     }
 
     /// Carries a change out before the first turn.
     pub(super) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
-        let written = commit_rows(&self.shared, staged.rows, staged.work).await;
+        let written = self.shared.store.commit(staged.unit).await;
         let now = self.shared.now();
         (staged.finish)(self, written.map(drop).map_err(ApiError::from), now)
     }
-}
-
-fn commit_rows(
-    shared: &ManagerState,
-    records: Vec<RecordChange>,
-    work: Option<Box<Unit>>,
-) -> Commit {
-    shared.store.commit(Unit {
-        records,
-        ..*work.unwrap_or_default()
-    })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
-use oncue_core::definition::{Change, ProcessDefinition, QueueDefinition};
+use oncue_core::definition::{Change, Fault, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
@@ -43,19 +43,12 @@ impl Manager {
                 Staged::nothing()
             }
         };
-        Ok(staged.then(|manager, now| {
-            manager.install_plugin(update, now);
-            Ok(())
-        }))
+        Ok(staged.after(|manager, now| manager.install_plugin(update, now)))
     }
 
     fn install_plugin(&mut self, update: PluginUpdate, now: Timestamp) {
-        let was_compiling = self
-            .cx
-            .catalog
-            .plugins
-            .get(&update.name)
-            .is_some_and(|known| known.state == PluginState::Compiling);
+        let known = self.cx.catalog.plugins.get(&update.name);
+        let was_compiling = known.is_some_and(|known| known.state == PluginState::Compiling);
         if !(was_compiling && update.state == PluginState::Compiling) {
             emit_plugin_event(&self.shared, &update, now);
         }
@@ -64,9 +57,8 @@ impl Manager {
         self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
         self.refresh_components();
-        self.cx
-            .tasks
-            .stop_where(|task| is_outdated(&self.cx.catalog, task));
+        let Context { tasks, catalog, .. } = &self.cx;
+        tasks.stop_where(|task| is_outdated(catalog, task));
     }
 
     /// Removes its process, but keeps the operator's attributes and pause for the next version.
@@ -121,44 +113,22 @@ impl Manager {
         definitions: &PluginDefinitions,
         now: Timestamp,
     ) -> Result<Staged<()>, PluginRefusal> {
-        check_claims(
-            &self.cx.catalog,
-            &self.channels,
-            update,
-            process,
-            definitions,
-        )?;
-        let known = self.cx.catalog.processes.get(process);
-        let overlay = known
-            .map(|entry| entry.definition.overlay.clone())
-            .unwrap_or_default();
+        let catalog = &self.cx.catalog;
+        let claimed = claimed_queues(catalog, &self.channels, update, process, definitions)?;
+        let known = catalog.processes.get(process);
+        let overlay = known.map(|entry| entry.definition.overlay.clone());
         let definition = ProcessDefinition {
             base: Arc::new(definitions.process.clone()),
-            overlay,
+            overlay: overlay.unwrap_or_default(),
         };
-        let faults = definition.check();
-        if !faults.is_empty() {
-            let listed: Vec<String> = faults.iter().map(ToString::to_string).collect();
-            return Err(PluginRefusal(format!(
-                "process \"{process}\" is not valid: {}",
-                listed.join("; ")
-            )));
-        }
+        refuse_faults("process", process.as_str(), &definition.check())?;
         let mut processes = Vec::new();
         if known.is_none_or(|entry| entry.definition != definition) {
             self.machines.check_capacity(process, &definition)?;
             processes.push((process.clone(), definition));
         }
-        let mut queues = left_out(&self.cx.catalog, process, definitions);
-        for (queue, patch) in &definitions.queues {
-            let known = self.cx.catalog.queues.get(queue);
-            let overlay = known.map(|entry| entry.definition.overlay.clone());
-            let definition = QueueDefinition {
-                base: Arc::new(bound(patch, process)),
-                overlay: overlay.unwrap_or_default(),
-            };
-            queues.push((queue.clone(), definition));
-        }
+        let mut queues = left_out(catalog, process, definitions);
+        queues.extend(claimed);
         Ok(self.stage_definitions(processes, queues, now))
     }
 }
@@ -166,17 +136,9 @@ impl Manager {
 /// Returns the plugins that would handle messages of these queues, or of any queue for `None`.
 pub(super) fn handlers(cx: &Context, queues: Option<&BTreeSet<QueueName>>) -> Handlers {
     let is_meant = |queue: &QueueName| queues.is_none_or(|queues| queues.contains(queue));
-    let entries = cx
-        .catalog
-        .queues
-        .iter()
-        .filter(|entry| is_meant(&entry.name));
-    let processes: BTreeSet<_> = entries
-        .filter_map(|entry| entry.attributes.process.as_ref())
-        .collect();
-    let plugins = processes
-        .into_iter()
-        .filter_map(|name| cx.catalog.plugin_of(name));
+    let entries = cx.catalog.queues.iter().filter(|it| is_meant(&it.name));
+    let processes = BTreeSet::from_iter(entries.filter_map(|it| it.attributes.process.as_ref()));
+    let plugins = processes.iter().filter_map(|it| cx.catalog.plugin_of(it));
     // In message style a task with a message in flight sees its stop before it takes another.
     let may_take = |running: &ActiveTask| {
         running.session.upgrade().is_some_and(|session| {
@@ -187,9 +149,7 @@ pub(super) fn handlers(cx: &Context, queues: Option<&BTreeSet<QueueName>>) -> Ha
         is_meant(&running.queue) && is_outdated(&cx.catalog, running) && may_take(running)
     });
     Handlers {
-        plugins: plugins
-            .map(|plugin| (plugin.name.clone(), plugin.into()))
-            .collect(),
+        plugins: plugins.map(|it| (it.name.clone(), it.into())).collect(),
         outdated: outdated.map(|(task, _)| *task),
     }
 }
@@ -244,44 +204,32 @@ fn left_out(
     .collect()
 }
 
-/// Refuses a manifest that claims a queue which another plugin has bound.
-fn check_claims(
+/// Returns the queues of a manifest. Refuses one that is invalid or bound by another plugin.
+fn claimed_queues(
     catalog: &Catalog,
     channels: &ChannelTable,
     update: &PluginUpdate,
     process: &ProcessName,
     definitions: &PluginDefinitions,
-) -> Result<(), PluginRefusal> {
+) -> Result<Vec<(QueueName, QueueDefinition)>, PluginRefusal> {
+    let mut claimed = Vec::new();
     for (queue, patch) in &definitions.queues {
         if queue.is_reserved() {
             return Err(PluginRefusal(format!(
                 "queue \"{queue}\" is the queue manager's own; bind another [reserved-name]"
             )));
         }
-        let definition = QueueDefinition {
-            base: Arc::new(bound(patch, process)),
-            overlay: catalog
-                .queues
-                .get(queue)
-                .map(|entry| entry.definition.overlay.clone())
-                .unwrap_or_default(),
-        };
+        let mut definition = QueueDefinition::from_manifest(bound(patch, process));
+        if let Some(known) = catalog.queues.get(queue) {
+            definition.overlay = Arc::clone(&known.definition.overlay);
+        }
         let mut faults = definition.check_for(queue);
         faults.extend(catalog.backout_cycle(queue, &definition));
         faults.extend(channels.usage_fault(queue, &definition));
-        if !faults.is_empty() {
-            let listed: Vec<String> = faults.iter().map(ToString::to_string).collect();
-            return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is not valid: {}",
-                listed.join("; ")
-            )));
-        }
+        refuse_faults("queue", queue.as_str(), &faults)?;
         let holder = catalog.plugins.values().find(|other| {
-            other.name != update.name
-                && other
-                    .definitions
-                    .iter()
-                    .any(|d| d.queues.iter().any(|(name, _)| name == queue))
+            let mut queues = other.definitions.iter().flat_map(|it| &it.queues);
+            other.name != update.name && queues.any(|(name, _)| name == queue)
         });
         if let Some(holder) = holder {
             return Err(PluginRefusal(format!(
@@ -290,17 +238,25 @@ fn check_claims(
                 holder.file, update.file, holder.file
             )));
         }
+        claimed.push((queue.clone(), definition));
     }
-    Ok(())
+    Ok(claimed)
+}
+
+fn refuse_faults(what: &str, name: &str, faults: &[Fault]) -> Result<(), PluginRefusal> {
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let listed = Vec::from_iter(faults.iter().map(ToString::to_string)).join("; ");
+    Err(PluginRefusal(format!(
+        "{what} \"{name}\" is not valid: {listed}"
+    )))
 }
 
 /// Raises or clears the alarms of a plugin that has changed.
 fn check_plugin_alarm(cx: &mut Context, plugin: &PluginName, now: Timestamp) {
-    let unguarded = cx
-        .catalog
-        .plugins
-        .get(plugin)
-        .and_then(|known| known.unguarded());
+    let known = cx.catalog.plugins.get(plugin);
+    let unguarded = known.and_then(|known| known.unguarded());
     let unguarded = unguarded.map(|warning| format!("plugin \"{plugin}\": {warning}"));
     let subject = Subject::Plugin(plugin.clone());
     let alarm = Alarm::UnguardedToolchain;

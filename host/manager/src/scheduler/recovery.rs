@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use oncue_core::definition::{QueueDefinition, QueuePatch, Raw};
+use oncue_core::definition::{QueueDefinition, QueuePatch, Raw, limits};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::process_table::ProcessEntry;
 use oncue_core::queue::Counts;
@@ -39,8 +39,8 @@ impl Manager {
         self.refresh_components();
         // Every recovered queue must have its state before the store reports the first change.
         self.shared.store.attach(Arc::clone(&self.shared) as _);
-        self.channels
-            .recover(&mut self.cx, self.stats.started, recovered)?;
+        let started = self.stats.started;
+        self.channels.recover(&mut self.cx, started, recovered)?;
         self.targets.recover(&mut self.cx, recovered);
         self.schedules.recover_last_runs(recovered);
         record_interrupted_tasks(&mut self.cx, &self.retention, recovered, in_flight)?;
@@ -55,18 +55,15 @@ impl Manager {
 
     /// Takes over what stood in the store. The caller has not attached the sink yet.
     fn recover(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
-        let mut counts: HashMap<&str, &(QueueName, Counts)> = recovered
-            .counts
-            .iter()
-            .map(|known| (known.0.as_str(), known))
-            .collect();
+        let counts = recovered.counts.iter().map(|it| (it.0.as_str(), it));
+        let mut counts: HashMap<&str, &(QueueName, Counts)> = counts.collect();
         let control: HashMap<&str, &[u8]> = recovered
             .records
             .iter()
             .filter(|(kind, _, _)| *kind == RecordKind::Control)
             .map(|(_, name, bytes)| (name.as_str(), bytes.as_ref()))
             .collect();
-        let scheduled = super::schedules::recovered(&recovered.records);
+        let scheduled = super::schedules::positions(recovered);
         // Most rows are like one that was read before.
         let mut rows: HashMap<&[u8], QueueRow> = HashMap::new();
         for (kind, name, bytes) in &recovered.records {
@@ -90,7 +87,7 @@ impl Manager {
                         Some(known) => known.clone(),
                         None => (valid(QueueName::new(name))?, Counts::default()),
                     };
-                    let last = scheduled.get(name.as_str()).copied();
+                    let last = scheduled.get(&name).copied();
                     self.recover_queue(name.clone(), row, control, counts);
                     self.schedules.recover(&self.cx.catalog, &name, last);
                 }
@@ -166,22 +163,20 @@ impl Manager {
         self.cx.tasks.next_id = TaskId(host.starts * TASKS_PER_START + 1);
         let checkpoint = self.checkpoints.row(&mut self.cx, self.shared.now());
         staged
-            .rows
-            .extend([row(RecordKind::Host, HOST_ROW, &host), checkpoint]);
+            .unit
+            .records
+            .push(row(RecordKind::Host, HOST_ROW, &host));
+        staged.unit.records.push(checkpoint);
         self.carry_out_now(staged).await
     }
 }
 
 /// The definition of the manager's own queues: never triggered, bounded by the disk only.
 fn own_definition(queue: &QueueName) -> QueueDefinition {
+    let max_depth = i64::try_from(limits::MAX_DEPTH).unwrap_or(i64::MAX);
     let mut attributes = vec![
         ("trigger".to_owned(), Raw::Text("none".to_owned())),
-        (
-            "max-depth".to_owned(),
-            Raw::Integer(
-                i64::try_from(oncue_core::definition::limits::MAX_DEPTH).unwrap_or(i64::MAX),
-            ),
-        ),
+        ("max-depth".to_owned(), Raw::Integer(max_depth)),
     ];
     if *queue == QueueName::replies() {
         let lifetime = oncue_core::quantity::format_millis(crate::contract::reply::REPLY_LIFETIME);

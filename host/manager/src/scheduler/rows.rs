@@ -4,7 +4,9 @@
 //! that rows of an older version can be read.
 
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::definition::{ProcessDefinition, QueueDefinition};
+use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
@@ -54,11 +56,9 @@ pub(crate) fn row<T: Serialize>(kind: RecordKind, name: &str, value: &T) -> Reco
 }
 
 pub(crate) fn find<'a>(recovered: &'a Recovered, kind: RecordKind, name: &str) -> Option<&'a [u8]> {
-    recovered
-        .records
-        .iter()
-        .find(|(k, n, _)| *k == kind && n == name)
-        .map(|(_, _, bytes)| bytes.as_ref())
+    let mut records = recovered.records.iter();
+    let (_, _, bytes) = records.find(|(k, n, _)| *k == kind && n == name)?;
+    Some(bytes)
 }
 
 pub(crate) fn read<T: serde::de::DeserializeOwned>(
@@ -68,7 +68,7 @@ pub(crate) fn read<T: serde::de::DeserializeOwned>(
 ) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
         ApiError::new(
-            oncue_core::code::Code::StoreCorrupt,
+            Code::StoreCorrupt,
             format!(
                 "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was \
                  written by a newer version, or is damaged; start with that version"
@@ -79,11 +79,8 @@ pub(crate) fn read<T: serde::de::DeserializeOwned>(
 
 /// Returns the change that deletes a row.
 pub(crate) fn delete_row(kind: RecordKind, name: String) -> RecordChange {
-    RecordChange {
-        kind,
-        name,
-        value: None,
-    }
+    let value = None;
+    RecordChange { kind, name, value }
 }
 
 /// Returns the host's rows whose name is `prefix` and a valid `N`: the `N`, name and value.
@@ -91,13 +88,30 @@ pub(crate) fn host_rows<'a, N: std::str::FromStr>(
     recovered: &'a Recovered,
     prefix: &'a str,
 ) -> impl Iterator<Item = (N, &'a str, &'a [u8])> {
-    recovered
-        .records
-        .iter()
-        .filter_map(move |(kind, name, bytes)| {
-            let rest = name
-                .strip_prefix(prefix)
-                .filter(|_| *kind == RecordKind::Host)?;
-            Some((rest.parse().ok()?, name.as_str(), bytes.as_ref()))
-        })
+    let records = recovered.records.iter();
+    let of_host = records.filter(|(kind, _, _)| *kind == RecordKind::Host);
+    of_host.filter_map(move |(_, name, bytes)| {
+        let key = name.strip_prefix(prefix)?.parse().ok()?;
+        Some((key, name.as_str(), bytes.as_ref()))
+    })
+}
+
+pub(crate) fn queue_row(
+    name: &QueueName,
+    definition: &QueueDefinition,
+    paused: bool,
+) -> RecordChange {
+    let definition = definition.clone();
+    let value = QueueRow { definition, paused };
+    row(RecordKind::Queue, name.as_str(), &value)
+}
+
+pub(crate) fn process_row(
+    name: &ProcessName,
+    definition: &ProcessDefinition,
+    paused: bool,
+) -> RecordChange {
+    let definition = definition.clone();
+    let value = ProcessRow { definition, paused };
+    row(RecordKind::Process, name.as_str(), &value)
 }

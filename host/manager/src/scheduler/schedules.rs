@@ -12,7 +12,6 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use oncue_core::alarm::Alarm;
-use oncue_core::definition::QueueAttributes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -20,6 +19,7 @@ use oncue_core::schedule::{DueTime, IN_TIME, Missed, Overlap, Position, Schedule
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Unit};
 use oncue_store::{Commit, Recovered};
+use serde::de::DeserializeOwned;
 
 use super::catalog::Catalog;
 use super::context::Context;
@@ -78,11 +78,6 @@ impl Schedules {
     /// When the next one is looked at.
     pub(crate) fn next_look(&self) -> Option<Timestamp> {
         self.looks.first().map(|(look, _)| *look)
-    }
-
-    /// The queues that have a schedule.
-    pub(crate) fn queues(&self) -> impl Iterator<Item = &QueueName> {
-        self.entries.keys()
     }
 
     /// When the queue's next put is due.
@@ -229,8 +224,7 @@ impl Schedules {
             let Some((_, queue)) = due.cloned() else {
                 return;
             };
-            let step = self.next_action(&cx.catalog, &queue, wall);
-            match step {
+            match self.next_action(&cx.catalog, &queue, wall) {
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
                 ScheduleAction::Skip(at) => {
                     tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
@@ -295,14 +289,7 @@ impl Schedules {
                 known.timetable.written(due.at)
             ));
         }
-        match scheduled_put(
-            &catalog.shared,
-            queue,
-            &entry.attributes,
-            schedule,
-            &known.timetable,
-            due,
-        ) {
+        match scheduled_put(&catalog.shared, entry, schedule, &known.timetable, due) {
             Ok(put) => ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at)),
             Err(error) => ScheduleAction::Refused(format!(
                 "queue \"{queue}\": the scheduled put is not valid: {}",
@@ -344,10 +331,10 @@ impl Schedules {
 
     /// Raises or clears `schedule-unserved`. The sweep skips the schedules' empty queues.
     pub(super) fn check_alarms(&self, cx: &mut Context, now: Timestamp) {
-        let entries = self
-            .queues()
-            .filter_map(|queue| cx.catalog.queues.get(queue));
-        let judged: Vec<_> = entries
+        let judged: Vec<_> = self
+            .entries
+            .keys()
+            .filter_map(|queue| cx.catalog.queues.get(queue))
             .filter(|entry| match cx.catalog.unserved(entry) {
                 Some(reason) => !may_pass(&cx.catalog, &reason),
                 None => entry.watch.is_raised(),
@@ -382,10 +369,7 @@ impl Schedules {
     }
 
     pub(super) fn recover_last_runs(&mut self, recovered: &Recovered) {
-        let rows = host_rows(recovered, RUN_ROW_PREFIX);
-        let runs =
-            rows.filter_map(|(queue, _, id)| Some((queue, serde_json::from_slice(id).ok()?)));
-        self.last_runs = runs.collect();
+        self.last_runs = read_rows(recovered, RUN_ROW_PREFIX);
     }
 
     /// Returns whether the latest run's message is on the queue, in any state.
@@ -404,18 +388,6 @@ impl ScheduleEntry {
 
 fn row_name(queue: &QueueName) -> String {
     format!("{ROW_PREFIX}{queue}")
-}
-
-/// The times that were done last, by queue, from the rows that stood in the store.
-pub(crate) fn recovered(records: &[(RecordKind, String, Bytes)]) -> BTreeMap<&str, Position> {
-    let rows = records
-        .iter()
-        .filter(|(kind, _, _)| *kind == RecordKind::Host);
-    rows.filter_map(|(_, name, bytes)| {
-        let queue = name.strip_prefix(ROW_PREFIX)?;
-        Some((queue, serde_json::from_slice(bytes).ok()?))
-    })
-    .collect()
 }
 
 /// What is to be done about a schedule that is looked at.
@@ -441,13 +413,12 @@ fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {
 
 fn scheduled_put(
     shared: &ManagerState,
-    queue: &QueueName,
-    attributes: &QueueAttributes,
+    entry: &QueueEntry,
     schedule: &Schedule,
     timetable: &Timetable,
     due: DueTime,
 ) -> Result<Put, ApiError> {
-    let now = shared.now();
+    let (queue, attributes, now) = (&entry.name, &entry.attributes, shared.now());
     let own = schedule.properties.iter();
     let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
     properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
@@ -488,4 +459,16 @@ pub(super) fn last_run_row(queue: &QueueName, message: Option<MessageId>) -> Rec
         name: format!("{RUN_ROW_PREFIX}{queue}"),
         value: message.map(|id| format!("\"{id}\"").into()),
     }
+}
+
+/// Returns the stored position of each schedule.
+pub(crate) fn positions(recovered: &Recovered) -> BTreeMap<QueueName, Position> {
+    read_rows(recovered, ROW_PREFIX)
+}
+
+/// Returns the values of the rows with this prefix by queue, skipping those that cannot be read.
+fn read_rows<T: DeserializeOwned>(recovered: &Recovered, prefix: &str) -> BTreeMap<QueueName, T> {
+    host_rows(recovered, prefix)
+        .filter_map(|(queue, _, bytes)| Some((queue, serde_json::from_slice(bytes).ok()?)))
+        .collect()
 }

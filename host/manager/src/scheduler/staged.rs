@@ -16,10 +16,8 @@ pub(crate) type Finish<T> =
 
 #[must_use]
 pub(crate) struct Staged<T> {
-    /// Written as one unit; with none, nothing is written.
-    pub(super) rows: Vec<RecordChange>,
-    /// What is done to messages in that unit.
-    pub(super) work: Option<Box<Unit>>,
+    /// The rows, and any work on messages. A unit without rows is not committed.
+    pub(super) unit: Unit,
     /// Queues that start no task, make no scheduled put and write no row of their own until the
     /// write is answered: such a row would overwrite the order's.
     pub(super) frozen: BTreeSet<QueueName>,
@@ -29,8 +27,10 @@ pub(crate) struct Staged<T> {
 impl Staged<()> {
     pub(crate) fn write(rows: Vec<RecordChange>) -> Self {
         Self {
-            rows,
-            work: None,
+            unit: Unit {
+                records: rows,
+                ..Unit::default()
+            },
             frozen: BTreeSet::new(),
             finish: Box::new(|_, written, _| written),
         }
@@ -40,8 +40,9 @@ impl Staged<()> {
         Self::write(Vec::new())
     }
 
-    pub(crate) fn with(mut self, work: Box<Unit>) -> Self {
-        self.work = Some(work);
+    pub(crate) fn with(mut self, work: Unit) -> Self {
+        let records = self.unit.records;
+        self.unit = Unit { records, ..work };
         self
     }
 
@@ -50,7 +51,12 @@ impl Staged<()> {
         self
     }
 
-    /// Adds what is done once all before it has succeeded.
+    /// Adds a step that runs after a successful write and cannot fail.
+    pub(crate) fn after(self, next: impl FnOnce(&mut Manager, Timestamp) + Send + 'static) -> Self {
+        self.finally(|manager, before, now| before.map(|()| next(manager, now)))
+    }
+
+    /// Adds a step that runs if all earlier steps have succeeded.
     pub(crate) fn then<U>(
         self,
         next: impl FnOnce(&mut Manager, Timestamp) -> Result<U, ApiError> + Send + 'static,
@@ -68,8 +74,7 @@ impl<T: 'static> Staged<T> {
     {
         let before = self.finish;
         Staged {
-            rows: self.rows,
-            work: self.work,
+            unit: self.unit,
             frozen: self.frozen,
             finish: Box::new(|manager, written, now| {
                 let result = before(manager, written, now);
@@ -98,4 +103,9 @@ pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
             Staged::nothing()
         }
     }
+}
+
+/// Sends an answer. It is not an error if the caller has stopped waiting.
+pub(super) fn reply<T>(answer: Answer<T>, value: T) {
+    let _ = answer.send(value);
 }

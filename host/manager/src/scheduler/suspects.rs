@@ -11,7 +11,7 @@ use oncue_core::canary::canary;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Settle, Unit};
+use oncue_core::unit_of_work::Settle;
 use oncue_store::MessageState;
 
 use super::catalog::Catalog;
@@ -20,6 +20,7 @@ use super::machines::Machines;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
+use crate::queues::pending::settlement;
 
 /// Longest time between two turns while a queue waits, milliseconds: that a suspect was settled
 /// does not wake the loop.
@@ -97,8 +98,8 @@ impl Suspects {
         random: &mut fastrand::Rng,
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
-        let owner = catalog.shared.new_owner();
-        let mut taken = Vec::new();
+        let shared = &catalog.shared;
+        let (owner, mut taken) = (shared.new_owner(), Vec::new());
         for mark @ Mark { queue, id, .. } in in_flight {
             if canary("suspects-forgotten") {
                 break;
@@ -106,17 +107,14 @@ impl Suspects {
             if catalog.queues.get(queue).is_none() {
                 continue;
             }
-            let mut is_unsettled = is_free(&catalog.shared, queue, *id)?;
+            let mut is_unsettled = is_free(shared, queue, *id)?;
             if canary("settled-message-suspected") {
                 is_unsettled = true;
             }
-            if !is_unsettled {
+            if !is_unsettled || (shared.member().is_some() && is_used_up(shared, mark)?) {
                 continue;
             }
-            if catalog.shared.member().is_some() && is_used_up(&catalog.shared, mark)? {
-                continue;
-            }
-            if let Some(message) = catalog.shared.store.take_any(owner, queue, *id)? {
+            if let Some(message) = shared.store.take_any(owner, queue, *id)? {
                 taken.push((queue, message));
             }
         }
@@ -125,10 +123,9 @@ impl Suspects {
             self.turn = SuspectTurn::Unlimited;
         }
         let charges = backout::charged_by_interruption(&attempts);
-        let mut settles = Vec::new();
-        let mut released = Vec::new();
+        let (mut settles, mut released) = (Vec::new(), Vec::new());
         for ((queue, message), charged) in taken.into_iter().zip(charges) {
-            let Some(queue_state) = catalog.shared.queue_state(queue) else {
+            let Some(queue_state) = shared.queue_state(queue) else {
                 continue;
             };
             let attributes = queue_state.attributes.load();
@@ -137,19 +134,17 @@ impl Suspects {
                 attributes: &attributes,
                 attempts: message.attempts,
                 culprit: &Culprit::default(),
-                room: crate::queues::dead_letters::room(&catalog.shared, &attributes),
-                now: catalog.shared.now(),
+                room: crate::queues::dead_letters::room(shared, &attributes),
+                now: shared.now(),
                 random: random.u64(..),
             };
             let sequence = message.header.id.sequence;
             match backout::after_failure(&case, &Trouble::Interrupted { charged }) {
-                Decision::Settle(disposition) => {
-                    settles.push(Settle {
-                        queue: queue.clone(),
-                        sequence,
-                        disposition,
-                    });
-                }
+                Decision::Settle(disposition) => settles.push(Settle {
+                    queue: queue.clone(),
+                    sequence,
+                    disposition,
+                }),
                 Decision::Release => released.push((queue.clone(), sequence)),
             }
         }
@@ -159,13 +154,8 @@ impl Suspects {
                 "the host ended uncleanly with messages in flight; they are suspects now"
             );
         }
-        catalog.shared.store.release(owner, &released);
-        let unit = Unit {
-            owner: Some(owner),
-            settles,
-            ..Unit::default()
-        };
-        catalog.shared.store.commit(unit).await?;
+        shared.store.release(owner, &released);
+        shared.store.commit(settlement(owner, settles)).await?;
         Ok(())
     }
 }
@@ -178,10 +168,7 @@ pub(super) fn is_free(
     id: MessageId,
 ) -> Result<bool, ApiError> {
     let state = shared.store.find(queue, id)?.map(|found| found.state);
-    Ok(matches!(
-        state,
-        Some(MessageState::Ready | MessageState::GroupHeld)
-    ))
+    Ok(state.is_some_and(|it| matches!(it, MessageState::Ready | MessageState::GroupHeld)))
 }
 
 /// Returns whether another owner has already counted the crash that left this mark.

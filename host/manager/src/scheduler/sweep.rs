@@ -12,7 +12,7 @@ use oncue_core::backout::{self, Case, Culprit};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Settle, Unit};
+use oncue_core::unit_of_work::Settle;
 use oncue_store::{Browse, MessageState};
 
 use super::context::Context;
@@ -58,11 +58,8 @@ impl Sweep {
     /// How many slices a period has, and the time between two of them.
     fn slices(&self) -> (usize, Millis) {
         let most = usize::try_from(self.period / SLICE_GAP).unwrap_or(usize::MAX);
-        let slices = self
-            .queue_states
-            .len()
-            .div_ceil(SLICE_QUEUES)
-            .clamp(1, most.max(1));
+        let wanted = self.queue_states.len().div_ceil(SLICE_QUEUES);
+        let slices = wanted.clamp(1, most.max(1));
         (slices, self.period / slices as u64)
     }
 
@@ -75,12 +72,9 @@ impl Sweep {
         let (slices, gap) = self.slices();
         let late = usize::try_from(now.since(self.next) / gap.max(1)).unwrap_or(usize::MAX);
         self.next = now.after(gap);
-        let slice = self.queue_states.len().div_ceil(slices);
-        Some(
-            slice
-                .saturating_mul(late.saturating_add(1))
-                .min(self.queue_states.len()),
-        )
+        let all = self.queue_states.len();
+        let due = all.div_ceil(slices).saturating_mul(late.saturating_add(1));
+        Some(due.min(all))
     }
 
     /// Starts the next round if every queue has been swept, and returns whether it did.
@@ -97,11 +91,7 @@ impl Sweep {
     pub(super) fn draw(&mut self, random: &mut fastrand::Rng) -> Option<&Arc<QueueState>> {
         while self.at < self.queue_states.len() {
             let drawn = random.usize(self.at..self.queue_states.len());
-            if self
-                .queue_states
-                .get(drawn)
-                .is_some_and(|queue_state| queue_state.is_gone())
-            {
+            if self.queue_states.get(drawn).is_some_and(|it| it.is_gone()) {
                 self.queue_states.swap_remove(drawn);
                 continue;
             }
@@ -177,17 +167,7 @@ pub(super) fn retry_parked(cx: &mut Context, notes: &mut Notes, queue: &QueueNam
             None => cx.shared.store.release(owner, &[(queue.clone(), sequence)]),
         }
     }
-    if settles.is_empty() {
-        return;
+    if !settles.is_empty() {
+        cx.commits.settle(owner, settles, Vec::new());
     }
-    let places = settles
-        .iter()
-        .map(|s| (s.queue.clone(), s.sequence))
-        .collect();
-    let unit = Unit {
-        owner: Some(owner),
-        settles,
-        ..Unit::default()
-    };
-    cx.commits.submit(unit, Some((owner, places)));
 }

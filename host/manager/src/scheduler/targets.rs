@@ -82,11 +82,7 @@ impl Targets {
 
     /// Adds a queue to its target or removes it, after the queue was defined, altered or deleted.
     pub(super) fn update_queue(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
-        let says = cx
-            .catalog
-            .queues
-            .get(queue)
-            .map(|entry| &entry.attributes.target);
+        let says = cx.catalog.queues.get(queue).map(|it| &it.attributes.target);
         let name = says.and_then(|says| says.name_for(queue));
         let before = self.by_queue.remove(queue);
         if let Some(name) = &name {

@@ -50,20 +50,13 @@ impl Manager {
                 self.suspects.wait_if_blocked(&self.shared, &running.queue);
             }
         }
-        if self
-            .targets
-            .task_ended(&mut self.cx, record.id, &running.queue, now)
-        {
+        let (cx, task) = (&mut self.cx, record.id);
+        if self.targets.task_ended(cx, task, &running.queue, now) {
             gate_end.found_nothing |= outcome == Outcome::NoProgress;
         }
         if self.machines.is_in_use {
-            self.machines.task_ended(
-                &mut self.cx.catalog,
-                record.id,
-                &running,
-                &mut gate_end,
-                now,
-            );
+            let machines = &mut self.machines;
+            machines.task_ended(cx, task, &running, &mut gate_end, now);
         }
         let ledger = self.machines.ledger_mut(running.place);
         match self.cx.catalog.queues.get_mut(&running.queue) {

@@ -108,10 +108,9 @@ impl TaskTable {
 
     /// Asks the matching tasks to end at their next unit boundary.
     pub(super) fn stop_where(&self, which: impl Fn(&ActiveTask) -> bool) {
-        for running in self.running.values().filter(|running| which(running)) {
-            if let Some(session) = running.session.upgrade() {
-                session.stop_at_boundary();
-            }
+        let tasks = self.running.values().filter(|task| which(task));
+        for session in tasks.filter_map(|task| task.session.upgrade()) {
+            session.stop_at_boundary();
         }
     }
 }

@@ -155,12 +155,7 @@ impl Manager {
                 reason, retry_at, ..
             } => {
                 // It is tried again every second; only what is new is worth a line.
-                let known = self
-                    .cx
-                    .catalog
-                    .queues
-                    .get(queue)
-                    .and_then(|entry| entry.reason);
+                let known = self.cx.catalog.queues.get(queue).and_then(|it| it.reason);
                 if known != Some(reason.as_str()) {
                     tracing::info!(%queue, %reason, "a start is held");
                 }
@@ -248,13 +243,11 @@ impl Manager {
     /// Runs steps 10 to 66 for a transmission queue.
     fn evaluate_channel(&mut self, queue: &QueueName, now: Timestamp) {
         let task = self.cx.tasks.next_id;
-        let Some((verdict, trace)) = self.channels.run_trigger(
-            &mut self.cx.catalog,
-            self.store_state.stopped,
-            queue,
-            task,
-            now,
-        ) else {
+        let (catalog, stopped) = (&mut self.cx.catalog, self.store_state.stopped);
+        let evaluated = self
+            .channels
+            .run_trigger(catalog, stopped, queue, task, now);
+        let Some((verdict, trace)) = evaluated else {
             return;
         };
         if let Verdict::Hold { reason, until } = verdict {

@@ -33,12 +33,8 @@ pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<
 
 /// Returns the `process-serves` line of `explain`. It never decides.
 pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<ConditionView> {
-    if entry.attributes.trigger == TriggerType::None
-        || entry
-            .attributes
-            .home_elsewhere(&catalog.shared.name)
-            .is_some()
-    {
+    let home = entry.attributes.home_elsewhere(&catalog.shared.name);
+    if entry.attributes.trigger == TriggerType::None || home.is_some() {
         return None;
     }
     let reason = catalog.unserved(entry);

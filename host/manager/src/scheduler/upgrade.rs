@@ -1,6 +1,5 @@
 //! Warnings for the first run on data of version 0.1.0, where the same data means something else.
 
-use oncue_core::names::PluginName;
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
@@ -37,10 +36,7 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     }
     let all = catalog.plugins.values().chain([update]);
     let same = all.filter(|other| digest(other) == digest(update));
-    let mut names: Vec<_> = same
-        .map(|other| &other.name)
-        .map(PluginName::as_str)
-        .collect();
+    let mut names: Vec<_> = same.map(|other| other.name.as_str()).collect();
     names.sort_unstable();
     if let [first, _, ..] = names[..] {
         tracing::warn!(
@@ -52,8 +48,5 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
 }
 
 fn digest(plugin: &PluginUpdate) -> Option<&str> {
-    plugin
-        .state
-        .serving()
-        .map(|version| version.digest.as_str())
+    Some(&plugin.state.serving()?.digest)
 }

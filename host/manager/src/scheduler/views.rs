@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Style};
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
 use oncue_core::queue::Counts;
@@ -12,17 +12,20 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
 
+use super::catalog::Catalog;
 use super::context::Context;
-use super::definitions::unknown_process;
 use super::failure_views::{Urgency, queue_failures, urgency, with_failures};
 use super::homes::holds::explain_home;
 use super::main_loop::Manager;
-use super::numbers::queues_view;
 use super::plugins::handlers;
+use super::staged::reply;
 use super::unserved::{served_condition, unserved_warning};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::contract::numbers::{LoopView, TRIGGER_TYPES};
+use crate::contract::numbers::{
+    LoopView, MAX_QUEUES, QueueNumbers, QueuesView, QueuesWanted, TRIGGER_TYPES,
+};
+use crate::contract::plugin::PluginView;
 use crate::contract::status::{
     ConditionView, Explanation, ProcessView, QueueFilter, QueuePage, QueuePlace, QueueSort,
     QueueView, StatusView, VisibleQueues,
@@ -32,73 +35,39 @@ use crate::queues::{ManagerState, Phase};
 impl Manager {
     /// Answers a question. An answer that nobody waits for any more is no error.
     pub(super) fn answer(&mut self, question: Command, now: Timestamp) {
+        let (cx, machines) = (&self.cx, &self.machines);
+        let catalog = &cx.catalog;
         match question {
-            Command::Queues(filter, answer) => {
-                let _ = answer.send(self.queue_page(&filter, now));
-            }
-            Command::Queue(name, answer) => {
-                let _ = answer.send(self.queue_view(&name, now));
-            }
+            Command::Queues(filter, answer) => reply(answer, self.queue_page(&filter, now)),
+            Command::Queue(name, answer) => reply(answer, self.queue_view(&name, now)),
             Command::Processes(after, max, answer) => {
-                let names = self.cx.catalog.processes.iter().map(|(name, _)| name);
+                let names = catalog.processes.iter().map(|(name, _)| name);
                 let names = names.filter(|name| after.as_ref().is_none_or(|it| *name > it));
-                let views = names.filter_map(|name| process_view(&self.cx, name).ok());
-                let _ = answer.send(views.take(max).collect());
+                let views = names.filter_map(|name| process_view(cx, name).ok());
+                reply(answer, views.take(max).collect());
             }
-            Command::Process(name, answer) => {
-                let _ = answer.send(process_view(&self.cx, &name));
-            }
-            Command::Explain(name, seen, answer) => {
-                let _ = answer.send(self.explain(&name, &seen, now));
-            }
+            Command::Process(name, answer) => reply(answer, process_view(cx, &name)),
+            Command::Explain(name, seen, answer) => reply(answer, self.explain(&name, &seen, now)),
             Command::Plugins(after, max, answer) => {
-                let plugins = self.cx.catalog.plugins.iter();
+                let plugins = catalog.plugins.iter();
                 let plugins =
                     plugins.filter(|(name, _)| after.as_ref().is_none_or(|it| *name > it));
-                let views = plugins.map(|(_, plugin)| self.cx.catalog.rollouts.plugin_view(plugin));
-                let views = views.map(with_failures(&self.cx.catalog));
-                let _ = answer.send(views.take(max).collect());
+                let views = plugins.map(|(_, plugin)| catalog.rollouts.plugin_view(plugin));
+                let views = views.map(with_failures(catalog));
+                reply(answer, views.take(max).collect());
             }
-            Command::PluginOne(name, answer) => {
-                let view = self
-                    .cx
-                    .catalog
-                    .plugins
-                    .get(&name)
-                    .map(|plugin| self.cx.catalog.rollouts.plugin_view(plugin))
-                    .ok_or_else(|| {
-                        let fact = if self.cx.catalog.plugins_awaited {
-                            "is not known yet: the plugins directory is still being read"
-                        } else {
-                            "is not in the plugins directory"
-                        };
-                        ApiError::new(Code::UnknownPlugin, format!("plugin \"{name}\" {fact}"))
-                    });
-                let _ = answer.send(view.map(with_failures(&self.cx.catalog)));
-            }
-            Command::Handlers(queues, answer) => {
-                let _ = answer.send(handlers(&self.cx, queues.as_ref()));
-            }
-            Command::Running(answer) => drop(answer.send(self.cx.tasks.view())),
-            Command::Status(answer) => drop(answer.send(self.status_view(now))),
-            Command::Ledger(answer) => drop(answer.send(self.machines.ledger_view(&self.cx.tasks))),
-            Command::Metrics(answer) => {
-                let _ = answer.send(self.loop_view(self.status_view(now)));
-            }
-            Command::QueueMetrics(wanted, answer) => {
-                let _ = answer.send(queues_view(&self.cx.catalog, &wanted));
-            }
-            Command::Alarms(answer) => drop(answer.send(self.cx.alarms.view(&self.shared))),
-            Command::Targets(answer) => drop(answer.send(self.targets.view(&self.shared, now))),
-            Command::Workers(answer) => {
-                drop(answer.send(self.machines.workers_view(&self.cx.tasks, now)))
-            }
+            Command::PluginOne(name, answer) => reply(answer, plugin_view(catalog, &name)),
+            Command::Handlers(queues, answer) => reply(answer, handlers(cx, queues.as_ref())),
+            Command::Running(answer) => reply(answer, cx.tasks.view()),
+            Command::Status(answer) => reply(answer, self.status_view(now)),
+            Command::Ledger(answer) => reply(answer, machines.ledger_view(&cx.tasks)),
+            Command::Metrics(answer) => reply(answer, self.loop_view(self.status_view(now))),
+            Command::QueueMetrics(wanted, answer) => reply(answer, queues_view(catalog, &wanted)),
+            Command::Alarms(answer) => reply(answer, cx.alarms.view(&self.shared)),
+            Command::Targets(answer) => reply(answer, self.targets.view(&self.shared, now)),
+            Command::Workers(answer) => reply(answer, machines.workers_view(&cx.tasks, now)),
             Command::WorkerComponent(rights, digest, answer) => {
-                let _ = answer.send(self.machines.worker_component(
-                    &self.cx.catalog,
-                    &rights,
-                    &digest,
-                ));
+                reply(answer, machines.worker_component(catalog, &rights, &digest))
             }
             Command::UntilIdle(answer) => self.cx.tasks.idle_waiters.push(answer),
             // Orders are done in `definitions`.
@@ -132,13 +101,8 @@ impl Manager {
                 && (search.is_empty() || entry.name.as_str().to_ascii_lowercase().contains(&search))
         };
         let (mut found, mut defined): (Vec<(u64, &QueueEntry)>, u64) = (Vec::new(), 0);
-        for entry in self
-            .cx
-            .catalog
-            .queues
-            .iter()
-            .filter(|it| filter.seen.has(&it.name))
-        {
+        let queues = self.cx.catalog.queues.iter();
+        for entry in queues.filter(|it| filter.seen.has(&it.name)) {
             defined += 1;
             if wanted(entry) {
                 found.push((sort_key(&self.shared, entry, filter.sort), entry));
@@ -174,23 +138,19 @@ impl Manager {
 
     fn view_of(&self, entry: &QueueEntry, now: Timestamp) -> QueueView {
         let verdict = self.explanation(entry, now).verdict;
-        let counted = entry.counted();
+        let (counted, reason) = (entry.counted(), verdict.reason());
+        let queue_state = self.shared.queue_state(&entry.name);
         let oldest = self.shared.store.oldest(&entry.name, 0);
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
-            puts: self
-                .shared
-                .queue_state(&entry.name)
-                .map_or(0, |queue_state| queue_state.puts()),
+            puts: queue_state.map_or(0, |queue_state| queue_state.puts()),
             counted,
             running: entry.gate.running(),
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),
             verdict: word(&verdict),
-            reason: verdict.reason().map(HoldReason::as_str),
-            reason_text: verdict
-                .reason()
-                .map(|reason| self.store_state.reason_text(reason)),
+            reason: reason.map(HoldReason::as_str),
+            reason_text: reason.map(|reason| self.store_state.reason_text(reason)),
             control: entry.gate.control().as_str(),
             start_owed: entry.gate.start_owed(),
             paused: entry.paused,
@@ -199,9 +159,7 @@ impl Manager {
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
             alarms: self.cx.alarms.of_queue(&entry.name).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
-            warnings: unserved_warning(&self.cx.catalog, entry)
-                .into_iter()
-                .collect(),
+            warnings: Vec::from_iter(unserved_warning(&self.cx.catalog, entry)),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             failures: self.shared.failures_of(&entry.name, &entry.counts),
             counts: *entry.counts,
@@ -219,16 +177,14 @@ impl Manager {
         let entry = self.cx.catalog.queue(name)?;
         let explained = self.explanation(entry, now);
         let note = self.notes.by_queue.get(name).cloned().unwrap_or_default();
-        let conditions = explained
-            .conditions
-            .into_iter()
-            .map(|condition| ConditionView {
-                name: condition.name.to_owned(),
-                holds: condition.holds,
-                decides: condition.decides,
-                value: condition.value,
-                source: source(entry, condition.source),
-            });
+        let conditions = explained.conditions.into_iter();
+        let conditions = conditions.map(|condition| ConditionView {
+            name: condition.name.to_owned(),
+            holds: condition.holds,
+            decides: condition.decides,
+            value: condition.value,
+            source: source(entry, condition.source),
+        });
         let (sentence, cause) = self.sentence(name, &explained.verdict, seen, now);
         Ok(Explanation {
             queue: name.clone(),
@@ -261,23 +217,16 @@ impl Manager {
         let mut cause = None;
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
-                return (
-                    format!("queue \"{name}\" triggers now ({})", cause.as_str()),
-                    None,
-                );
+                let sentence = format!("queue \"{name}\" triggers now ({})", cause.as_str());
+                return (sentence, None);
             }
             Verdict::Hold { reason, until } => (reason, until),
         };
-        let mut sentence = format!(
-            "queue \"{name}\" is held: {}",
-            self.store_state.reason_text(reason)
-        );
-        sentence.extend(self.machines.describe(&self.cx.catalog, name, reason, now));
-        sentence.push_str(
-            &self
-                .machines
-                .describe_holders(&self.cx.tasks, name, reason, seen, now),
-        );
+        let (cx, machines) = (&self.cx, &self.machines);
+        let why = self.store_state.reason_text(reason);
+        let mut sentence = format!("queue \"{name}\" is held: {why}");
+        sentence.extend(machines.describe(&cx.catalog, name, reason, now));
+        sentence.push_str(&machines.describe_holders(&cx.tasks, name, reason, seen, now));
         if self.suspects.blocked.contains(name) {
             sentence.push_str(
                 " (its next message was interrupted by an unclean end of the host; those run one \
@@ -313,12 +262,9 @@ impl Manager {
     fn status_view(&self, now: Timestamp) -> StatusView {
         let store = self.shared.store_status();
         let depth = |entry: &QueueEntry| u64::try_from(entry.counts.depth()).unwrap_or(0);
-        let dead_letters = self
-            .cx
-            .catalog
-            .queues
-            .get(&QueueName::dead_letter())
-            .map_or(0, depth);
+        let queues = &self.cx.catalog.queues;
+        let dead_letters = queues.get(&QueueName::dead_letter()).map_or(0, depth);
+        let failing = queue_failures(&self.cx.catalog).filter(|(_, it)| it.failing);
         StatusView {
             name: self.cx.catalog.host.manager.clone(),
             version: env!("CARGO_PKG_VERSION"),
@@ -330,15 +276,13 @@ impl Manager {
             paused: self.cx.catalog.host.paused,
             started: self.shared.to_wall(self.stats.started),
             now: self.shared.to_wall(now),
-            queues: self.cx.catalog.queues.len() as u64,
-            depth: self.cx.catalog.queues.iter().map(depth).sum(),
+            queues: queues.len() as u64,
+            depth: queues.iter().map(depth).sum(),
             running: self.cx.tasks.running.len() as u64,
             triggers: self.stats.triggers,
             asked: self.stats.asked,
             outcomes: self.stats.outcomes.clone(),
-            failing_queues: queue_failures(&self.cx.catalog)
-                .filter(|(_, it)| it.failing)
-                .count() as u64,
+            failing_queues: failing.count() as u64,
             dead_letters,
             alarms: self.shared.alarm_counts.active(),
             store: crate::contract::status::store_word(store.stopped),
@@ -352,13 +296,11 @@ impl Manager {
 
     /// The loop's part of [`MetricsView`].
     fn loop_view(&self, status: StatusView) -> LoopView {
+        let (tasks, counts) = (&self.cx.tasks, &self.stats.counts);
         let mut view = LoopView {
             status,
-            ledger: self.machines.ledger_view(&self.cx.tasks),
-            workers: self
-                .machines
-                .workers_view(&self.cx.tasks, self.now())
-                .workers,
+            ledger: self.machines.ledger_view(tasks),
+            workers: self.machines.workers_view(tasks, self.now()).workers,
             targets: self.targets.view(&self.shared, self.now()).targets,
             refused: self.machines.refusals(),
             counts: Counts::NOTHING,
@@ -370,13 +312,10 @@ impl Manager {
             held: BTreeMap::new(),
             fired: std::array::from_fn(|place| {
                 let name = TRIGGER_TYPES.get(place).copied().unwrap_or_default();
-                (
-                    name,
-                    self.stats.counts.fired.get(place).copied().unwrap_or(0),
-                )
+                (name, counts.fired.get(place).copied().unwrap_or(0))
             }),
-            suppressed: self.stats.counts.held.clone(),
-            processes: self.stats.counts.processes(),
+            suppressed: counts.held.clone(),
+            processes: counts.processes(),
             plugins: BTreeMap::new(),
             rollouts: self.cx.catalog.rollouts.views(),
             ready: Vec::new(),
@@ -395,10 +334,8 @@ impl Manager {
 
     /// Returns every condition of a queue's trigger, including those of its target and home.
     fn explanation(&self, entry: &QueueEntry, now: Timestamp) -> trigger::Explanation {
-        if let Some(explanation) =
-            self.channels
-                .explain(&self.cx.catalog, self.store_state.stopped, entry, now)
-        {
+        let (catalog, stopped) = (&self.cx.catalog, self.store_state.stopped);
+        if let Some(explanation) = self.channels.explain(catalog, stopped, entry, now) {
             return explanation;
         }
         let mut explanation = trigger::explain(&self.cx.catalog.facts(entry), now);
@@ -432,24 +369,19 @@ fn sort_key(shared: &ManagerState, entry: &QueueEntry, sort: QueueSort) -> u64 {
 
 /// Returns the view of a process definition.
 pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessView, ApiError> {
-    let entry = cx
-        .catalog
-        .processes
-        .get(name)
-        .ok_or_else(|| unknown_process(name))?;
+    let entry = cx.catalog.process(name)?;
     let (component, reason, digest) = match &entry.component {
         ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),
         ComponentState::Compiling => ("compiling", None, None),
         ComponentState::Missing => ("missing", None, None),
         ComponentState::Quarantined(why) => ("quarantined", Some(why.clone()), None),
     };
-    let bound = |entry: &&QueueEntry| entry.attributes.process.as_ref() == Some(name);
-    let running = cx
-        .tasks
-        .running
-        .values()
-        .filter(|running| running.process == *name)
-        .count();
+    let queues = cx.catalog.queues.iter();
+    let bound = queues.filter(|entry| entry.attributes.process.as_ref() == Some(name));
+    let tasks = cx.tasks.running.values();
+    let running = tasks.filter(|task| task.process == *name).count();
+    let warnings = entry.definition.warnings();
+    let warnings = warnings.iter().map(ToString::to_string);
     Ok(ProcessView {
         name: name.clone(),
         component,
@@ -457,22 +389,10 @@ pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessVi
         digest,
         paused: entry.paused,
         running: u32::try_from(running).unwrap_or(u32::MAX),
-        queues: cx
-            .catalog
-            .queues
-            .iter()
-            .filter(bound)
-            .map(|entry| entry.name.clone())
-            .collect(),
+        queues: bound.map(|entry| entry.name.clone()).collect(),
         attributes: (*entry.attributes).clone(),
         origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
-        warnings: entry
-            .definition
-            .warnings()
-            .iter()
-            .map(ToString::to_string)
-            .chain(style_warning(entry))
-            .collect(),
+        warnings: warnings.chain(style_warning(entry)).collect(),
     })
 }
 
@@ -541,4 +461,28 @@ fn style_warning(entry: &ProcessEntry) -> Option<String> {
              it in the plugin's manifest"
         )
     })
+}
+
+/// Returns the numbers of individual queues. The caller adds their ages.
+fn queues_view(catalog: &Catalog, wanted: &QueuesWanted) -> QueuesView {
+    let mut view = QueuesView::default();
+    for entry in catalog.queues.iter().filter(|it| wanted.is_wanted(it)) {
+        view.matched += 1;
+        if view.queues.len() < wanted.max.min(MAX_QUEUES) {
+            view.queues.push(QueueNumbers::new(entry));
+        }
+    }
+    view
+}
+
+fn plugin_view(catalog: &Catalog, name: &PluginName) -> Result<PluginView, ApiError> {
+    if let Some(plugin) = catalog.plugins.get(name) {
+        return Ok(with_failures(catalog)(catalog.rollouts.plugin_view(plugin)));
+    }
+    let fact = match catalog.plugins_awaited {
+        true => "is not known yet: the plugins directory is still being read",
+        false => "is not in the plugins directory",
+    };
+    let text = format!("plugin \"{name}\" {fact}");
+    Err(ApiError::new(Code::UnknownPlugin, text))
 }

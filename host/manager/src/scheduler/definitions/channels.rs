@@ -15,7 +15,7 @@ use super::invalid;
 use crate::contract::channel::{ChannelAction, ChannelOrder, MAX_CHANNELS};
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
-use crate::scheduler::catalog::{Catalog, announce_change};
+use crate::scheduler::catalog::Catalog;
 use crate::scheduler::channels::{CHANNEL_ROW, ChannelTable, PlannedChannel};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, row};
@@ -68,10 +68,8 @@ impl Manager {
         add_transmission_queues(&self.cx.catalog, &channels, &mut queues);
         let faults = check_channels(&self.cx.catalog, &self.channels, &channels, &queues);
         if !faults.is_empty() {
-            return Err(invalid(
-                what,
-                faults.into_iter().map(|(_, fault)| fault).collect(),
-            ));
+            let faults = faults.into_iter().map(|(_, fault)| fault).collect();
+            return Err(invalid(what, faults));
         }
         let staged = self.stage_definitions(Vec::new(), queues, now);
         Ok(with_channels(staged, channels).then(move |_, _| Ok(is_new)))
@@ -103,15 +101,13 @@ impl Manager {
             None => Staged::nothing(),
         };
         let row = delete_row(RecordKind::Host, format!("{CHANNEL_ROW}{name}"));
-        staged.rows.push(row);
-        Ok(staged.then(move |manager, now| {
+        staged.unit.records.push(row);
+        Ok(staged.after(move |manager, now| {
             manager.shared.channels.by_name.write().remove(&name);
             manager.channels.by_queue.remove(&queue);
-            manager
-                .channels
-                .check_remote_dead_letters(&mut manager.cx, &queue, now);
-            announce_change(&manager.shared, "channel", name.as_str(), now);
-            Ok(())
+            let channels = &manager.channels;
+            channels.check_remote_dead_letters(&mut manager.cx, &queue, now);
+            manager.cx.announce("channel", name.as_str(), now);
         }))
     }
 }
@@ -156,10 +152,7 @@ pub(crate) fn check_channels<'a>(
 ) -> Vec<(&'a ManagerName, Fault)> {
     let usage = |queue: &QueueName| match queues.iter().find(|(name, _)| name == queue) {
         Some((_, definition)) => Some(definition.resolve().usage),
-        None => catalog
-            .queues
-            .get(queue)
-            .map(|entry| entry.attributes.usage),
+        None => Some(catalog.queues.get(queue)?.attributes.usage),
     };
     let mut used: BTreeSet<_> = channels.by_queue.keys().cloned().collect();
     let mut faults = Vec::new();
@@ -196,27 +189,23 @@ pub(crate) fn check_channels<'a>(
 /// Adds checked channels to the write that has their queues.
 pub(crate) fn with_channels(mut staged: Staged<()>, channels: Vec<PlannedChannel>) -> Staged<()> {
     for (name, definition) in &channels {
-        staged.rows.push(row(
-            RecordKind::Host,
-            &format!("{CHANNEL_ROW}{name}"),
-            definition,
-        ));
+        let name = format!("{CHANNEL_ROW}{name}");
+        staged
+            .unit
+            .records
+            .push(row(RecordKind::Host, &name, definition));
     }
     staged.then(|manager, now| {
         for planned in channels {
             let is_new = manager.shared.channels.get(&planned.0).is_none();
             let channel = manager.channels.install(&mut manager.cx, planned, now)?;
-            announce_change(&manager.shared, "channel", channel.name.as_str(), now);
+            manager.cx.announce("channel", channel.name.as_str(), now);
             // The definition may be the cure. If it is not, the channel stops again.
             let curable = [StopCause::WrongManager, StopCause::NameTaken];
-            if channel
-                .progress()
-                .stop
-                .is_some_and(|stop| is_new || curable.contains(&stop.cause))
-            {
-                manager
-                    .channels
-                    .operate(&manager.shared, channel, ChannelAction::Start, None);
+            let stop = channel.progress().stop;
+            if stop.is_some_and(|stop| is_new || curable.contains(&stop.cause)) {
+                let channels = &mut manager.channels;
+                channels.operate(&manager.shared, channel, ChannelAction::Start, None);
             }
         }
         Ok(())

@@ -11,12 +11,11 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordKind;
 
-use self::processes::process_row;
-use self::queues::{discard_queues, prepare_queues, queue_rows};
+use self::queues::{prepare_queues, queue_rows};
 use super::catalog::Catalog;
 use super::context::Context;
 use super::main_loop::Manager;
-use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, row};
+use super::rows::{HOST_ROW, HostRow, TASKS_PER_START, process_row, queue_row, row};
 use super::staged::Staged;
 use crate::contract::command::PauseTarget;
 use crate::contract::error::ApiError;
@@ -37,7 +36,9 @@ impl Manager {
     ) -> Staged<()> {
         let mut rows = Vec::new();
         for (name, definition) in &processes {
-            rows.push(process_row(&self.cx.catalog, name, definition));
+            let known = self.cx.catalog.processes.get(name);
+            let paused = known.is_some_and(|entry| entry.paused);
+            rows.push(process_row(name, definition, paused));
         }
         let mut frozen = BTreeSet::new();
         let (mut altered, mut new) = (Vec::new(), Vec::new());
@@ -63,7 +64,12 @@ impl Manager {
             ..Staged::write(rows)
         };
         staged.finally(|manager, written, now| {
-            written.inspect_err(|_| discard_queues(&manager.shared, &made))?;
+            if written.is_err() {
+                for (entry, _) in &made {
+                    manager.shared.remove_queue_state(&entry.name);
+                }
+                return written;
+            }
             for (name, definition) in processes {
                 manager.install_process(&name, definition);
             }
@@ -87,9 +93,7 @@ impl Manager {
                     entry.paused = paused;
                     entry.gate.clear_hold();
                 }
-                self.cx
-                    .tasks
-                    .stop_where(|running| paused && running.queue == *name);
+                self.cx.tasks.stop_where(|it| paused && it.queue == *name);
                 if !canary("resume-asks-no-rule") {
                     self.cx.ready.push(name);
                 }
@@ -98,9 +102,7 @@ impl Manager {
                 if let Some(entry) = self.cx.catalog.processes.get_mut(name) {
                     entry.paused = paused;
                 }
-                self.cx
-                    .tasks
-                    .stop_where(|running| paused && running.process == *name);
+                self.cx.tasks.stop_where(|it| paused && it.process == *name);
                 self.cx.clear_holds_of(name);
             }
         }
@@ -117,30 +119,12 @@ pub(super) fn pause(
             let starts = cx.tasks.next_id.0 / TASKS_PER_START;
             row(RecordKind::Host, HOST_ROW, &HostRow { paused, starts })
         }
-        PauseTarget::Queue(name) => {
-            let entry = cx.catalog.queue(name)?;
-            let definition = entry.definition.clone();
-            row(
-                RecordKind::Queue,
-                name.as_str(),
-                &QueueRow { definition, paused },
-            )
-        }
+        PauseTarget::Queue(name) => queue_row(name, &cx.catalog.queue(name)?.definition, paused),
         PauseTarget::Process(name) => {
-            let entry = cx.catalog.processes.get(name);
-            let entry = entry.ok_or_else(|| unknown_process(name))?;
-            let definition = entry.definition.clone();
-            row(
-                RecordKind::Process,
-                name.as_str(),
-                &ProcessRow { definition, paused },
-            )
+            process_row(name, &cx.catalog.process(name)?.definition, paused)
         }
     };
-    Ok(Staged::write(vec![change]).then(move |manager, _| {
-        manager.set_paused(&target, paused);
-        Ok(())
-    }))
+    Ok(Staged::write(vec![change]).after(move |manager, _| manager.set_paused(&target, paused)))
 }
 
 /// Stages a change of trigger control. The gate changes at once because it produces the row, and
@@ -163,10 +147,7 @@ pub(super) fn set_trigger(
             entry.gate.put_control_back(before, &attributes);
         }
         written?;
-        manager
-            .cx
-            .tasks
-            .stop_where(|running| !on && running.queue == name);
+        manager.cx.tasks.stop_where(|it| !on && it.queue == name);
         manager.cx.ready.push(&name);
         manager.queue_view(&name, now)
     }))
@@ -174,11 +155,4 @@ pub(super) fn set_trigger(
 
 fn invalid(what: String, faults: Vec<Fault>) -> ApiError {
     ApiError::with_faults(Code::InvalidDefinition, what, faults)
-}
-
-pub(crate) fn unknown_process(name: &ProcessName) -> ApiError {
-    ApiError::new(
-        Code::UnknownProcess,
-        format!("process \"{name}\" is not defined; define it, or drop its plugin"),
-    )
 }

@@ -1,19 +1,17 @@
 //! Process definitions are made, altered and deleted, and the queues bound to them hear of it.
 
-use std::sync::Arc;
-
 use oncue_core::definition::{Patch as _, ProcessDefinition, ProcessPatch, dropped_parts};
 use oncue_core::names::ProcessName;
 use oncue_core::process_table::ProcessEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_core::unit_of_work::RecordKind;
 
-use super::{invalid, unknown_process};
+use super::invalid;
 use crate::contract::error::ApiError;
 use crate::contract::status::ProcessView;
-use crate::scheduler::catalog::{Catalog, announce_change};
+use crate::scheduler::catalog::Catalog;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::rows::{ProcessRow, delete_row, row};
+use crate::scheduler::rows::delete_row;
 use crate::scheduler::staged::Staged;
 use crate::scheduler::views::process_view;
 
@@ -24,12 +22,8 @@ impl Manager {
         patch: &ProcessPatch,
         now: Timestamp,
     ) -> Result<Staged<(ProcessView, bool)>, ApiError> {
-        let known = self
-            .cx
-            .catalog
-            .processes
-            .get(&name)
-            .map(|entry| entry.definition.clone());
+        let known = self.cx.catalog.processes.get(&name);
+        let known = known.map(|entry| entry.definition.clone());
         let made = known.is_none();
         let mut definition = known.unwrap_or_else(|| self.cx.catalog.process_of_manifest(&name));
         let before = definition.resolve().entries();
@@ -43,7 +37,7 @@ impl Manager {
         self.machines.check_capacity(&name, &definition)?;
         let staged = self.stage_definitions(vec![(name.clone(), definition)], Vec::new(), now);
         Ok(staged.then(move |manager, now| {
-            announce_change(&manager.shared, "process", name.as_str(), now);
+            manager.cx.announce("process", name.as_str(), now);
             let mut view = process_view(&manager.cx, &name)?;
             view.warnings.extend(dropped);
             Ok((view, made))
@@ -56,9 +50,7 @@ impl Manager {
         patch: &ProcessPatch,
         now: Timestamp,
     ) -> Result<Staged<ProcessView>, ApiError> {
-        if self.cx.catalog.processes.get(&name).is_none() {
-            return Err(unknown_process(&name));
-        }
+        self.cx.catalog.process(&name)?;
         let staged = self.define_process(name, patch, now)?;
         Ok(staged.finally(|_, result, _| result.map(|(view, _)| view)))
     }
@@ -66,19 +58,14 @@ impl Manager {
     /// Puts a durable process definition into effect, and schedules the queues bound to it.
     pub(super) fn install_process(&mut self, name: &ProcessName, definition: ProcessDefinition) {
         let attributes = definition.resolve();
-        let before = self.cx.catalog.processes.get(name);
-        let before = before.map(|entry| Arc::clone(&entry.attributes));
-        match self.cx.catalog.processes.get_mut(name) {
-            Some(entry) => entry.define(definition),
-            None => {
-                self.cx
-                    .catalog
-                    .processes
-                    .insert(name.clone(), ProcessEntry::new(definition));
+        let processes = &mut self.cx.catalog.processes;
+        if let Some(entry) = processes.get_mut(name) {
+            if *entry.attributes != attributes {
+                self.cx.tasks.stop_where(|task| task.process == *name);
             }
-        }
-        if before.is_some_and(|before| *before != attributes) {
-            self.cx.tasks.stop_where(|running| running.process == *name);
+            entry.define(definition);
+        } else {
+            processes.insert(name.clone(), ProcessEntry::new(definition));
         }
         self.refresh_components();
         self.cx.clear_holds_of(name);
@@ -89,49 +76,22 @@ impl Manager {
     pub(crate) fn refresh_components(&mut self) {
         let changed = self.cx.catalog.resolve_components(self.cx.ran);
         self.machines.processes_changed(&self.cx.catalog);
-        self.cx
-            .clear_holds_where(|process| changed.contains(process));
+        self.cx.clear_holds_where(|it| changed.contains(it));
     }
-}
-
-/// Returns the row that stores a process definition.
-pub(super) fn process_row(
-    catalog: &Catalog,
-    name: &ProcessName,
-    definition: &ProcessDefinition,
-) -> RecordChange {
-    let row_of = ProcessRow {
-        definition: definition.clone(),
-        paused: catalog
-            .processes
-            .get(name)
-            .is_some_and(|entry| entry.paused),
-    };
-    row(RecordKind::Process, name.as_str(), &row_of)
 }
 
 pub(crate) fn delete_process(catalog: &Catalog, name: ProcessName) -> Result<Staged<()>, ApiError> {
-    if catalog.processes.get(&name).is_none() {
-        return Err(unknown_process(&name));
-    }
-    Ok(
-        stage_process_removal(name.clone()).then(move |manager, now| {
-            announce_change(&manager.shared, "process", name.as_str(), now);
-            Ok(())
-        }),
-    )
+    catalog.process(&name)?;
+    let staged = stage_process_removal(name.clone());
+    Ok(staged.after(move |manager, now| manager.cx.announce("process", name.as_str(), now)))
 }
 
 pub(crate) fn stage_process_removal(name: ProcessName) -> Staged<()> {
     let record = delete_row(RecordKind::Process, name.to_string());
-    Staged::write(vec![record]).then(move |manager, _| {
+    Staged::write(vec![record]).after(move |manager, _| {
         manager.cx.catalog.processes.remove(&name);
         manager.machines.processes_changed(&manager.cx.catalog);
-        manager
-            .cx
-            .tasks
-            .stop_where(|running| running.process == name);
+        manager.cx.tasks.stop_where(|task| task.process == name);
         manager.cx.clear_holds_of(&name);
-        Ok(())
     })
 }

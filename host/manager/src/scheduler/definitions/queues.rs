@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oncue_core::alarm::Alarm;
+use oncue_core::alarm::{Alarm, Change};
 use oncue_core::code::Code;
 use oncue_core::definition::{Patch as _, QueueDefinition, QueuePatch, dropped_parts};
 use oncue_core::names::QueueName;
@@ -17,13 +17,13 @@ use super::invalid;
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
 use crate::contract::status::QueueView;
-use crate::queues::{ManagerState, QueueState};
-use crate::scheduler::catalog::{Catalog, announce_change};
+use crate::queues::QueueState;
+use crate::scheduler::catalog::Catalog;
 use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::rows::{QueueRow, delete_row, row};
+use crate::scheduler::rows::{delete_row, queue_row, row};
 use crate::scheduler::schedules::Schedules;
 use crate::scheduler::staged::{Staged, answering};
 
@@ -69,7 +69,7 @@ impl Manager {
         staged.finally(|manager, made, now| {
             for (name, answer) in answers {
                 let _ = answer.send(made.clone().and_then(|()| {
-                    announce_change(&manager.shared, "queue", name.as_str(), now);
+                    manager.cx.announce("queue", name.as_str(), now);
                     Ok((manager.queue_view(&name, now)?, true))
                 }));
             }
@@ -121,7 +121,7 @@ impl Manager {
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
         let staged = self.stage_definitions(Vec::new(), vec![(name.clone(), definition)], now);
         Ok(staged.then(move |manager, now| {
-            announce_change(&manager.shared, "queue", name.as_str(), now);
+            manager.cx.announce("queue", name.as_str(), now);
             let mut view = manager.queue_view(&name, now)?;
             view.warnings.extend(dropped);
             Ok(view)
@@ -140,19 +140,15 @@ impl Manager {
         let before = before.map(|entry| Arc::clone(&entry.attributes));
         self.cx.catalog.queues.define(name, definition);
         self.update_memberships(name, now);
-        let goes_on = self.schedules.define(
-            name,
-            attributes.schedule.as_deref(),
-            self.shared.to_wall(now),
-        );
+        let (schedule, wall) = (attributes.schedule.as_deref(), self.shared.to_wall(now));
+        let goes_on = self.schedules.define(name, schedule, wall);
+        let cx = &mut self.cx;
         if attributes.schedule.is_none() {
-            self.cx
-                .set_queue_alarm(name, Alarm::ScheduleUnserved, None, now);
+            cx.set_queue_alarm(name, Alarm::ScheduleUnserved, None, now);
         }
         if !goes_on {
             // What could not be put is not to be put any more.
-            self.cx
-                .set_queue_alarm(name, Alarm::ScheduleRefused, None, now);
+            cx.set_queue_alarm(name, Alarm::ScheduleRefused, None, now);
         }
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
             if let Some(queue_state) = self.shared.queue_state(name) {
@@ -212,29 +208,23 @@ impl Manager {
         let mut rows = vec![delete(RecordKind::Queue), delete(RecordKind::Control)];
         rows.extend(self.schedules.change(name, None, now));
         rows.extend(self.homes.deletion(name));
-        Staged::write(rows)
-            .freezing(name)
-            .then(move |manager, now| {
-                manager.forget_queue(&queue, now);
-                Ok(())
-            })
+        let staged = Staged::write(rows).freezing(name);
+        staged.after(move |manager, now| manager.forget_queue(&queue, now))
     }
 
     fn forget_queue(&mut self, name: &QueueName, now: Timestamp) {
         self.schedules.define(name, None, now);
-        let raised = self
-            .cx
-            .catalog
-            .queues
-            .remove(name)
-            .map(|mut entry| entry.watch.take_raised());
-        self.cx.clear_alarms(name, raised.unwrap_or_default(), now);
+        if let Some(mut entry) = self.cx.catalog.queues.remove(name) {
+            let raised = entry.watch.take_raised().into_iter();
+            let cleared = raised.filter_map(|alarm| Change::between(alarm, true, None));
+            self.cx.report_alarms(name, cleared, now);
+        }
         self.update_memberships(name, now);
         self.shared.remove_queue_state(name);
         self.cx.ready.forget(name);
         self.machines.forget(name);
         self.notes.by_queue.remove(name);
-        announce_change(&self.shared, "queue", name.as_str(), now);
+        self.cx.announce("queue", name.as_str(), now);
     }
 }
 
@@ -254,11 +244,7 @@ pub(super) fn prepare_queues(
 ) -> Vec<NewQueue> {
     let mut made = Vec::with_capacity(new.len());
     for (name, definition) in new {
-        let row_of = QueueRow {
-            definition: definition.clone(),
-            paused: false,
-        };
-        rows.push(row(RecordKind::Queue, name.as_str(), &row_of));
+        rows.push(queue_row(&name, &definition, false));
         let mut entry = QueueEntry::new(name.clone(), definition);
         catalog.queues.share(&mut entry);
         let schedule = entry.attributes.schedule.as_deref();
@@ -273,13 +259,6 @@ pub(super) fn prepare_queues(
     made
 }
 
-/// Forgets queues that could not be made durable.
-pub(super) fn discard_queues(shared: &ManagerState, made: &[NewQueue]) {
-    for (entry, _) in made {
-        shared.remove_queue_state(&entry.name);
-    }
-}
-
 /// Returns the rows that store a queue's changed definition.
 pub(super) fn queue_rows(
     catalog: &Catalog,
@@ -288,13 +267,10 @@ pub(super) fn queue_rows(
     definition: &QueueDefinition,
     now: Timestamp,
 ) -> Vec<RecordChange> {
-    let row_of = QueueRow {
-        definition: definition.clone(),
-        paused: catalog.queues.get(name).is_some_and(|entry| entry.paused),
-    };
+    let paused = catalog.queues.get(name).is_some_and(|entry| entry.paused);
     let attributes = definition.resolve();
     let schedule = attributes.schedule.as_deref();
-    let mut rows = vec![row(RecordKind::Queue, name.as_str(), &row_of)];
+    let mut rows = vec![queue_row(name, definition, paused)];
     rows.extend(schedules.change(name, schedule, catalog.shared.to_wall(now)));
     if let Some(entry) = catalog.queues.get(name) {
         let mut gate = entry.gate.clone();

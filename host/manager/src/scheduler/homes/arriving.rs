@@ -40,17 +40,13 @@ impl HomeTable {
         };
         let row = self.row(queue);
         let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
+        let is_moving = row.current.is_some();
+        let is_busy = catalog.shared.homes.moves.read().len() >= MAX_MOVES;
         for (lacks, cure) in [
-            (
-                row.current.is_some(),
-                "let its last move end, or end that with --force",
-            ),
+            (is_moving, "let its last move end, or end that with --force"),
             (entry.counts.depth() > 0, "have the queue empty"),
             (catalog.host.store_stopped, "get the store to write"),
-            (
-                catalog.shared.homes.moves.read().len() >= MAX_MOVES,
-                "let other moves end",
-            ),
+            (is_busy, "let other moves end"),
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
@@ -60,13 +56,8 @@ impl HomeTable {
             unmet.push(format!("start the channel \"{from}\""));
         }
         if let Some(precautions) = &needs.precautions {
-            unmet.extend(unmet_precautions(
-                catalog,
-                targets,
-                entry,
-                from,
-                precautions,
-            ));
+            let missing = unmet_precautions(catalog, targets, entry, from, precautions);
+            unmet.extend(missing);
         }
         match unmet.is_empty() {
             true if needs.precautions.is_some() => HomeAnswer::FitsSafely(row.turn),
@@ -82,10 +73,8 @@ impl HomeTable {
         from: &ManagerName,
     ) -> Result<HomeAnswer, ApiError> {
         let store = &shared.store;
-        let end = *self
-            .flush_ends
-            .entry(queue)
-            .or_insert_with(|| store.next_id().sequence);
+        let next = || store.next_id().sequence;
+        let end = *self.flush_ends.entry(queue).or_insert_with(next);
         if let Some(channel) = shared.channels.get(from)
             && let Some(first) = store.earliest(&channel.queue, 1, 0)?.first()
             && first.message.header.id.sequence < end
@@ -113,20 +102,17 @@ impl Manager {
         let mut row = self.homes.row(queue);
         let Some(mut mine) = side_of(&self.shared, queue, &row, &theirs) else {
             let home = self.shared.home_elsewhere(queue);
+            let is_from_home = home.as_ref() == Some(&theirs.other);
             return at_once(match step {
                 // Else each would name the other.
-                MoveStep::Open if home.as_ref() == Some(&theirs.other) => {
-                    HomeAnswer::Refused(format!(
-                        "the move was given up; run \"oncue queue move {queue} --to {0} \
+                MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
+                    "the move was given up; run \"oncue queue move {queue} --to {0} \
                          --force\" at \"{0}\"",
-                        theirs.other
-                    ))
-                }
+                    theirs.other
+                )),
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
                 // A cancel would make two homes.
-                _ if self.cx.catalog.queues.get(queue).is_some()
-                    && home.as_ref() != Some(&theirs.other) =>
-                {
+                _ if self.cx.catalog.queues.get(queue).is_some() && !is_from_home => {
                     let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
                     HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
                 }
@@ -135,7 +121,7 @@ impl Manager {
             });
         };
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
-        let (mut work, mut home, mut answer) = (Box::default(), None, HomeAnswer::Done);
+        let (mut work, mut home, mut answer) = (Box::<Unit>::default(), None, HomeAnswer::Done);
         match step {
             MoveStep::Cancel => {
                 (row.current, row.turn) = (None, row.turn + 1);
@@ -169,9 +155,8 @@ impl Manager {
                 home = ManagerName::new(&self.shared.name).ok();
             }
         }
-        self.stage_move(queue, row, home, now)
-            .with(work)
-            .then(|_, _| Ok(answer))
+        let staged = self.stage_move(queue, row, home, now).with(*work);
+        staged.then(|_, _| Ok(answer))
     }
 
     /// Stops puts, and is done once the earlier ones have reached the old home. They come back as
@@ -190,9 +175,8 @@ impl Manager {
                 ..mine
             });
             let waits = HomeAnswer::Waits("the new home stops its puts".to_owned());
-            return self
-                .stage_move(&queue, row, None, now)
-                .then(|_, _| Ok(waits));
+            let staged = self.stage_move(&queue, row, None, now);
+            return staged.then(|_, _| Ok(waits));
         }
         if let Some(users) = users_of(&self.cx, &queue) {
             return at_once(HomeAnswer::Waits(users));

@@ -61,9 +61,8 @@ async fn compare(
         };
         disputed.extend(queues);
     }
-    let _ = shared
-        .inbox
-        .command(Command::Home(HomeOrder::Disputed(with, disputed)));
+    let command = Command::Home(HomeOrder::Disputed(with, disputed));
+    let _ = shared.inbox.command(command);
 }
 
 impl HomeTable {
@@ -78,18 +77,13 @@ impl HomeTable {
         if state.next.is_none_or(|next| now < next) || state.asking.strong_count() > 0 {
             return;
         }
-        let gone = state
-            .disputed
-            .keys()
-            .filter(|by| cx.shared.channels.get(by).is_none());
+        let disputing = state.disputed.keys();
+        let gone = disputing.filter(|by| cx.shared.channels.get(by).is_none());
         for by in gone.cloned().collect::<Vec<_>>() {
             self.note_disputes(cx, by, Vec::new(), now);
         }
-        let claimed = cx
-            .catalog
-            .queues
-            .iter()
-            .filter(|entry| is_claimed(&cx.shared, entry));
+        let queues = cx.catalog.queues.iter();
+        let claimed = queues.filter(|entry| is_claimed(&cx.shared, entry));
         let claims = Arc::new(Vec::from_iter(claimed.map(|entry| entry.name.clone())));
         self.claims.asking = Arc::downgrade(&claims);
         self.claims.next = Some(now.after(PERIOD));
@@ -120,10 +114,8 @@ impl HomeTable {
         now: Timestamp,
     ) {
         queues.retain(|queue| {
-            cx.catalog
-                .queues
-                .get(queue)
-                .is_some_and(|entry| is_claimed(&cx.shared, entry))
+            let entry = cx.catalog.queues.get(queue);
+            entry.is_some_and(|entry| is_claimed(&cx.shared, entry))
                 || self.given_to(&cx.shared, queue).as_ref() == Some(&by)
         });
         let state = &mut self.claims;
@@ -134,27 +126,23 @@ impl HomeTable {
         }
         for queue in before.iter().chain(&queues) {
             let mut disputes = self.claims.disputed.iter();
-            let text = disputes.find(|(_, queues)| queues.contains(queue)).map(
-                |(by, _)| match self.given_to(&cx.shared, queue) {
-                    None => {
-                        format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
-                    }
-                    Some(_) => format!(
-                        "queue \"{queue}\" was given to \"{by}\", which names this manager as its \
+            let dispute = disputes.find(|(_, queues)| queues.contains(queue));
+            let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
+                None => {
+                    format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
+                }
+                Some(_) => format!(
+                    "queue \"{queue}\" was given to \"{by}\", which names this manager as its \
                          home; if \"{by}\" was restored, messages that had moved may be lost"
-                    ),
-                },
-            );
+                ),
+            });
             cx.set_queue_alarm(queue, Alarm::HomeDisputed, text, now);
         }
     }
 }
 
 fn is_claimed(shared: &ManagerState, entry: &QueueEntry) -> bool {
-    entry
-        .attributes
-        .home
-        .as_ref()
-        .is_some_and(|home| home.as_str() == shared.name)
+    let home = entry.attributes.home.as_ref();
+    home.is_some_and(|home| home.as_str() == shared.name)
         && shared.homes.move_of(&entry.name).is_none()
 }

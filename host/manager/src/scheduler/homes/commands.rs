@@ -14,41 +14,33 @@ use super::{MoveRow, ROW_PREFIX, holds, mover, note_shipment};
 use crate::contract::error::ApiError;
 use crate::contract::home::HomeOrder;
 use crate::queues::homes::Moving;
-use crate::scheduler::catalog::announce_change;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{host_rows, read, row};
 use crate::scheduler::staged::{Staged, answering, at_once};
 
 impl Manager {
     pub(crate) fn home_command(&mut self, order: HomeOrder, now: Timestamp) -> Staged<()> {
+        let (homes, cx, targets) = (&mut self.homes, &mut self.cx, &self.targets);
         match order {
             HomeOrder::Move(queue, order, agreement, answer) => {
                 answering(self.order_move(&queue, order, agreement, now), answer)
             }
-            HomeOrder::Users(queue, answer) => answering(
-                self.homes
-                    .wait_before_step(&self.cx, &self.targets, &queue)
-                    .map(at_once),
-                answer,
-            ),
+            HomeOrder::Users(queue, answer) => {
+                let wait = homes.wait_before_step(cx, targets, &queue);
+                answering(wait.map(at_once), answer)
+            }
             HomeOrder::Advance(queue, before, part, phase, answer) => {
                 answering(self.advance_move(&queue, before, part, phase, now), answer)
             }
-            HomeOrder::Check(queue, from, needs, answer) => answering(
-                Ok(at_once(self.homes.check_arrival(
-                    &self.cx.catalog,
-                    &self.targets,
-                    &queue,
-                    &from,
-                    &needs,
-                ))),
-                answer,
-            ),
+            HomeOrder::Check(queue, from, needs, answer) => {
+                let fits = homes.check_arrival(&cx.catalog, targets, &queue, &from, &needs);
+                answering(Ok(at_once(fits)), answer)
+            }
             HomeOrder::Step(queue, theirs, step, answer) => {
                 answering(Ok(self.arrival_step(&queue, theirs, step, now)), answer)
             }
             HomeOrder::Disputed(by, queues) => {
-                self.homes.note_disputes(&mut self.cx, by, queues, now);
+                homes.note_disputes(cx, by, queues, now);
                 Staged::nothing()
             }
         }
@@ -62,26 +54,17 @@ impl Manager {
         home: Option<ManagerName>,
         now: Timestamp,
     ) -> Staged<()> {
-        let altered = self
-            .cx
-            .catalog
-            .queues
-            .get(queue)
-            .zip(home)
-            .map(|(entry, home)| {
-                let mut definition = entry.definition.clone();
-                Arc::make_mut(&mut definition.overlay).home = Some(Change::Set(Some(home)));
-                (queue.clone(), definition)
-            });
+        let entry = self.cx.catalog.queues.get(queue);
+        let altered = entry.zip(home).map(|(entry, home)| {
+            let mut definition = entry.definition.clone();
+            Arc::make_mut(&mut definition.overlay).home = Some(Change::Set(Some(home)));
+            (queue.clone(), definition)
+        });
         let mut staged = self.stage_definitions(Vec::new(), Vec::from_iter(altered), now);
-        staged
-            .rows
-            .push(row(RecordKind::Host, &format!("{ROW_PREFIX}{queue}"), &new));
+        let name = format!("{ROW_PREFIX}{queue}");
+        staged.unit.records.push(row(RecordKind::Host, &name, &new));
         let queue = queue.clone();
-        staged.then(move |manager, now| {
-            manager.install_move(&queue, new, now);
-            Ok(())
-        })
+        staged.after(move |manager, now| manager.install_move(&queue, new, now))
     }
 
     fn install_move(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
@@ -108,9 +91,8 @@ impl Manager {
             return;
         }
         self.homes.flush_ends.remove(queue);
-        self.cx
-            .tasks
-            .stop_where(|task| phase.is_some_and(|phase| holds::uses(task, queue, phase)));
+        let is_user = |task: &_| phase.is_some_and(|phase| holds::uses(task, queue, phase));
+        self.cx.tasks.stop_where(is_user);
         self.evaluate_all();
         self.cx.ready.push(queue);
         self.shared.homes.changed.notify_waiters();
@@ -123,7 +105,7 @@ impl Manager {
                 mover::spawn(&self.shared, queue, new.id);
             }
             Some(_) => {}
-            None => announce_change(&self.shared, "queue", queue.as_str(), now),
+            None => self.cx.announce("queue", queue.as_str(), now),
         }
     }
 

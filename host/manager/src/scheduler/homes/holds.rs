@@ -33,10 +33,8 @@ pub(crate) fn home_hold(catalog: &Catalog, entry: &QueueEntry) -> Option<HoldRea
     if let Some(home) = entry.attributes.home_elsewhere(&catalog.shared.name) {
         return Some(HoldReason::HomeElsewhere(home.clone()));
     }
-    let process = &catalog
-        .processes
-        .get(entry.attributes.process.as_ref()?)?
-        .attributes;
+    let process = entry.attributes.process.as_ref()?;
+    let process = &catalog.processes.get(process)?.attributes;
     let is_held = moves.iter().any(|(queue, it)| {
         it.record.phase.holds_process(process, queue) || it.askers.contains(&entry.name)
     });
@@ -71,16 +69,9 @@ pub(crate) fn explain_home(catalog: &Catalog, entry: &QueueEntry, explanation: &
 /// Describes the tasks or leases that the queue's move waits for.
 pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     let phase = cx.shared.homes.move_of(queue)?.phase;
-    if let Some((task, _)) = cx
-        .tasks
-        .running
-        .iter()
-        .find(|(_, task)| uses(task, queue, phase))
-    {
-        return Some(format!(
-            "it waits for task {task} of \"{}\"",
-            cx.shared.name
-        ));
+    let (mut running, own) = (cx.tasks.running.iter(), &cx.shared.name);
+    if let Some((task, _)) = running.find(|(_, task)| uses(task, queue, phase)) {
+        return Some(format!("it waits for task {task} of \"{own}\""));
     }
     let leased = cx.catalog.queues.get(queue)?.counts.leased;
     (leased > 0).then(|| format!("it waits for {}", number_of(leased.unsigned_abs(), "lease")))
@@ -92,10 +83,8 @@ pub(crate) fn home_fault(
     queue: &QueueName,
     definition: &QueueDefinition,
 ) -> Option<Fault> {
-    let (before, after) = (
-        &cx.catalog.queues.get(queue)?.attributes,
-        definition.resolve(),
-    );
+    let before = &cx.catalog.queues.get(queue)?.attributes;
+    let after = definition.resolve();
     if before.home == after.home {
         return None;
     }
@@ -123,12 +112,10 @@ pub(crate) fn home_fault(
 
 fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {
     let depth = shared.queue_state(transmission).map_or(0, |it| it.depth());
-    let first = shared
-        .store
-        .earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);
+    let store = &shared.store;
+    let first = store.earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);
     let first = first.unwrap_or_default();
-    let mut targets = first
-        .iter()
-        .filter_map(|it| envelope::target(&it.message.header));
+    let headers = first.iter().map(|it| &it.message.header);
+    let mut targets = headers.filter_map(envelope::target);
     depth > first.len() as u64 || targets.any(|to| to.local() == *queue)
 }

@@ -54,13 +54,11 @@ impl Manager {
                 it.phase = MovePhase::Cancelling;
             }
             Some(it) => {
-                return Err(refused(
-                    queue,
-                    format!(
-                        "its move to \"{}\" must end first; if it cannot, use --force at both",
-                        it.other
-                    ),
-                ));
+                let why = format!(
+                    "its move to \"{}\" must end first; if it cannot, use --force at both",
+                    it.other
+                );
+                return Err(refused(queue, why));
             }
             None => {
                 let needs = needs_of(&self.cx.catalog, &self.targets, entry, &order)?;
@@ -79,9 +77,8 @@ impl Manager {
                 });
             }
         }
-        Ok(self
-            .stage_move(queue, row, Some(home), now)
-            .then(|_, _| Ok(None)))
+        let staged = self.stage_move(queue, row, Some(home), now);
+        Ok(staged.then(|_, _| Ok(None)))
     }
 
     pub(super) fn advance_move(
@@ -106,7 +103,7 @@ impl Manager {
         let has_left = phase.is_none() && record.phase == MovePhase::Opening;
         let home = has_left.then(|| record.other.clone());
         row.current = phase.map(|phase| Move { phase, ..record });
-        let work = Box::new(removal(owner, &held));
+        let work = removal(owner, &held);
         let staged = self.stage_move(queue, row, home, now).with(work);
         Ok(staged.finally(move |manager, written, _| {
             written.inspect_err(|_| manager.shared.store.release(owner, &held))
@@ -122,10 +119,8 @@ fn needs_of(
 ) -> Result<Needs, ApiError> {
     let (queue, handler) = (&entry.name, catalog.handler_of(entry));
     if catalog.shared.homes.moves.read().len() >= MAX_MOVES {
-        return Err(refused(
-            queue,
-            format!("{MAX_MOVES} queues are moving; wait for one"),
-        ));
+        let why = format!("{MAX_MOVES} queues are moving; wait for one");
+        return Err(refused(queue, why));
     }
     if !order.leave_state
         && let Some(plugin) = plugin_with_state(catalog, entry)?

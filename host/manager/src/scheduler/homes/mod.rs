@@ -106,10 +106,8 @@ impl HomeTable {
         self.compare_claims(cx, now);
         let moves = cx.shared.homes.moves.read().clone();
         for (queue, moving) in moves {
-            let state = cx
-                .shared
-                .queue_state(&queue)
-                .filter(|_| now.since(moving.since) >= STALLED);
+            let state = cx.shared.queue_state(&queue);
+            let state = state.filter(|_| now.since(moving.since) >= STALLED);
             let view = state.map(|state| cx.shared.home_view(&state));
             let text = view.map(|view| format!("queue \"{queue}\" is stalled: {}", view.sentence));
             cx.set_queue_alarm(&queue, Alarm::MoveStalled, text, now);

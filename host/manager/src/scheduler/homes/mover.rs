@@ -100,11 +100,8 @@ struct Mover {
 impl Mover {
     async fn run(mut self, id: u64) {
         let (mut pause, mut well_at) = (PAUSES.0, self.shared.now());
-        while let Some(record) = self
-            .shared
-            .homes
-            .move_of(&self.queue)
-            .filter(|it| it.id == id)
+        while let Some(record) = self.shared.homes.move_of(&self.queue)
+            && record.id == id
         {
             let step = self.step(&record).await;
             let now = self.shared.now();
@@ -154,9 +151,8 @@ impl Mover {
             HomeAnswer::Done => None,
             HomeAnswer::Waits(why) => return Err(Hindrance::Wait(why)),
             _ => {
-                return Err(Hindrance::Fault(
-                    "the answer does not fit the request".to_owned(),
-                ));
+                let why = "the answer does not fit the request";
+                return Err(Hindrance::Fault(why.to_owned()));
             }
         };
         match (record.phase, &part) {
@@ -181,18 +177,14 @@ impl Mover {
     }
 
     fn depth(&self) -> u64 {
-        self.shared
-            .queue_state(&self.queue)
-            .map_or(0, |it| it.depth())
+        let state = self.shared.queue_state(&self.queue);
+        state.map_or(0, |it| it.depth())
     }
 
     fn part(&self) -> Result<MoveStep<Cargo>, Hindrance> {
         let (mut shipped, mut cargo, mut bytes) = (Vec::new(), Cargo::default(), 0);
-        for found in self
-            .shared
-            .store
-            .earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)?
-        {
+        let store = &self.shared.store;
+        for found in store.earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)? {
             let header = &found.message.header;
             let is_held = matches!(found.state, MessageState::InUnit | MessageState::Leased(_));
             bytes += header.size + property_bytes(&header.properties);
@@ -213,10 +205,8 @@ impl Mover {
         Browsed { mut message, state }: Browsed,
         now: Timestamp,
     ) -> Result<Moved, StoreError> {
-        let body = self
-            .shared
-            .store
-            .read_body(&message.body, 0, message.header.size)?;
+        let (store, attempts) = (&self.shared.store, message.attempts);
+        let body = store.read_body(&message.body, 0, message.header.size)?;
         let (wait, due) = match state {
             MessageState::Waiting(wait, until) => (Some(wait), Some(until)),
             _ => (None, None),
@@ -232,12 +222,9 @@ impl Mover {
             put_by: message.header.put_by.take(),
             message: Carried::new(message.header, &envelope, body, now)
                 .with(message.dead_letter, now),
-            backout_count: message.attempts.backout_count,
-            interrupted_count: message.attempts.interrupted_count,
-            deferred_for: message
-                .attempts
-                .deferred_since
-                .map(|since| now.since(since)),
+            backout_count: attempts.backout_count,
+            interrupted_count: attempts.interrupted_count,
+            deferred_for: attempts.deferred_since.map(|since| now.since(since)),
             wait,
             is_parked: state == MessageState::Parked,
         })
@@ -245,25 +232,17 @@ impl Mover {
 
     /// The next keys, and the last of them if more may follow.
     fn keys(&self, after: &str) -> Result<(Cargo, Option<String>), StoreError> {
-        let (mut keys, now) = (
-            self.shared.store.keys(&self.queue, after, PART_KEYS)?,
-            self.shared.now(),
-        );
+        let mut keys = self.shared.store.keys(&self.queue, after, PART_KEYS)?;
+        let now = self.shared.now();
         let last = keys.get(PART_KEYS - 1).map(|used| used.key.key.clone());
         keys.retain(|used| used.key.until > now);
         if canary("move-leaves-keys") {
             keys.clear();
         }
-        let keys = keys
-            .into_iter()
-            .map(|used| (CarriedKey::new(used.key, now), used.id));
-        Ok((
-            Cargo {
-                messages: Vec::new(),
-                keys: keys.collect(),
-            },
-            last,
-        ))
+        let carried = keys.into_iter();
+        let carried = carried.map(|used| (CarriedKey::new(used.key, now), used.id));
+        let (messages, keys) = (Vec::new(), carried.collect());
+        Ok((Cargo { messages, keys }, last))
     }
 
     async fn advance(
@@ -281,11 +260,9 @@ impl Mover {
         order: impl FnOnce(QueueName, Answer<Result<T, ApiError>>) -> HomeOrder,
     ) -> Result<T, Hindrance> {
         let (answer, wait) = oneshot::channel();
-        // One that is refused drops its answer.
-        let _ = self
-            .shared
-            .inbox
-            .command(Command::Home(order(self.queue.clone(), answer)));
+        let command = Command::Home(order(self.queue.clone(), answer));
+        // A refused command drops its answer.
+        let _ = self.shared.inbox.command(command);
         match wait.await {
             Ok(answer) => answer.map_err(|error| Hindrance::Fault(error.message)),
             Err(_) => Err(Hindrance::Wait("this queue manager is busy".to_owned())),

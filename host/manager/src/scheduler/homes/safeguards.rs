@@ -182,10 +182,9 @@ pub(super) fn unmet_precautions(
     let mut unmet: Vec<_> = missing
         .map(|it| format!("{}, as at \"{from}\"", it.instruction()))
         .collect();
+    let serving = catalog.handler_of(entry);
     if let Some(digest) = &wanted.version
-        && catalog
-            .handler_of(entry)
-            .is_none_or(|it| it.digest != *digest)
+        && serving.is_none_or(|it| it.digest != *digest)
     {
         unmet.push(format!(
             "serve version {digest:.64} of its plugin, at which a rollout or a rollback keeps \
@@ -216,10 +215,8 @@ fn channels_with_outputs(
     let Some(process) = &entry.attributes.process else {
         return Ok(Vec::new());
     };
-    let may_put = catalog
-        .processes
-        .get(process)
-        .is_none_or(|it| it.attributes.output.is_some() || !it.attributes.grants.put.is_empty());
+    let attributes = catalog.processes.get(process).map(|it| &it.attributes);
+    let may_put = attributes.is_none_or(|it| it.output.is_some() || !it.grants.put.is_empty());
     let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
     for channel in catalog.shared.channels.all() {
         let state = catalog.shared.queue_state(&channel.queue);

@@ -12,6 +12,7 @@ use oncue_store::MessageState;
 
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
+use crate::queues::pending::settlement;
 use crate::scheduler::context::Context;
 
 /// Forwards one batch in each sweep. Without a channel that has room, the messages stay here.
@@ -56,10 +57,8 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
         tracing::warn!(%queue, %error, "a message cannot be sent to its home");
     }
     if !held.is_empty() {
-        let unit = Unit {
-            puts,
-            ..removal(owner, &held)
-        };
+        let mut unit = removal(owner, &held);
+        unit.puts = puts;
         cx.commits.submit(unit, Some((owner, held)));
     }
 }
@@ -70,9 +69,5 @@ pub(super) fn removal(owner: OwnerId, held: &[(QueueName, Sequence)]) -> Unit {
         sequence,
         disposition: Disposition::Remove,
     };
-    Unit {
-        owner: Some(owner),
-        settles: held.iter().cloned().map(remove).collect(),
-        ..Unit::default()
-    }
+    settlement(owner, held.iter().cloned().map(remove).collect())
 }

@@ -27,8 +27,7 @@ impl Machines {
             return;
         };
         let place = running.place;
-        let ledger = self.ledger_mut(place);
-        ledger.lend_slot(&running.grant);
+        self.ledger_mut(place).lend_slot(&running.grant);
         // If the target cannot start even so, the requester will have to give way.
         cx.ready.push(&target);
         cx.tasks.waits.insert(task, target);
@@ -43,11 +42,8 @@ impl Machines {
         answer: Option<Answer<()>>,
     ) {
         cx.tasks.waits.remove(&task);
-        let place = cx
-            .tasks
-            .running
-            .get(&task)
-            .map_or(Place::Host, |it| it.place);
+        let running = cx.tasks.running.get(&task);
+        let place = running.map_or(Place::Host, |it| it.place);
         let worker = self.workers.get_mut(&place);
         let resuming = worker.map_or(&mut self.resuming, |worker| &mut worker.resuming);
         resuming.push_back((task, answer));
@@ -72,11 +68,8 @@ impl Machines {
         let demands = placed().map(|(_, task)| task.grant.demand().fuel);
         let promised = demands.fold(0, u64::saturating_add);
         let is_scarce = ledger.is_short_of_fuel() || promised > ledger.capacity().fuel;
-        let waiting = if is_scarce {
-            task_host.waiting()
-        } else {
-            BTreeSet::new()
-        };
+        let waiting = is_scarce.then(|| task_host.waiting());
+        let waiting = waiting.unwrap_or_default();
         for (task, running) in placed() {
             ledger.lend_fuel(&running.grant, waiting.contains(task));
         }
@@ -114,12 +107,7 @@ impl Machines {
     /// Cancels the youngest task that waits for a reply from `target`, if that queue has no task
     /// and lacks room on the waiting task's machine.
     pub(crate) fn make_way(&self, cx: &Context, target: &QueueName) {
-        if cx
-            .catalog
-            .queues
-            .get(target)
-            .is_some_and(|entry| entry.gate.running() > 0)
-        {
+        if cx.catalog.running(target) > Some(0) {
             return;
         }
         let waiting = cx.tasks.waits.iter().rev().filter(|(_, of)| *of == target);

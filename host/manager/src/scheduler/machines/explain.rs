@@ -22,15 +22,9 @@ impl Machines {
         need: &Need<'_>,
         now: Timestamp,
     ) -> String {
-        let places = self.places();
-        let mut all: Vec<_> = places
-            .map(|it| (it, self.machine(it).unfit(need)))
-            .collect();
+        let mut all = Vec::from_iter(self.places().map(|it| (it, self.machine(it).unfit(need))));
         all.sort_by_key(|(_, unfit)| unfit.map(|it| matches!(it, Unfit::LacksLabel(_))));
-        let is_first = catalog
-            .queues
-            .get(need.queue)
-            .is_some_and(|it| it.gate.running() == 0);
+        let is_first = catalog.running(need.queue) == Some(0);
         listed(all, |(place, unfit)| {
             let machine = self.machine(place);
             if let Some(unfit) = unfit {
@@ -76,12 +70,11 @@ impl Machines {
         parts.retain(|part| !part.is_empty());
         parts.extend(is_alone.then(|| "and no worker is connected".to_owned()));
         let mut machines = self.places().map(|it| self.machine(it));
-        let cure = machines
-            .find(|it| it.unfit(need) == Some(Unfit::Drained))
-            .map(|it| {
-                let name = it.worker.map_or(HOST, |_| it.name);
-                format!("; \"oncue drain {name} --undo\" takes one back in")
-            });
+        let drained = machines.find(|it| it.unfit(need) == Some(Unfit::Drained));
+        let cure = drained.map(|it| {
+            let name = it.worker.map_or(HOST, |_| it.name);
+            format!("; \"oncue drain {name} --undo\" takes one back in")
+        });
         parts.join(", ") + &cure.unwrap_or_default()
     }
 
@@ -114,11 +107,10 @@ impl Machines {
             return None;
         }
         let (process, need) = self.need(catalog, entry)?;
+        let fits = |place| self.machine(place).unfit(&need).is_none();
         Some(ConditionView {
             name: "machine-fits".to_owned(),
-            holds: self
-                .places()
-                .any(|it| self.machine(it).unfit(&need).is_none()),
+            holds: self.places().any(fits),
             decides: false,
             value: self.candidates(catalog, process, &need, now),
             source: "workers".to_owned(),

@@ -87,9 +87,8 @@ impl Machines {
         if !holders.is_empty() {
             text.push_str(&format!("; held by {}", holders.join(", ")));
         }
-        if let Some((longest, _)) = places
-            .iter()
-            .find_map(|it| self.ledger_at(*it).starved(now))
+        let mut ledgers = places.iter().map(|place| self.ledger_at(*place));
+        if let Some((longest, _)) = ledgers.find_map(|ledger| ledger.starved(now))
             && longest != queue
             && seen.has(longest)
         {

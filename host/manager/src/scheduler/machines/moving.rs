@@ -104,13 +104,10 @@ impl Machines {
         let own = loads.get(&running.place)?;
         let (process, need) = self.need(catalog, catalog.queues.get(&running.queue)?)?;
         let takes_it = |place: Place| {
-            let machine = self.machine(place);
-            machine.unfit(&need).is_none()
+            let ledger = self.ledger_at(place);
+            self.machine(place).unfit(&need).is_none()
                 && self.penalty(place, process, now).is_none()
-                && machine
-                    .ledger
-                    .lacks(need.queue, need.demand, false, now)
-                    .is_none()
+                && ledger.lacks(need.queue, need.demand, false, now).is_none()
         };
         let better = loads
             .iter()

@@ -156,9 +156,8 @@ impl Machines {
         }
         let demand = placed_process(catalog, entry)?.1.demand();
         let Some((process, need)) = self.need(catalog, entry) else {
-            return Some(Choice::Unready(Box::new(Ledger::new(Resources::of(
-                demand,
-            )))));
+            let ledger = Ledger::new(Resources::of(demand));
+            return Some(Choice::Unready(Box::new(ledger)));
         };
         let fitting = self.fitting(process, &need, now);
         let ranked = fitting.iter().map(|place| {
@@ -206,11 +205,7 @@ impl Machines {
             }
             return self.forget_on_workers(queue);
         };
-        let is_first = cx
-            .catalog
-            .queues
-            .get(queue)
-            .is_some_and(|it| it.gate.running() == 0);
+        let is_first = cx.catalog.running(queue) == Some(0);
         let workers = self.workers.iter_mut();
         let ledgers = workers.map(|(place, worker)| (*place, &mut worker.ledger));
         for (place, ledger) in ledgers.chain([(Place::Host, &mut self.ledger)]) {
@@ -220,10 +215,8 @@ impl Machines {
                 ledger.forget(queue);
             }
         }
-        if let End::Held {
-            reason: HoldReason::StartFailed(why),
-            ..
-        } = end
+        if let End::Held { reason, .. } = end
+            && let HoldReason::StartFailed(why) = reason
             && self.penalise(&cx.catalog, queue, place, why, now)
             && let Some(entry) = cx.catalog.queues.get_mut(queue)
         {
@@ -241,11 +234,8 @@ impl Machines {
         why: &str,
         now: Timestamp,
     ) -> bool {
-        let Some((process, need)) = catalog
-            .queues
-            .get(queue)
-            .and_then(|it| self.need(catalog, it))
-        else {
+        let entry = catalog.queues.get(queue);
+        let Some((process, need)) = entry.and_then(|it| self.need(catalog, it)) else {
             return false;
         };
         let is_sound = |at: &Place| self.penalty(*at, process, now).is_none();
@@ -260,7 +250,7 @@ impl Machines {
     /// fault.
     pub(crate) fn task_ended(
         &mut self,
-        catalog: &mut Catalog,
+        cx: &mut Context,
         task: TaskId,
         running: &ActiveTask,
         end: &mut trigger::TaskEnd,
@@ -271,7 +261,7 @@ impl Machines {
         let is_lost = worker.is_some_and(|Worker { seat, .. }| !seat.is_open());
         let is_excused = match &end.start_failed {
             _ if is_lost || was_sent_away => true,
-            Some(why) => self.penalise(catalog, &running.queue, running.place, why, now),
+            Some(why) => self.penalise(&cx.catalog, &running.queue, running.place, why, now),
             None => {
                 if end.progress {
                     let key = (running.place, running.process.clone());
@@ -282,7 +272,7 @@ impl Machines {
         };
         if is_excused {
             (end.start_failed, end.found_nothing) = (None, true);
-            if let Some(entry) = catalog.queues.get_mut(&running.queue) {
+            if let Some(entry) = cx.catalog.queues.get_mut(&running.queue) {
                 entry.gate.keep_owed(task);
             }
         }
@@ -307,7 +297,7 @@ impl Machines {
                 format!(
                     "process \"{name}\" can never start here: {}; lower it, or send it to larger \
                      workers with runs-on",
-                    oncue_core::trigger::HoldReason::from(refusal)
+                    HoldReason::from(refusal)
                 ),
             ));
         }

@@ -82,12 +82,9 @@ impl Machines {
                 .collect();
             let is_settled =
                 !cx.catalog.plugins_awaited && !cx.catalog.processes.iter().any(is_compiling);
+            let components = versions.into_values().take(MAX_COMPONENTS);
             worker.seat.order(Orders {
-                components: versions
-                    .into_values()
-                    .take(MAX_COMPONENTS)
-                    .cloned()
-                    .collect(),
+                components: components.cloned().collect(),
                 is_complete: is_settled && !with_old_tasks.contains(&place),
                 is_draining: machine.is_drained,
             });

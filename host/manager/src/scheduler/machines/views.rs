@@ -114,11 +114,8 @@ impl Machines {
         }
         let refused = self.refusals();
         let sum = |part: fn(&Ledger) -> Resources| {
-            resources(
-                self.ledgers()
-                    .map(part)
-                    .fold(Resources::default(), Resources::plus),
-            )
+            let parts = self.ledgers().map(part);
+            resources(parts.fold(Resources::default(), Resources::plus))
         };
         let (waiting, mut seen) = (self.ledgers().flat_map(Ledger::waiting), BTreeSet::new());
         LedgerView {
@@ -132,10 +129,7 @@ impl Machines {
                 headroom: refused.headroom,
             },
             by_process,
-            waiting: waiting
-                .filter(|queue| seen.insert(*queue))
-                .cloned()
-                .collect(),
+            waiting: waiting.filter(|it| seen.insert(*it)).cloned().collect(),
         }
     }
 }

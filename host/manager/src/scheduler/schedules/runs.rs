@@ -21,7 +21,8 @@ pub(crate) fn run_schedule(
     queue: QueueName,
     now: Timestamp,
 ) -> Result<Staged<MessageId>, ApiError> {
-    let attributes = &catalog.queue(&queue)?.attributes;
+    let entry = catalog.queue(&queue)?;
+    let attributes = &entry.attributes;
     let schedule = attributes.schedule.as_deref().ok_or_else(|| {
         let text = format!("queue \"{queue}\" has no schedule; see \"oncue schedule list\"");
         ApiError::new(Code::NotFound, text)
@@ -38,21 +39,14 @@ pub(crate) fn run_schedule(
         missed: 0,
     };
     let timetable = schedule.timetable();
-    let mut put = scheduled_put(
-        &catalog.shared,
-        &queue,
-        attributes,
-        schedule,
-        &timetable,
-        due,
-    )?;
+    let mut put = scheduled_put(&catalog.shared, entry, schedule, &timetable, due)?;
     // The key would make this a repeat of a scheduled run in the same second.
     put.key = None;
     let id = put.header.id;
-    let work = Box::new(Unit {
+    let work = Unit {
         puts: vec![put],
         ..Unit::default()
-    });
+    };
     let staged = Staged::write(vec![last_run_row(&queue, Some(id))]);
     Ok(staged.with(work).freezing(&queue).then(move |manager, _| {
         manager.schedules.last_runs.insert(queue, id);
