@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use oncue_core::admission::{Demand, Resources};
+use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::{Label, QueueName};
 use oncue_core::time::Millis;
@@ -101,17 +102,13 @@ pub struct ManagerConfig {
     pub traces: Option<TraceConfig>,
     /// Sees the calls of guests: a bench's. A host has none.
     pub probe: Option<Arc<dyn Probe>>,
-    /// A plugins directory will be read, and [`Handle::plugins_read`] told when it was: until then
-    /// a component that nobody has told of counts as being read, not as missing.
+    /// Whether a plugins directory will be read. Until it has been, a component that was not
+    /// reported counts as compiling rather than missing.
     pub awaits_plugins: bool,
 }
 
 impl Default for ManagerConfig {
     fn default() -> Self {
-        let default_demand = Demand {
-            memory: 64 << 20,
-            fuel: 10_000_000_000,
-        };
         Self {
             name: crate::contract::channel::DEFAULT_NAME.to_owned(),
             build: BuildView::default(),
@@ -122,7 +119,10 @@ impl Default for ManagerConfig {
             },
             labels: BTreeSet::new(),
             ignores_runs_on: false,
-            default_demand,
+            default_demand: Demand {
+                memory: 64 << 20,
+                fuel: 10_000_000_000,
+            },
             sweep_period: 1000,
             retention: Retention::default(),
             keeps_expired_dead_letters: true,
@@ -176,10 +176,8 @@ impl Manager {
         let recovered = store.take_recovered();
         config.name = own_name::settle(store.as_ref(), &config.name)?;
         // The file's date is by this machine's clock, which a shared store does not go by.
-        let dated = config
-            .in_flight
-            .as_deref()
-            .filter(|_| config.member.is_none());
+        let file = config.in_flight.as_deref();
+        let dated = file.filter(|_| config.member.is_none());
         let mut checkpoint = Checkpoint::of(&recovered, dated)?;
         let (in_flight, mut suspects) = open_in_flight(&mut config)?;
         if let Some(member) = config.member.clone() {
@@ -215,15 +213,8 @@ impl Manager {
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let rollouts = Rollouts::new(plugins.clone());
         let timeout = config.worker_timeout;
-        let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins, timeout);
-        let mut manager = Self::new(
-            config,
-            shared,
-            task_host,
-            checkpoint.alarms,
-            rollouts,
-            &handle,
-        );
+        let handle = Handle::new(shared, plugins, config.awaits_plugins, timeout);
+        let mut manager = Self::new(config, task_host, checkpoint.alarms, rollouts, &handle);
         manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
     }
@@ -231,10 +222,7 @@ impl Manager {
     /// The messages that would be suspects if the process died now.
     #[must_use]
     pub fn in_flight(&self) -> Vec<(QueueName, MessageId)> {
-        self.marks()
-            .into_iter()
-            .map(|mark| (mark.queue, mark.id))
-            .collect()
+        Vec::from_iter(self.marks().into_iter().map(|mark| (mark.queue, mark.id)))
     }
 
     /// The same as the in-flight file has them, for [`crate::scheduler::inheritance::publish`].
@@ -246,12 +234,12 @@ impl Manager {
     /// A loop that knows nothing of the store yet.
     fn new(
         config: ManagerConfig,
-        shared: Arc<ManagerState>,
         task_host: Arc<dyn TaskHost>,
         alarms: RaisedTimes,
         rollouts: Rollouts,
         handle: &Handle,
     ) -> Self {
+        let shared = Arc::clone(&handle.shared);
         let (now, random) = (shared.now(), shared.random.fork());
         let host = HostMachine {
             capacity: config.capacity.at_least(config.default_demand),
@@ -287,7 +275,7 @@ impl Manager {
                 policy: config.retention,
                 next_check: now,
             },
-            orders: Default::default(),
+            commands: Default::default(),
             stats: Stats {
                 build: config.build,
                 started: now,
@@ -316,10 +304,8 @@ impl QueueManager {
             .name("oncue-manager".to_owned())
             .spawn(move || run(&mut manager))
             .map_err(|error| {
-                ApiError::new(
-                    oncue_core::code::Code::Internal,
-                    format!("the manager's thread cannot be made: {error}"),
-                )
+                let text = format!("the manager's thread cannot be made: {error}");
+                ApiError::new(Code::Internal, text)
             })?;
         Ok(Self {
             handle,
@@ -343,24 +329,11 @@ impl QueueManager {
     /// every task ended by itself.
     pub async fn shutdown(mut self, deadline: Duration) -> bool {
         let shared = Arc::clone(&self.handle.shared);
-        shared.enter(Phase::Draining);
-        shared.inbox.wake_loop();
-        let drained = shared
-            .clock
-            .timeout(deadline, self.handle.until_idle())
-            .await
-            .is_some();
+        let drained = self.enter_and_wait(Phase::Draining, deadline).await;
         if !drained {
             tracing::warn!("tasks still run at the shutdown deadline: they are cut off, uncharged");
         }
-        shared.enter(Phase::Cancelling);
-        shared.inbox.wake_loop();
-        if shared
-            .clock
-            .timeout(CUT_OFF, self.handle.until_idle())
-            .await
-            .is_none()
-        {
+        if !self.enter_and_wait(Phase::Cancelling, CUT_OFF).await {
             tracing::error!("a task did not end when it was cut off");
         }
         shared.inbox.close();
@@ -380,12 +353,21 @@ impl QueueManager {
         }
         drained
     }
+
+    /// Enters a phase of the shutdown. Returns whether all tasks ended within `limit`.
+    async fn enter_and_wait(&self, phase: Phase, limit: Duration) -> bool {
+        let shared = &self.handle.shared;
+        shared.enter(phase);
+        shared.inbox.wake_loop();
+        let idle = self.handle.until_idle();
+        shared.clock.timeout(limit, idle).await.is_some()
+    }
 }
 
 /// The in-flight file, and the messages that stood in it after an unclean end.
 fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), ApiError> {
     if let Some(left) = config.left_in_flight.take() {
-        let internal = |error| ApiError::new(oncue_core::code::Code::Internal, error);
+        let internal = |error| ApiError::new(Code::Internal, error);
         let marks = left.into_iter().map(|(queue, id)| Mark {
             queue,
             id,
@@ -399,10 +381,8 @@ fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), A
     };
     InFlight::open(path).map_err(|error| {
         let path = path.display();
-        ApiError::new(
-            oncue_core::code::Code::StoreStopped,
-            format!("in-hand file \"{path}\" cannot be opened: {error}"),
-        )
+        let text = format!("in-hand file \"{path}\" cannot be opened: {error}");
+        ApiError::new(Code::StoreStopped, text)
     })
 }
 

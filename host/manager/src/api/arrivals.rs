@@ -304,8 +304,10 @@ impl<'a> Arrivals<'a> {
 
     /// Keeps a message behind the dead letters of its group.
     fn check_group(&mut self, put: &Put) -> Result<(), Obstacle> {
-        let Some(group) = group_of(put).filter(|_| !canary("channel-group-passes-dead-letter"))
-        else {
+        if canary("channel-group-passes-dead-letter") {
+            return Ok(());
+        }
+        let Some(group) = group_of(put) else {
             return Ok(());
         };
         let Some(blocker) = self.groups.blocker(group).map_err(Obstacle::Unreadable)? else {
@@ -323,13 +325,10 @@ impl<'a> Arrivals<'a> {
     /// Finds what the store would, which could only refuse the whole batch.
     fn check_key(&self, put: &Put) -> Result<(), Obstacle> {
         let Some(key) = &put.key else { return Ok(()) };
-        let stored = self
-            .shared
-            .store
-            .key(&put.queue, &key.key, put.header.put_time);
-        let stored = stored
-            .map_err(Obstacle::Unreadable)?
-            .map(|known| known.body_digest);
+        let store = &self.shared.store;
+        let stored = store.key(&put.queue, &key.key, put.header.put_time);
+        let stored = stored.map_err(Obstacle::Unreadable)?;
+        let stored = stored.map(|known| known.body_digest);
         let earlier = self.puts.iter().filter(|it| it.queue == put.queue);
         let earlier = earlier
             .filter_map(|it| it.key.as_ref())

@@ -9,13 +9,14 @@ use oncue_core::message::{DeadLetter, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, Put, Settle, Unit};
-use oncue_store::{Browsed, MessageState, Select, StoreError, Take};
+use oncue_core::unit_of_work::{Disposition, Put, Settle};
+use oncue_store::{Browsed, Select, StoreError, Take};
 
 use super::Handle;
-use super::messages::ClaimedMessages;
+use super::messages::{ClaimedMessages, is_in_flight};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
+use crate::queues::pending::settlement;
 use crate::queues::{Phase, QueueState, Settler};
 
 /// Messages of one unit.
@@ -79,10 +80,7 @@ impl Handle {
         page.sort_by_key(|(browsed, _)| browsed.message.header.id.sequence);
         for (browsed, mut disposition) in page {
             let id = browsed.message.header.id;
-            let in_flight = matches!(
-                browsed.state,
-                MessageState::InUnit | MessageState::Leased(_)
-            );
+            let in_flight = is_in_flight(browsed.state);
             let store = &self.shared.store;
             if !in_flight && let Some(message) = store.take_any(unit.held.owner, queue, id)? {
                 if matches!(disposition, Disposition::Move { .. })
@@ -100,9 +98,8 @@ impl Handle {
                 unit.route_last()?;
             }
             if unit.put_bytes >= BATCH_BYTES {
-                done += std::mem::replace(&mut unit, BulkUnit::new(self, queue))
-                    .commit()
-                    .await?;
+                let full = std::mem::replace(&mut unit, BulkUnit::new(self, queue));
+                done += full.commit().await?;
             }
         }
         Ok(done + unit.commit().await?)
@@ -235,10 +232,7 @@ impl Clear<'_> {
                 message.header.id.sequence < end
                     && !meanwhile.covers(message.dead_letter.as_deref())
             });
-            let removals = page
-                .messages
-                .iter()
-                .zip(std::iter::repeat(Disposition::Remove));
+            let removals = page.messages.iter().map(|it| (it, Disposition::Remove));
             self.removed += self.handle.settle_page(self.queue, removals).await?;
             cursor = page.next;
             if cursor.is_none() {
@@ -262,14 +256,9 @@ struct BulkUnit<'a> {
 
 impl<'a> BulkUnit<'a> {
     fn new(handle: &'a Handle, queue: &'a QueueName) -> Self {
-        let held = ClaimedMessages {
-            handle,
-            owner: handle.shared.new_owner(),
-            places: Vec::new(),
-        };
         Self {
             queue,
-            held,
+            held: ClaimedMessages::new(handle),
             settles: Vec::new(),
             puts: Vec::new(),
             put_bytes: 0,
@@ -277,9 +266,8 @@ impl<'a> BulkUnit<'a> {
     }
 
     fn settle(&mut self, message: Message, disposition: Disposition) {
-        self.held
-            .places
-            .push((self.queue.clone(), message.header.id.sequence));
+        let place = (self.queue.clone(), message.header.id.sequence);
+        self.held.places.push(place);
         self.settles.push((message, disposition));
     }
 
@@ -316,12 +304,8 @@ impl<'a> BulkUnit<'a> {
                 sequence: message.header.id.sequence,
                 disposition: disposition.clone(),
             };
-            let unit = Unit {
-                owner: Some(held.owner),
-                settles: settles.iter().map(settle).collect(),
-                puts,
-                ..Unit::default()
-            };
+            let mut unit = settlement(held.owner, settles.iter().map(settle).collect());
+            unit.puts = puts;
             shared.check_no_move(queue)?;
             shared.store.commit(unit).await?;
             shared.settled(queue, held.places.iter().map(|(_, sequence)| *sequence));

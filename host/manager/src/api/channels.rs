@@ -22,10 +22,7 @@ impl Handle {
     pub fn channels(&self) -> Result<ChannelsView, ApiError> {
         let all = self.shared.channels.all();
         Ok(ChannelsView {
-            channels: all
-                .iter()
-                .map(|channel| channel.view(&self.shared))
-                .collect(),
+            channels: all.iter().map(|it| it.view(&self.shared)).collect(),
             senders: self.senders()?,
         })
     }

@@ -9,7 +9,6 @@ use oncue_core::names::QueueName;
 use super::{Handle, MAX_DEAD_LETTERS};
 use crate::contract::error::ApiError;
 use crate::contract::failures::{FailuresView, LastFailure};
-use crate::queues::QueueState;
 use crate::queues::failing::Census;
 
 /// Up to so many messages are counted after every change. Of more, a count holds a millisecond for
@@ -22,15 +21,11 @@ impl Handle {
     pub fn uncounted_holders(&self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
         let mut holders = BTreeSet::from([QueueName::dead_letter()]);
         holders.extend(self.shared.failing.censuses.lock().keys().cloned());
-        let mut add =
-            |state: &QueueState| holders.extend(state.attributes.load().backout_queue.clone());
         match queue {
-            Some(queue) => self
-                .shared
-                .queue_state(queue)
-                .iter()
-                .for_each(|state| add(state)),
-            None => self.shared.each_queue_state(add),
+            Some(queue) => holders.extend(self.shared.backout_queue(queue)),
+            None => self.shared.each_queue_state(|state| {
+                holders.extend(state.attributes.load().backout_queue.clone());
+            }),
         }
         holders.retain(|holder| self.due_for_count(holder).is_some());
         holders
@@ -44,10 +39,7 @@ impl Handle {
         self.shared.each_queue_state(|state| {
             queues.extend(state.attributes.load().backout_queue.clone());
         });
-        queues.retain(|queue| {
-            let state = self.shared.queue_state(queue);
-            !queue.is_dead_letter() && state.is_some_and(|state| state.depth() > 0)
-        });
+        queues.retain(|queue| !queue.is_dead_letter() && self.shared.depth(queue) > 0);
         queues
     }
 

@@ -174,12 +174,7 @@ impl Handle {
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
-            let routed = || {
-                self.shared
-                    .route(&record.queue)
-                    .ok()
-                    .map(|route| route.queue)
-            };
+            let routed = || Some(self.shared.route(&record.queue).ok()?.queue);
             let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
             if is_being_cleared(&origin) || !filter.frees(record) {
                 return None;

@@ -67,14 +67,12 @@ impl Handle {
         let counts = self.queue(name.clone()).await?.counts;
         let in_flight = counts.in_unit + counts.leased;
         if in_flight > 0 {
-            return Err(ApiError::new(
-                Code::QueueInUse,
-                format!(
-                    "queue \"{name}\" has {} in the hand of consumers; have what they got settled, \
+            let text = format!(
+                "queue \"{name}\" has {} in the hand of consumers; have what they got settled, \
                      or wait for the end of the leases",
-                    number_of(in_flight.unsigned_abs(), "message")
-                ),
-            ));
+                number_of(in_flight.unsigned_abs(), "message")
+            );
+            return Err(ApiError::new(Code::QueueInUse, text));
         }
         let mut removed = 0;
         for _ in 0..CLEARS_OF_A_DELETE {

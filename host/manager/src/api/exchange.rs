@@ -200,8 +200,6 @@ fn check_protocol(protocol: u32) -> Result<(), ApiError> {
 }
 
 fn invalid(why: impl std::fmt::Display) -> ApiError {
-    ApiError::new(
-        Code::InvalidWorker,
-        format!("the worker's request cannot be used: {why}"),
-    )
+    let text = format!("the worker's request cannot be used: {why}");
+    ApiError::new(Code::InvalidWorker, text)
 }

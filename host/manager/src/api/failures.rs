@@ -44,13 +44,11 @@ impl Handle {
         let Some(unit) = kept.iter().rev().find(wanted) else {
             let had: Vec<_> = kept.iter().filter_map(|unit| unit.message()).collect();
             let had: Vec<_> = had.iter().map(ToString::to_string).collect();
-            return Err(ApiError::new(
-                Code::NoCase,
-                format!(
-                    "task \"{id}\" has no kept unit of that message; it has those of {}",
-                    had.join(", ")
-                ),
-            ));
+            let text = format!(
+                "task \"{id}\" has no kept unit of that message; it has those of {}",
+                had.join(", ")
+            );
+            return Err(ApiError::new(Code::NoCase, text));
         };
         let others = kept
             .iter()
@@ -75,12 +73,8 @@ impl Handle {
     /// The whole body of a message that is still somewhere: on its queue, or where the queue's
     /// failures go.
     pub(super) fn whole_body(&self, queue: &QueueName, id: MessageId) -> Option<KeptBody> {
-        let backout = self
-            .shared
-            .queue_state(queue)
-            .and_then(|queue_state| queue_state.attributes.load().backout_queue.clone());
         let mut places = vec![queue.clone()];
-        places.extend(backout);
+        places.extend(self.shared.backout_queue(queue));
         places.push(QueueName::dead_letter());
         places.iter().find_map(|queue| {
             let found = self.shared.store.find(queue, id).ok()??;

@@ -95,11 +95,8 @@ impl Handle {
     /// Waits up to [`SWITCH_WAIT`] while a move refuses puts to one of the queues.
     pub async fn wait_for_switch(&self, queues: &[QueueName]) {
         let homes = &self.shared.homes;
-        let is_held = || {
-            queues
-                .iter()
-                .any(|it| self.shared.check_no_switch(it).is_err())
-        };
+        let is_switching = |queue| self.shared.check_no_switch(queue).is_err();
+        let is_held = || queues.iter().any(is_switching);
         let over = async {
             loop {
                 let changed = homes.changed.notified();
@@ -135,10 +132,8 @@ impl Handle {
         loop {
             let agreed = agreement.take();
             let command = |answer| HomeOrder::Move(queue.clone(), order.clone(), agreed, answer);
-            let Some(needs) = self
-                .try_ask(|answer| Command::Home(command(answer)))
-                .await?
-            else {
+            let needs = self.try_ask(|answer| Command::Home(command(answer)));
+            let Some(needs) = needs.await? else {
                 return self.home(&queue);
             };
             let asked = self.ask_new_home(&queue, &order.to, needs).await;
@@ -258,10 +253,9 @@ impl Handle {
             puts.push(put);
         }
         for (key, id) in cargo.keys {
-            adopted.keys.extend(
-                key.here(now)
-                    .map(|key| (queue.clone(), UsedKey { key, id })),
-            );
+            if let Some(key) = key.here(now) {
+                adopted.keys.push((queue.clone(), UsedKey { key, id }));
+            }
         }
         Ok(Box::new(Unit {
             puts,

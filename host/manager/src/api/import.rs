@@ -48,11 +48,7 @@ pub struct Imported {
 impl ExportedLetter {
     fn key(&self, label: &str) -> String {
         let digest = Sha256::digest(&self.body);
-        let digest: Vec<_> = digest
-            .iter()
-            .take(8)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let digest = Vec::from_iter(digest.iter().take(8).map(|byte| format!("{byte:02x}")));
         format!("oncue-import:{}:{}:{label}", self.id, digest.concat())
     }
 }
@@ -161,13 +157,11 @@ impl Handle {
         header
             .properties
             .push((IMPORTED_FROM.to_owned(), letter.id.to_string()));
+        let is_from_here = letter.id.origin == header.id.origin;
         put.dead_letter = Some(Box::new(DeadLetter {
             time: past(letter.record.time),
             // Another host's number would name an unrelated task here.
-            task: letter
-                .record
-                .task
-                .filter(|_| letter.id.origin == header.id.origin),
+            task: letter.record.task.filter(|_| is_from_here),
             ..letter.record
         }));
     }

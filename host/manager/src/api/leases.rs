@@ -10,7 +10,7 @@ use oncue_core::message::{Message, MessageId};
 use oncue_core::message_limits::fitting_metadata;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle};
 use oncue_store::{Select, Take};
 
 use super::Handle;
@@ -23,10 +23,10 @@ use crate::contract::random::Random;
 use crate::contract::status::Leased;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
-use crate::queues::Settler;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
-use crate::queues::{ManagerState, Phase, QueueState};
+use crate::queues::pending::settlement;
+use crate::queues::{ManagerState, Phase, QueueState, Settler};
 
 /// Most messages of one get.
 pub const MAX_GET: u32 = 1000;
@@ -79,12 +79,9 @@ impl<'a> OpenInput<'a> {
 
 impl Drop for OpenInput<'_> {
     fn drop(&mut self) {
-        self.queue_state
-            .last_input_closed
-            .store(self.shared.now().0, Ordering::SeqCst);
-        self.queue_state
-            .waiting_inputs
-            .fetch_sub(1, Ordering::SeqCst);
+        let (state, now) = (self.queue_state, self.shared.now());
+        state.last_input_closed.store(now.0, Ordering::SeqCst);
+        state.waiting_inputs.fetch_sub(1, Ordering::SeqCst);
         self.shared.mark(self.queue_state);
     }
 }
@@ -118,11 +115,9 @@ impl Handle {
         let taken = if request.wait == 0 {
             self.try_take(&queue_state, &request, max_bytes)?
         } else {
-            self.shared
-                .clock
-                .timeout(wait, self.take_waiting(&queue_state, &request, max_bytes))
-                .await
-                .unwrap_or(Ok(None))?
+            let taking = self.take_waiting(&queue_state, &request, max_bytes);
+            let taken = self.shared.clock.timeout(wait, taking).await;
+            taken.unwrap_or(Ok(None))?
         };
         match taken {
             Some((held, messages)) => self.lease(held, messages, &request, selective).await,
@@ -170,13 +165,11 @@ impl Handle {
             self.shared.check_home(&queue_state.name, &attributes)?;
             self.shared.check_no_move(&queue_state.name)?;
         } else {
-            return Err(ApiError::new(
-                Code::GetDisabled,
-                format!(
-                    "get is disabled for queue \"{}\"; enable it",
-                    queue_state.name
-                ),
-            ));
+            let text = format!(
+                "get is disabled for queue \"{}\"; enable it",
+                queue_state.name
+            );
+            return Err(ApiError::new(Code::GetDisabled, text));
         }
         if let (Some(id), Some(_)) = (request.id, &request.correlation_id) {
             let found = self.shared.store.find(&queue_state.name, id)?;
@@ -211,14 +204,12 @@ impl Handle {
             messages.truncate(fitting);
             self.shared.store.release(owner, &places.split_off(fitting));
         }
-        Ok(Some((
-            ClaimedMessages {
-                handle: self,
-                owner,
-                places,
-            },
-            messages,
-        )))
+        let held = ClaimedMessages {
+            handle: self,
+            owner,
+            places,
+        };
+        Ok(Some((held, messages)))
     }
 
     async fn lease(
@@ -253,11 +244,7 @@ impl Handle {
                 },
             })
             .collect();
-        let unit = Unit {
-            owner: Some(held.owner),
-            settles,
-            ..Unit::default()
-        };
+        let unit = settlement(held.owner, settles);
         let commit = LeaseCommit {
             commit: Some(self.shared.store.commit(unit)),
             held,
@@ -265,11 +252,8 @@ impl Handle {
             new_leases: leased.iter().map(|one| one.token).collect(),
         };
         commit.finish().await.map_err(|error| self.refusal(error))?;
-        self.shared
-            .metrics
-            .applications
-            .got
-            .add(leased.len() as u64);
+        let counts = &self.shared.metrics.applications;
+        counts.got.add(leased.len() as u64);
         for one in &leased {
             let step = Stepping {
                 queue: &request.queue,
@@ -305,10 +289,8 @@ impl Handle {
         delay: Option<Millis>,
     ) -> Result<(), ApiError> {
         if let Some(delay) = delay.filter(|delay| *delay > MAX_DELAY) {
-            return Err(ApiError::new(
-                Code::InvalidParameter,
-                format!("delay is {delay} ms; at most {MAX_DELAY} ms (a year) is allowed"),
-            ));
+            let text = format!("delay is {delay} ms; at most {MAX_DELAY} ms (a year) is allowed");
+            return Err(ApiError::new(Code::InvalidParameter, text));
         }
         self.settle_lease(token, Some(ConsumerAction::Nack), |queue, message| {
             let why = reason.as_deref().unwrap_or("given back by the consumer");
@@ -338,11 +320,7 @@ impl Handle {
 
     /// Whether a lease is this manager's although its queue has another home, as after a force.
     pub async fn holds_lease(&self, queue: &QueueName, token: LeaseToken) -> bool {
-        if self
-            .shared
-            .queue_state(queue)
-            .is_none_or(|it| it.depth() == 0)
-        {
+        if self.shared.depth(queue) == 0 {
             return false;
         }
         let (store, owner) = (&self.shared.store, self.shared.new_owner());
@@ -384,11 +362,7 @@ impl Handle {
             sequence,
             disposition,
         };
-        let unit = Unit {
-            owner: Some(owner),
-            settles: vec![settle],
-            ..Unit::default()
-        };
+        let unit = settlement(owner, vec![settle]);
         let commit = LeaseCommit {
             commit: Some(self.shared.store.commit(unit)),
             held,
@@ -461,19 +435,15 @@ fn is_selective(token: LeaseToken) -> bool {
 
 fn check(request: &GetRequest) -> Result<(), ApiError> {
     if request.wait > MAX_WAIT {
-        return Err(ApiError::new(
-            Code::WaitTooLong,
-            format!(
-                "wait is {} ms, at most {MAX_WAIT} ms; get again instead",
-                request.wait
-            ),
-        ));
+        let text = format!(
+            "wait is {} ms, at most {MAX_WAIT} ms; get again instead",
+            request.wait
+        );
+        return Err(ApiError::new(Code::WaitTooLong, text));
     }
     if request.max == 0 || request.max > MAX_GET {
-        return Err(ApiError::new(
-            Code::InvalidParameter,
-            format!("max is {}; 1 to {MAX_GET} are allowed", request.max),
-        ));
+        let text = format!("max is {}; 1 to {MAX_GET} are allowed", request.max);
+        return Err(ApiError::new(Code::InvalidParameter, text));
     }
     check_lease(request.lease)
 }
@@ -482,8 +452,6 @@ fn check_lease(lease: Millis) -> Result<(), ApiError> {
     if (MIN_LEASE..=MAX_LEASE).contains(&lease) {
         return Ok(());
     }
-    Err(ApiError::new(
-        Code::InvalidParameter,
-        format!("lease is {lease} ms; {MIN_LEASE} ms to {MAX_LEASE} ms are allowed"),
-    ))
+    let text = format!("lease is {lease} ms; {MIN_LEASE} ms to {MAX_LEASE} ms are allowed");
+    Err(ApiError::new(Code::InvalidParameter, text))
 }

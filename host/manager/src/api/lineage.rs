@@ -120,10 +120,8 @@ impl Handle {
     }
 
     fn remembered(&self, id: MessageId, visible: &VisibleQueues) -> Option<(Entry, Vec<Event>)> {
-        self.shared
-            .history
-            .of(id)
-            .filter(|(entry, _)| visible.has(&entry.queue))
+        let remembered = self.shared.history.of(id);
+        remembered.filter(|(entry, _)| visible.has(&entry.queue))
     }
 
     fn locate(&self, id: MessageId, visible: &VisibleQueues) -> Result<Located, ApiError> {
@@ -143,14 +141,7 @@ impl Handle {
     /// A queue, and those to which its failures go.
     pub(super) fn places_after(&self, queue: &QueueName) -> Vec<QueueName> {
         const MAX_BACKOUT_QUEUES: usize = 8;
-        let backout = |queue: &QueueName| {
-            self.shared
-                .queue_state(queue)?
-                .attributes
-                .load()
-                .backout_queue
-                .clone()
-        };
+        let backout = |queue: &QueueName| self.shared.backout_queue(queue);
         let chain = std::iter::successors(Some(queue.clone()), backout);
         chain
             .take(MAX_BACKOUT_QUEUES)
@@ -173,15 +164,9 @@ impl Handle {
     }
 
     fn nowhere(&self, id: MessageId, visible: &VisibleQueues) -> ApiError {
-        let text = match self.remembered(id, visible) {
-            Some((
-                Entry {
-                    queue,
-                    end: Some(end),
-                    ..
-                },
-                _,
-            )) => format!(
+        let remembered = self.remembered(id, visible);
+        let text = match remembered.and_then(|(entry, _)| Some((entry.queue, entry.end?))) {
+            Some((queue, end)) => format!(
                 "message {id} of queue \"{queue}\" is gone ({}); \"oncue message lineage {id}\" \
                  shows what came of it",
                 end.kind.as_str()
@@ -202,9 +187,6 @@ impl Handle {
 /// What a dead letter still tells when its history is forgotten.
 fn event_of(record: &DeadLetter) -> Event {
     let task = record.task.as_ref().and_then(|task| task.parse().ok());
-    Event::once(
-        EventKind::DeadLettered(record.reason),
-        record.time,
-        task.map(TaskId),
-    )
+    let kind = EventKind::DeadLettered(record.reason);
+    Event::once(kind, record.time, task.map(TaskId))
 }

@@ -81,15 +81,11 @@ impl Handle {
         }
         let (queues, end) = (queues.await?, self.shared.clock.stopwatch() + REDRIVE_WAIT);
         let plugins = self.handlers(Some(queues.clone())).await?.plugins;
-        for plugin in loading
-            .borrow()
-            .keys()
-            .filter(|name| plugins.contains_key(*name))
-        {
+        let is_meant = |name: &PluginName| plugins.contains_key(name);
+        for plugin in loading.borrow().keys().filter(|name| is_meant(name)) {
             tracing::info!(%plugin, "a redrive waits until the plugin's new file is loaded");
         }
-        self.until_loaded(&mut loading, |name| plugins.contains_key(name), end)
-            .await?;
+        self.until_loaded(&mut loading, is_meant, end).await?;
         while let Some(task) = self.handlers(Some(queues.clone())).await?.outdated {
             if self.shared.clock.stopwatch() >= end {
                 let fact = format!("task {task} still runs the version before");
@@ -121,10 +117,8 @@ impl Handle {
             wait.await.ok()
         });
         let hangs = || not_yet("the plugins directory does not answer", "it can be read");
-        looked
-            .await
-            .ok_or_else(hangs)?
-            .ok_or_else(|| self.refusal(stopping()))
+        let loading = looked.await.ok_or_else(hangs)?;
+        loading.ok_or_else(|| self.refusal(stopping()))
     }
 
     async fn until_loaded(
@@ -164,8 +158,6 @@ fn still_loading(plugin: &PluginName, stage: LoadStage) -> ApiError {
 }
 
 fn not_yet(fact: &str, when: &str) -> ApiError {
-    ApiError::new(
-        Code::PluginLoading,
-        format!("{fact}; nothing was changed, try again when {when}"),
-    )
+    let text = format!("{fact}; nothing was changed, try again when {when}");
+    ApiError::new(Code::PluginLoading, text)
 }

@@ -16,6 +16,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
+use crate::queues::pending::settlement;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
 
@@ -71,13 +72,11 @@ impl Handle {
         mut amend: impl FnMut(&mut Put, &mut Unit) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
-            return Err(ApiError::new(
-                Code::UnitTooLarge,
-                format!(
-                    "the unit has {} puts of {MAX_UNIT_PUTS}; split it",
-                    puts.len()
-                ),
-            ));
+            let text = format!(
+                "the unit has {} puts of {MAX_UNIT_PUTS}; split it",
+                puts.len()
+            );
+            return Err(ApiError::new(Code::UnitTooLarge, text));
         }
         if self.shared.phase() == Phase::Cancelling {
             return Err(super::stopping());
@@ -252,17 +251,12 @@ impl Handle {
             let found = self.shared.store.find(&route.queue.name, id)?;
             let is_meant =
                 |it: &Browsed| envelope::target(&it.message.header).as_ref() == route.remote();
-            return self
-                .shared
-                .to_wall(found.filter(is_meant))
-                .ok_or_else(|| unknown_message(queue, id));
+            let found = self.shared.to_wall(found.filter(is_meant));
+            return found.ok_or_else(|| unknown_message(queue, id));
         }
         self.queue_state(queue)?;
-        self.shared
-            .store
-            .find(queue, id)?
-            .map(|found| self.shared.to_wall(found))
-            .ok_or_else(|| unknown_message(queue, id))
+        let found = self.shared.to_wall(self.shared.store.find(queue, id)?);
+        found.ok_or_else(|| unknown_message(queue, id))
     }
 
     /// Reads a part of a body.
@@ -289,8 +283,7 @@ impl Handle {
     /// # Errors
     /// `unknown-message`, or `message-in-use` while a task or consumer has it.
     pub async fn remove(&self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
-        self.settle_one(queue, id, |_| Ok(Disposition::Remove))
-            .await
+        self.settle_one(queue, id, |_| Disposition::Remove).await
     }
 
     /// Frees a parked message, or one that waits: it may be taken at once.
@@ -298,29 +291,24 @@ impl Handle {
     /// # Errors
     /// `unknown-message`, or `message-in-use` while a task or consumer has it.
     pub async fn release(&self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
-        self.settle_one(queue, id, |browsed| {
-            Ok(Disposition::Requeue(browsed.message.attempts))
-        })
-        .await
+        let requeue = |browsed: &Browsed| Disposition::Requeue(browsed.message.attempts);
+        self.settle_one(queue, id, requeue).await
     }
 
-    pub(super) async fn settle_one(
+    async fn settle_one(
         &self,
         queue: &QueueName,
         id: MessageId,
-        decide: impl FnOnce(&Browsed) -> Result<Disposition, ApiError>,
+        decide: impl FnOnce(&Browsed) -> Disposition,
     ) -> Result<(), ApiError> {
         self.queue_state(queue)?;
         let browsed = self.message(queue, id)?;
-        if matches!(
-            browsed.state,
-            MessageState::InUnit | MessageState::Leased(_)
-        ) {
+        if is_in_flight(browsed.state) {
             return Err(in_use(queue, id));
         }
-        let disposition = decide(&browsed)?;
-        let owner = self.shared.new_owner();
-        let Some(message) = self.shared.store.take_any(owner, queue, id)? else {
+        let disposition = decide(&browsed);
+        let mut held = ClaimedMessages::new(self);
+        let Some(message) = self.shared.store.take_any(held.owner, queue, id)? else {
             return Err(in_use(queue, id));
         };
         let sequence = message.header.id.sequence;
@@ -329,16 +317,8 @@ impl Handle {
             sequence,
             disposition: disposition.clone(),
         };
-        let unit = Unit {
-            owner: Some(owner),
-            settles: vec![settle],
-            ..Unit::default()
-        };
-        let held = ClaimedMessages {
-            handle: self,
-            owner,
-            places: vec![(queue.clone(), sequence)],
-        };
+        let unit = settlement(held.owner, vec![settle]);
+        held.places.push((queue.clone(), sequence));
         self.shared.check_no_move(queue)?;
         self.shared.store.commit(unit).await?;
         held.settled();
@@ -388,7 +368,16 @@ pub(super) struct ClaimedMessages<'a> {
     pub(super) places: Vec<(QueueName, oncue_core::message::Sequence)>,
 }
 
-impl ClaimedMessages<'_> {
+impl<'a> ClaimedMessages<'a> {
+    /// Returns an empty claim with a new owner.
+    pub(super) fn new(handle: &'a Handle) -> Self {
+        Self {
+            handle,
+            owner: handle.shared.new_owner(),
+            places: Vec::new(),
+        }
+    }
+
     /// They are settled: nothing to give back.
     pub(super) fn settled(mut self) {
         self.places.clear();
@@ -411,38 +400,37 @@ pub(super) fn check_takes(
     size: u64,
 ) -> Result<(), ApiError> {
     if !attributes.put {
-        return Err(ApiError::new(
-            Code::PutDisabled,
-            format!(
-                "put is disabled for queue \"{}\"; enable it",
-                route.queue.name
-            ),
-        ));
+        let text = format!(
+            "put is disabled for queue \"{}\"; enable it",
+            route.queue.name
+        );
+        return Err(ApiError::new(Code::PutDisabled, text));
     }
     if size > attributes.max_message_length {
-        return Err(ApiError::new(
-            Code::TooLarge,
-            format!(
-                "the body has {size} bytes, queue \"{}\" takes {}; raise \
+        let text = format!(
+            "the body has {size} bytes, queue \"{}\" takes {}; raise \
                  max-message-length",
-                route.limited_by(),
-                attributes.max_message_length
-            ),
-        ));
+            route.limited_by(),
+            attributes.max_message_length
+        );
+        return Err(ApiError::new(Code::TooLarge, text));
     }
     Ok(())
 }
 
 fn unknown_message(queue: &QueueName, id: MessageId) -> ApiError {
-    ApiError::new(
-        Code::UnknownMessage,
-        format!("message {id} is not on queue \"{queue}\"; it was settled, moved, or never there"),
-    )
+    let text =
+        format!("message {id} is not on queue \"{queue}\"; it was settled, moved, or never there");
+    ApiError::new(Code::UnknownMessage, text)
 }
 
 pub(super) fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
-    ApiError::new(
-        Code::MessageInUse,
-        format!("message {id} of queue \"{queue}\" is in a task's or a consumer's hand; try later"),
-    )
+    let text =
+        format!("message {id} of queue \"{queue}\" is in a task's or a consumer's hand; try later");
+    ApiError::new(Code::MessageInUse, text)
+}
+
+/// Returns whether a task or a consumer has the message.
+pub(super) fn is_in_flight(state: MessageState) -> bool {
+    matches!(state, MessageState::InUnit | MessageState::Leased(_))
 }

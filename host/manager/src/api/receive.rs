@@ -53,6 +53,16 @@ struct Received {
     cleaning_cursor: Option<String>,
 }
 
+impl Received {
+    /// Returns whether `batch` is the next one for the store with this `origin`.
+    fn is_followed_by(&self, batch: &Batch, origin: u32) -> bool {
+        if canary("channel-repeat-committed") && batch.position == self.last {
+            return true;
+        }
+        batch.receiver == origin && batch.after == self.last
+    }
+}
+
 /// A unit that commits only while the sender's row is as it was read.
 fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     let read = StateRead {
@@ -60,8 +70,12 @@ fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
         key: sender.to_string(),
         revision,
     };
+    let mut reads = vec![read];
+    if canary("channel-copies-race") {
+        reads.clear();
+    }
     Unit {
-        reads: Vec::from_iter((!canary("channel-copies-race")).then_some(read)),
+        reads,
         refuse_when_busy: true,
         ..Unit::default()
     }
@@ -134,13 +148,9 @@ impl Handle {
     async fn try_receive(
         &self,
         rights: &SenderRights,
-        Transfer {
-            from,
-            to,
-            batch,
-            home,
-        }: &Transfer,
+        transfer: &Transfer,
     ) -> Result<Option<TransferAnswer>, ApiError> {
+        let (from, to) = (&transfer.from, &transfer.to);
         let (shared, store) = (&self.shared, self.shared.store.as_ref());
         if to.as_str() != shared.name {
             return Ok(Some(TransferAnswer::WrongManager(shared.name.clone())));
@@ -150,18 +160,15 @@ impl Handle {
         if from == to || both.is_some_and(|(bound, given)| bound != given) {
             return Ok(Some(TransferAnswer::NameTaken));
         }
-        if let Some(request) = home.clone() {
+        if let Some(request) = transfer.home.clone() {
             let answer = self.answer_home(rights, from, request).await?;
             return Ok(Some(TransferAnswer::Home(answer)));
         }
         let origin = store.next_id().origin;
-        let is_next = |batch: &&Batch| {
-            (batch.receiver == origin && batch.after == row.last)
-                || (batch.position == row.last && canary("channel-repeat-committed"))
-        };
+        let is_next = |batch: &&Batch| row.is_followed_by(batch, origin);
         let mut unit = unit_after(from, revision);
         let mut arrivals = Arrivals::new(shared, rights, from);
-        if let Some(batch) = batch.as_ref().filter(is_next) {
+        if let Some(batch) = transfer.batch.as_ref().filter(is_next) {
             row.overflowing.forget_drained(shared);
             row.cut_at = arrivals.add_all(batch, &mut row.overflowing)?;
             let first = batch.messages.first();
@@ -211,10 +218,8 @@ impl Handle {
             return Ok((row, Some(revision)));
         }
         let senders = self.senders()?;
-        let bound = senders
-            .iter()
-            .filter(|it| it.identity == rights.identity)
-            .count();
+        let own = senders.iter().filter(|it| it.identity == rights.identity);
+        let bound = own.count();
         if rights.identity.is_some() && bound >= NAMES_OF_ONE {
             let text = format!("{bound} queue managers send with this token; make another");
             return Err(ApiError::new(Code::TooManyDefinitions, text));

@@ -39,15 +39,9 @@ impl Handle {
         for (index, put) in puts.iter_mut().enumerate() {
             let of_queue = self.route(&put.queue)?.attributes.idempotency_window;
             let hidden = self.hidden_key(put, index, of_queue, request)?;
-            let window = if hidden.is_some() {
-                request.window
-            } else {
-                of_queue
-            };
-            if request
-                .in_doubt_for
-                .is_some_and(|age| age.saturating_add(MARGIN) >= window)
-            {
+            let window = hidden.as_ref().map_or(of_queue, |_| request.window);
+            let age = request.in_doubt_for;
+            if age.is_some_and(|age| age.saturating_add(MARGIN) >= window) {
                 let message = "an earlier try may have made the put, and its key is forgotten";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
@@ -92,10 +86,8 @@ impl Handle {
         let hidden = named(digest.iter().map(|byte| format!("{byte:02x}")).collect());
         let route = self.route(&put.queue)?;
         let is_known = |key: &str| {
-            let found =
-                self.shared
-                    .store
-                    .key(&route.queue.name, &route.key(key), self.shared.now());
+            let (store, now) = (&self.shared.store, self.shared.now());
+            let found = store.key(&route.queue.name, &route.key(key), now);
             found.map(|known| known.is_some())
         };
         // The window may have been turned on or off since the earlier try.

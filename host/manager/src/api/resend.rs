@@ -6,11 +6,10 @@ use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{Header, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
-use oncue_store::MessageState;
 
 use super::Handle;
 use super::import::IMPORTED_FROM;
-use super::messages::{ClaimedMessages, in_use};
+use super::messages::{ClaimedMessages, in_use, is_in_flight};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 
@@ -34,10 +33,8 @@ pub struct Edit {
 /// Where a copy goes by default: a dead letter's to where it failed, any other's to its own queue.
 #[must_use]
 pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a QueueName {
-    message
-        .dead_letter
-        .as_ref()
-        .map_or(queue, |record| &record.queue)
+    let record = message.dead_letter.as_ref();
+    record.map_or(queue, |record| &record.queue)
 }
 
 /// The fields of a copy. Its life begins anew, so expiry and delay are not inherited.
@@ -98,11 +95,7 @@ impl Handle {
         putter: Option<String>,
     ) -> Result<PutAnswer, ApiError> {
         let id = original.header.id;
-        let mut held = ClaimedMessages {
-            handle: self,
-            owner: self.shared.new_owner(),
-            places: Vec::new(),
-        };
+        let mut held = ClaimedMessages::new(self);
         let mut settle = None;
         if remove || original.dead_letter.is_some() {
             let taken = self.claim_original(&mut held, queue, id)?;
@@ -150,8 +143,7 @@ impl Handle {
         id: MessageId,
     ) -> Result<Message, ApiError> {
         self.shared.check_no_move(queue)?;
-        let state = self.message(queue, id)?.state;
-        if matches!(state, MessageState::InUnit | MessageState::Leased(_)) {
+        if is_in_flight(self.message(queue, id)?.state) {
             return Err(in_use(queue, id));
         }
         let taken = self.shared.store.take_any(held.owner, queue, id)?;

@@ -3,7 +3,7 @@
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
-use oncue_store::MessageState;
+use oncue_store::{Browsed, MessageState};
 
 use super::Handle;
 use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
@@ -42,14 +42,12 @@ impl Handle {
     async fn retry_pages(&self, queue: &QueueName, retried: &mut u64) -> Result<(), ApiError> {
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
-            let mut page = self.browse(queue, cursor, BULK_PAGE, false)?;
-            page.messages
-                .retain(|found| matches!(found.state, MessageState::Waiting(Wait::Retry, _)));
-            let ready: Vec<_> = page
-                .messages
-                .iter()
-                .map(|found| (found, Disposition::Requeue(found.message.attempts)))
-                .collect();
+            let page = self.browse(queue, cursor, BULK_PAGE, false)?;
+            let is_retry =
+                |it: &&Browsed| matches!(it.state, MessageState::Waiting(Wait::Retry, _));
+            let waiting = page.messages.iter().filter(is_retry);
+            let ready =
+                Vec::from_iter(waiting.map(|it| (it, Disposition::Requeue(it.message.attempts))));
             *retried += self.settle_page(queue, ready.into_iter()).await?;
             cursor = page.next;
             if cursor.is_none() {

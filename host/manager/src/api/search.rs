@@ -63,10 +63,8 @@ impl SearchPage {
     }
 
     fn is_large(&self) -> bool {
-        let sizes = self
-            .messages
-            .iter()
-            .map(|(it, _)| metadata_bytes(&it.message));
+        let messages = self.messages.iter();
+        let sizes = messages.map(|(it, _)| metadata_bytes(&it.message));
         sizes.sum::<u64>() >= MAX_LIST_METADATA
     }
 }
@@ -151,11 +149,7 @@ impl Handle {
                 .min(MAX_SCANNED - found.scanned);
             let page = self.browse(queue, found.next.clone(), wanted, search.ready_only)?;
             let count = page.messages.len();
-            let cost: u64 = page
-                .messages
-                .iter()
-                .map(|browsed| search.cost(browsed))
-                .sum();
+            let cost: u64 = page.messages.iter().map(|it| search.cost(it)).sum();
             if *bytes + cost > MAX_BYTES {
                 if found.scanned > 0 {
                     break;

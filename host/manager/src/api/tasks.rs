@@ -78,10 +78,7 @@ impl Handle {
                 found.insert(Reverse(record.id), record);
             }
         }
-        let mut before = filter
-            .before
-            .map_or(running.next, |id| id.min(running.next))
-            .0;
+        let mut before = filter.before.unwrap_or(running.next).min(running.next).0;
         // What memory no longer has: only failures were kept. They may lie between others.
         loop {
             let floor = found.keys().nth(max - 1).map(|Reverse(id)| id.0);
@@ -133,21 +130,13 @@ impl Handle {
         if let Some(record) = recent().or_else(|| running.find(|record| record.id == id)) {
             return Ok(record);
         }
-        let row = self
-            .shared
-            .store
-            .tasks(Some(id.0.saturating_add(1)), 1)?
-            .pop();
-        row.filter(|(found, _)| *found == id.0)
-            .and_then(|(_, row)| read(&row))
-            .ok_or_else(|| {
-                ApiError::new(
-                    Code::UnknownTask,
-                    format!(
-                        "task {id} is not known; take one that is listed, the oldest are dropped"
-                    ),
-                )
-            })
+        let mut rows = self.shared.store.tasks(Some(id.0.saturating_add(1)), 1)?;
+        let row = rows.pop_if(|(found, _)| *found == id.0);
+        row.and_then(|(_, row)| read(&row)).ok_or_else(|| {
+            let text =
+                format!("task {id} is not known; take one that is listed, the oldest are dropped");
+            ApiError::new(Code::UnknownTask, text)
+        })
     }
 }
 

@@ -38,10 +38,8 @@ pub(crate) fn read_row<T: DeserializeOwned>(
         return Ok(None);
     };
     let unreadable = |error| StoreError::Corrupt(format!("\"{namespace}/{name}\": {error}"));
-    Ok(Some((
-        serde_json::from_slice(&bytes).map_err(unreadable)?,
-        revision,
-    )))
+    let row = serde_json::from_slice(&bytes).map_err(unreadable)?;
+    Ok(Some((row, revision)))
 }
 
 pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> StateWrite {
@@ -173,11 +171,10 @@ impl Channel {
         let progress = row.map(|(progress, _)| progress).unwrap_or_default();
         let (owner, first_id) = (shared.new_owner(), shared.store.next_id());
         let mut held = Vec::new();
-        let batch = progress
-            .in_doubt
-            .iter()
-            .filter(|_| !canary("channel-forgets-in-doubt"));
-        for id in batch.flat_map(|batch| &batch.members) {
+        for id in progress.in_doubt.iter().flat_map(|batch| &batch.members) {
+            if canary("channel-forgets-in-doubt") {
+                break;
+            }
             // A non-persistent one has ended with the last run, and the batch goes without it.
             held.extend(shared.store.take_any(owner, &queue, *id)?);
         }
@@ -224,10 +221,8 @@ impl Channel {
             }
             (None, Some(outage)) => {
                 let text = format!("channel \"{name}\" is retrying: {}", outage.why);
-                (
-                    Some(HoldReason::ChannelRetrying(text)),
-                    Some(outage.next_try),
-                )
+                let hold = HoldReason::ChannelRetrying(text);
+                (Some(hold), Some(outage.next_try))
             }
             (None, None) => (None, None),
         };
@@ -241,20 +236,16 @@ impl Channel {
 
     pub(crate) fn view(&self, shared: &ManagerState) -> ChannelView {
         let oldest = shared.store.oldest(&self.queue, 0);
-        let depth = shared
-            .queue_state(&self.queue)
-            .map_or(0, |queue| queue.depth());
+        let depth = shared.depth(&self.queue);
         let status = self.status.lock();
         let (facts, stop) = (self.facts_of(&status), status.progress.stop.as_ref());
         let since = stop
             .map(|stop| stop.since)
             .or(status.outage.as_ref().map(|it| it.since));
-        let unused = (self.name.as_str() == shared.name).then(|| {
-            format!(
-                "it is not used: this queue manager is \"{}\" itself",
-                self.name
-            )
-        });
+        let own = &shared.name;
+        let unused = (self.name.as_str() == own)
+            .then(|| format!("it is not used: this queue manager is \"{own}\" itself"));
+        let hold = facts.hold.map(|hold| hold.to_string());
         let is_held = (depth > 0 && !status.may_send)
             .then(|| format!("its queue is held; see \"oncue explain {}\"", self.queue));
         let names = CHANNEL_ATTRIBUTES.iter().map(|attribute| attribute.name);
@@ -262,11 +253,7 @@ impl Channel {
             name: self.name.clone(),
             state: status.word(),
             cause: stop.map(|stop| stop.cause),
-            detail: facts
-                .hold
-                .map(|hold| hold.to_string())
-                .or(unused)
-                .or(is_held),
+            detail: hold.or(unused).or(is_held),
             since: shared.to_wall(since),
             next_try: shared.to_wall(facts.until),
             transmission_queue: self.queue.clone(),

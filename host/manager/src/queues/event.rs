@@ -18,8 +18,8 @@ use oncue_core::time::Timestamp;
 use oncue_store::StopReason;
 use parking_lot::{Condvar, Mutex};
 
-use super::QueueState;
 use super::pending::Pending;
+use super::state::QueueState;
 use crate::contract::command::{Answer, Command};
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;

@@ -71,10 +71,8 @@ impl FailingQueues {
         });
         for group in groups {
             let holders = origins.entry(group.last.queue.clone()).or_default();
-            let sum = holders
-                .remove(holder)
-                .into_iter()
-                .fold(group, FailuresView::and);
+            let earlier = holders.remove(holder).into_iter();
+            let sum = earlier.fold(group, FailuresView::and);
             holders.insert(holder.clone(), sum);
         }
     }
@@ -88,10 +86,7 @@ impl FailingQueues {
 
     /// Failed attempts of a queue since the host started.
     pub(crate) fn total(&self, queue: &QueueName) -> u64 {
-        self.attempts
-            .lock()
-            .get(queue)
-            .map_or(0, |known| known.total)
+        self.attempts.lock().get(queue).map_or(0, |it| it.total)
     }
 }
 

@@ -203,7 +203,7 @@ impl ManagerState {
         let Some(channel) = self.channels.get(home) else {
             return self.no_channel(home);
         };
-        let depth = self.queue_state(&channel.queue).map_or(0, |it| it.depth());
+        let depth = self.depth(&channel.queue);
         let state = channel.status.lock().word();
         format!(
             "the channel there is {state}, with {} waiting",

@@ -187,38 +187,24 @@ impl ManagerState {
     /// Everything, around a store. The caller attaches it as the store's sink.
     #[must_use]
     pub(crate) fn new(parts: StateParts) -> Arc<Self> {
-        let StateParts {
-            store,
-            member,
-            clock,
-            random,
-            name,
-            in_flight,
-            channels,
-            record_bytes,
-            tracer,
-            probe,
-            workers,
-            begins_in,
-        } = parts;
         Arc::new(Self {
-            store,
-            tenure: member.map(tenure::Tenure::new),
-            clock,
+            store: parts.store,
+            tenure: parts.member.map(tenure::Tenure::new),
+            clock: parts.clock,
             time: SteadyTime::default(),
-            name,
+            name: parts.name,
             inbox: Arc::new(Inbox::default()),
-            records: Records::new(record_bytes),
+            records: Records::new(parts.record_bytes),
             failures: Failures::default(),
-            in_flight,
+            in_flight: parts.in_flight,
             failing: failing::FailingQueues::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
             events: broadcast::channel(EVENT_BACKLOG).0,
             starved: AtomicBool::new(false),
-            workers: AtomicUsize::new(workers),
-            begins_in,
+            workers: AtomicUsize::new(parts.workers),
+            begins_in: parts.begins_in,
             running: AtomicUsize::new(0),
             about_to_poll: AtomicUsize::new(0),
             borrowed_bytes: AtomicU64::new(0),
@@ -227,15 +213,15 @@ impl ManagerState {
             backups: backups::Backups::default(),
             plugin_pins: plugin_pins::PluginPins::default(),
             homes: homes::Homes::default(),
-            channels,
+            channels: parts.channels,
             number: recent::number(),
             queues: RwLock::default(),
             // Two managers over one store must never name the same owner.
-            owners: AtomicU64::new(u64::from(random.fork().u32(..)) << 32 | 1),
-            random,
+            owners: AtomicU64::new(u64::from(parts.random.fork().u32(..)) << 32 | 1),
+            random: parts.random,
             alone: Mutex::new(HashMap::new()),
-            tracer,
-            probe,
+            tracer: parts.tracer,
+            probe: parts.probe,
         })
     }
 
@@ -248,6 +234,17 @@ impl ManagerState {
     #[must_use]
     pub fn queue_state(&self, queue: &QueueName) -> Option<Arc<QueueState>> {
         self.queues.read().get(queue).cloned()
+    }
+
+    /// Returns a queue's depth, or 0 if the queue is not defined.
+    pub(crate) fn depth(&self, queue: &QueueName) -> u64 {
+        self.queue_state(queue).map_or(0, |state| state.depth())
+    }
+
+    /// Returns a queue's backout queue.
+    pub(crate) fn backout_queue(&self, queue: &QueueName) -> Option<QueueName> {
+        let attributes = self.queue_state(queue)?.attributes.load();
+        attributes.backout_queue.clone()
     }
 
     /// Looks at the state of a queue, if it is defined: one that this thread has just looked at,
@@ -269,9 +266,8 @@ impl ManagerState {
 
     /// Adds a queue state; before the queue's first message can be committed.
     pub fn add_queue_state(&self, queue_state: Arc<QueueState>) {
-        self.queues
-            .write()
-            .insert(queue_state.name.clone(), queue_state);
+        let name = queue_state.name.clone();
+        self.queues.write().insert(name, queue_state);
     }
 
     /// Removes the state of a deleted queue. Gets that wait on it learn that it is gone.
@@ -298,12 +294,6 @@ impl ManagerState {
             .map(QueueName::as_str);
         let meant = nearest(queue.as_str(), names).and_then(|it| QueueName::new(it).ok());
         ApiError::misspelled_queue(queue, meant)
-    }
-
-    /// Names of all defined queues.
-    #[must_use]
-    pub fn queue_names(&self) -> Vec<QueueName> {
-        self.queues.read().keys().cloned().collect()
     }
 
     /// Puts a queue on the dirty list, once, and asks for a turn.
@@ -398,16 +388,10 @@ impl ManagerState {
 
     /// Moves the host towards its end; never back.
     pub fn enter(&self, phase: Phase) {
-        let value = match phase {
-            Phase::Running => 0,
-            Phase::HandingOver => 1,
-            Phase::Draining => 2,
-            Phase::Cancelling => 3,
-        };
         if phase != Phase::Running {
             self.in_flight.excuse_all();
         }
-        self.stopping.fetch_max(value, Ordering::SeqCst);
+        self.stopping.fetch_max(phase as u8, Ordering::SeqCst);
         self.stop.notify_waiters();
     }
 
@@ -489,23 +473,19 @@ struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueState>);
 
 impl WakeTarget for ToLoop<'_> {
     fn note_time(&self) {
-        let Self(shared, queue_state) = self;
-        if queue_state.moving.marked.load(Ordering::Relaxed) == 0 {
+        let (shared, moving) = (self.0, &self.1.moving);
+        if moving.marked.load(Ordering::Relaxed) == 0 {
             // First the one that is read first: a mark that is seen is whole.
             let micros = shared.micros();
-            queue_state
-                .moving
-                .marked_micros
-                .store(micros, Ordering::Relaxed);
-            queue_state
-                .moving
-                .marked
-                .store(shared.now().0, Ordering::Relaxed);
+            moving.marked_micros.store(micros, Ordering::Relaxed);
+            moving.marked.store(shared.now().0, Ordering::Relaxed);
         }
     }
 
-    fn list(&self, wake: bool) {
-        let wake = wake && !canary("arrival-wakes-no-loop");
+    fn list(&self, mut wake: bool) {
+        if canary("arrival-wakes-no-loop") {
+            wake = false;
+        }
         self.0.inbox.ready(Arc::clone(self.1), wake);
     }
 

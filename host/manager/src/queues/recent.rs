@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::names::QueueName;
 
-use super::QueueState;
+use super::state::QueueState;
 
 /// Queue states that a thread keeps.
 const KEPT: usize = 2;

@@ -1,7 +1,7 @@
-//! Alarms as messages, for the queues with `receives-alarms`.
+//! Delivers alarms as messages to the queues with `receives-alarms`.
 //!
-//! What such a message could itself cause is not sent: the alarms of a receiving queue, of its
-//! backout queue and of its target. Longer ways round are damped by the [`Outbox`].
+//! An alarm that such a message could itself cause is not sent: the alarms of a receiving queue, of
+//! its backout queue and of its target. The [`Outbox`] damps longer feedback loops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

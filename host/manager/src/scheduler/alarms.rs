@@ -1,9 +1,8 @@
-//! Alarms on the loop: who is asked when, the list of those that are raised, and who is told.
+//! The list of raised alarms. [`oncue_core::alarm`] defines the alarms themselves.
 //!
-//! What an alarm is, core says ([`oncue_core::alarm`]). A queue is asked when its counts change in
-//! a way that may matter, and by the sweep. Every alarm is computed from what is there; only when
-//! it was raised is kept over a restart. Each is reported once: as an event, in the log, in the
-//! counts, and to the queues that receive alarms.
+//! Every alarm is computed from the current state, and only the time at which it was raised
+//! survives a restart. Each change is reported once: as an event, in the log, in the metrics, and
+//! to the queues that receive alarms.
 
 use std::collections::BTreeMap;
 
@@ -53,8 +52,8 @@ struct Listed {
     detail: String,
 }
 
-/// The list of raised alarms. Whether a queue's is raised, its watch says; of plugins and the host
-/// the list itself, so those are listed whatever the bound.
+/// The raised alarms. A queue's own watch records whether its alarms are raised, so those may be
+/// left out when the list is full. For other subjects this list is the only record.
 #[derive(Default)]
 pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,

@@ -196,8 +196,8 @@ impl Catalog {
     }
 }
 
-/// A chain of backout queues that comes back to the queue where it began. `next` answers the
-/// backout queue of a queue.
+/// Returns a fault if a chain of backout queues leads back to `name`. `next` returns a queue's
+/// backout queue.
 pub(crate) fn find_cycle(
     name: &QueueName,
     next: impl Fn(&QueueName) -> Option<QueueName>,
@@ -220,7 +220,7 @@ pub(crate) fn find_cycle(
     None
 }
 
-/// A manifest's patch for a queue, with the binding that the manifest means.
+/// Returns a manifest's patch for a queue, bound to the manifest's process.
 pub(super) fn bound(patch: &QueuePatch, process: &ProcessName) -> QueuePatch {
     let binding = Raw::Table(vec![("process".to_owned(), Raw::Text(process.to_string()))]);
     let mut binding = QueuePatch::parse(&binding).expect("a process name is a valid binding");

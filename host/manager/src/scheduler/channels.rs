@@ -1,5 +1,5 @@
-//! Channels on the loop: their queue's trigger starts them, operators' actions are carried out,
-//! and their state is explained and alarmed. The work itself is [`crate::tasks::channel`].
+//! Starts, explains and monitors channels, and runs operators' actions on them. The sending itself
+//! is in [`crate::tasks::channel`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'
     facts
 }
 
-/// What only the loop knows of channels.
+/// The channels by transmission queue, and the operators' actions on them.
 #[derive(Default)]
 pub(crate) struct ChannelTable {
     pub(super) by_queue: BTreeMap<QueueName, Arc<Channel>>,

@@ -1,7 +1,7 @@
-//! What the loop notes now and then for its next start, beside definitions.
+//! The checkpoint, which stores the current time and the raised alarms for the next start.
 //!
-//! Written at the start, at a step of the clock, at the end, and once a minute: by so much at most
-//! a wait is longer after a power cut and a boot without a clock.
+//! It is written at startup, after a clock step, at shutdown and once a minute. After a power cut
+//! and a boot without a clock, a delay is therefore at most a minute too long.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;

@@ -1,4 +1,4 @@
-//! What the loop does when the wall clock was set: the log, the alarm, schedules, the checkpoint.
+//! The alarm that reports a step of the wall clock.
 
 use std::fmt;
 

@@ -35,6 +35,7 @@ type Origins = BTreeMap<QueueName, u64>;
 /// A holder's depth and removals. Its contents change only together with these.
 type Version = (u64, u64);
 
+/// Counts dead letters by their origin, and raises an alarm for each origin.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.

@@ -1,7 +1,6 @@
-//! Many definitions in one order: each is given exactly the operator's layer that is asked for, all
-//! of them or none, in one durable write.
+//! Applies a set of definitions atomically, giving each exactly the requested operator's layer.
 //!
-//! What is looked at first and what is then done are one plan, so a look tells what would be done.
+//! A dry run and the real run compute the same plan, so the dry run shows what would change.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +25,7 @@ use super::staged::{Staged, at_once};
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 
-/// What an order comes to: definitions that change, and how.
+/// The definitions that a set would change, and the changes.
 #[derive(Default)]
 struct Plan {
     processes: Vec<(ProcessName, ProcessDefinition)>,
@@ -36,7 +35,7 @@ struct Plan {
 }
 
 impl Manager {
-    /// Looks what the order comes to, and does it if that is what is `agreed` to.
+    /// Plans a set of definitions, and stages the plan if its changes are the `agreed` ones.
     pub(super) fn apply(
         &mut self,
         set: DefinitionSet,

@@ -1,5 +1,5 @@
-//! What time alone changes: delays, retries and deferrals that are over, leases that ended,
-//! messages that expired. All of it is applied before the rule is asked.
+//! Changes that only the passing of time causes: the end of delays, retries, deferrals and leases,
+//! and expiry. They are applied before the trigger rule is evaluated.
 
 use oncue_core::backout::{self, Trouble};
 use oncue_core::canary::canary;

@@ -1,9 +1,8 @@
-//! The loop: one turn takes all that has happened, asks the rule for every queue that it may
-//! concern, and says when it wants the next turn.
+//! The loop. A turn handles all pending events, evaluates the trigger rule of every affected queue,
+//! and returns when the next turn is due.
 //!
-//! A turn never waits for the disk. A test calls
-//! [`Manager::turn`] by hand with a manual clock; [`crate::queue_manager`] calls it on a thread of
-//! its own.
+//! A turn never waits for the disk. Tests call [`Manager::turn`] with a manual clock, and
+//! [`crate::queue_manager`] calls it on its own thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +15,7 @@ use oncue_core::time::{Millis, Timestamp};
 use super::channels::ChannelTable;
 use super::checkpoint::Checkpoints;
 use super::clock_steps::check_clock_alarm;
+use super::commands::CommandQueue;
 use super::context::Context;
 use super::dead_letter_alarms::DeadLetterAlarms;
 use super::due::DueMessages;
@@ -23,7 +23,6 @@ use super::homes::HomeTable;
 use super::homes::strays::relay_strays;
 use super::machines::Machines;
 use super::notes::Notes;
-use super::orders::Orders;
 use super::progress_alarms::Stalls;
 use super::retention::RecordRetention;
 use super::schedules::Schedules;
@@ -57,7 +56,7 @@ pub struct Manager {
     pub(crate) store_state: StoreState,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) retention: RecordRetention,
-    pub(crate) orders: Orders,
+    pub(crate) commands: CommandQueue,
     pub(crate) stats: Stats,
     pub(crate) random: fastrand::Rng,
 }
@@ -95,7 +94,7 @@ impl Manager {
         for event in events.drain(..) {
             self.handle(event, now, &mut begun);
         }
-        self.advance_orders(now);
+        self.advance_commands(now);
         // After the events: queues that wait for capacity which a task's end has freed stand in
         // line before a queue that has just been served.
         for queue_state in dirty.drain(..) {
@@ -122,7 +121,7 @@ impl Manager {
         if self.cx.catalog.host.draining {
             self.machines.end_requests(&self.cx);
         }
-        if self.cx.tasks.running.is_empty() && self.orders.is_idle() {
+        if self.cx.tasks.running.is_empty() && self.commands.is_idle() {
             for answer in self.cx.tasks.idle_waiters.drain(..) {
                 // Whoever asked may have gone.
                 let _ = answer.send(());
@@ -298,7 +297,7 @@ impl Manager {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let Context { commits, tasks, .. } = &self.cx;
-        commits.pending.is_empty() && self.orders.is_idle() && tasks.running.is_empty()
+        commits.pending.is_empty() && self.commands.is_idle() && tasks.running.is_empty()
     }
 
     /// Sweeps the queues of the slice that is due. Returns true when the round is complete.
@@ -348,7 +347,7 @@ impl Manager {
             queue_state.rest();
         } else if entry.attributes.home_elsewhere(&self.shared.name).is_some() {
             // A command may be writing the first part of a move, which is not a stray.
-            if self.orders.is_idle() {
+            if self.commands.is_idle() {
                 relay_strays(&mut self.cx, &queue_state.name);
             }
         } else if entry.counts.parked > 0 && self.shared.check_no_move(&entry.name).is_ok() {

@@ -11,8 +11,7 @@ use oncue_core::trigger::Trace;
 use crate::queues::Moment;
 use crate::queues::event::Timer;
 
-/// What the loop remembers of a queue beside its entry in the queue table, for people. There is
-/// none for a queue of which nothing was ever heard.
+/// What the loop remembers about one queue, mostly for `explain` and traces.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Note {
     /// Steps of the last trigger that got past step 14.

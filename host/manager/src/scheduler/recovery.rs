@@ -1,5 +1,4 @@
-//! The start: what stood in the store becomes the loop's state, and what was in flight at an
-//! unclean end becomes suspect.
+//! Rebuilds the loop's state from the store at startup.
 
 use std::collections::HashMap;
 use std::sync::Arc;

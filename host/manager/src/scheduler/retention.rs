@@ -1,7 +1,7 @@
-//! How long task records are kept: by bytes and by age, in memory and in the store.
+//! Limits task records by size and by age, in memory and in the store.
 //!
-//! Too many bytes are dropped with each failed task's record. What is too old is looked for now and
-//! then, by halves over the ids, which grow with time; some of it is dropped at a time.
+//! The size limit is applied whenever a failed task's record is written. Old records are found
+//! periodically by a binary search over the ids, which grow with time, and are dropped in batches.
 
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{KeepTasks, Unit};

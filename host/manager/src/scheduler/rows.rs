@@ -67,13 +67,11 @@ pub(crate) fn read<T: serde::de::DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
-        ApiError::new(
-            Code::StoreCorrupt,
-            format!(
-                "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was \
+        let text = format!(
+            "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was \
                  written by a newer version, or is damaged; start with that version"
-            ),
-        )
+        );
+        ApiError::new(Code::StoreCorrupt, text)
     })
 }
 

@@ -64,7 +64,7 @@ struct ScheduleEntry {
     look: Option<Timestamp>,
 }
 
-/// Every schedule, and when the next one is looked at.
+/// Every schedule, ordered by when it must be checked next.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
     entries: BTreeMap<QueueName, ScheduleEntry>,

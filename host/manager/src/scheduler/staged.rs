@@ -1,4 +1,4 @@
-//! An order that is checked and not yet durable: its rows, and what follows their write.
+//! A validated command that is not durable yet: its unit of work, and the steps after the commit.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ pub(super) fn at_once<T: Send + 'static>(value: T) -> Staged<T> {
     Staged::nothing().then(|_, _| Ok(value))
 }
 
-/// Has the order's result answered, a refusal at once. That nobody waits any more is no error.
+/// Sends a command's result to its caller when it completes, or a refusal at once.
 pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
     staged: Result<Staged<T>, E>,
     answer: Answer<Result<T, E>>,

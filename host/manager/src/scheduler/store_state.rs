@@ -1,4 +1,4 @@
-//! Whether the store writes, and what the loop does and says when it does not.
+//! Tracks whether the store accepts writes, and reports when that changes.
 
 use std::sync::atomic::Ordering;
 
@@ -14,11 +14,12 @@ use super::host_alarms::HostAlarms;
 use crate::contract::status::{ConditionView, HostEvent, store_word};
 use crate::queues::ManagerState;
 
+/// Whether the store accepts writes.
 #[derive(Default)]
 pub(crate) struct StoreState {
-    /// What the store said last.
+    /// The state that the store last reported.
     pub(super) told: Option<StopReason>,
-    /// What the loop goes by: that, or a lapse of the lease that the store has not noticed.
+    /// The effective state, which includes a lapse of the lease that the store has not noticed.
     pub(super) stopped: Option<StopReason>,
     pub(super) host_alarms: HostAlarms,
 }

@@ -1,8 +1,8 @@
-//! Queues that wait their turn after an unclean end.
+//! Suspects, which are messages that were in flight when the host crashed.
 //!
-//! Suspects run one at a time on a host, so that a second crash names its cause, and nothing
-//! overtakes them. A task whose queue begins with a suspect finds nothing while another is in
-//! flight, and its queue backs off. Here that back-off is ended as soon as the way is free.
+//! Suspects run one at a time, so that a second crash identifies its cause, and no message
+//! overtakes them. A queue that begins with a suspect backs off while another suspect is in flight.
+//! This module ends that back-off as soon as the other suspect is settled.
 
 use std::collections::BTreeSet;
 

@@ -28,7 +28,7 @@ const SLICE_QUEUES: usize = 1000;
 /// Least time between two slices, in milliseconds.
 const SLICE_GAP: Millis = 10;
 
-/// Where the sweep is.
+/// The sweep's progress through the queues.
 pub(crate) struct Sweep {
     /// How long it takes to look at every queue, milliseconds.
     pub(crate) period: Millis,

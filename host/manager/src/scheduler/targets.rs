@@ -1,7 +1,6 @@
-//! Targets on the loop: which there are, whose turn it is, their alarm and their views.
+//! Tracks targets, the queues that wait for them, and their alarms.
 //!
-//! A target exists while a queue names it. The rules are [`oncue_core::target`]; a running task's
-//! side is [`crate::tasks::target`].
+//! A target exists while a queue names it. The rules are in [`oncue_core::target`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

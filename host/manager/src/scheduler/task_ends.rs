@@ -1,5 +1,4 @@
-//! Step 68: a task has ended. Its grant goes back, the rule hears of it, its record is kept, and
-//! who watches is told.
+//! Step 68: returns an ended task's resources, updates its queue's gate, and keeps its record.
 
 use oncue_core::canary::canary;
 use oncue_core::outcome::Outcome;

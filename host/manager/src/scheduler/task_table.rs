@@ -23,7 +23,7 @@ pub(crate) enum Place {
     Worker(SeatId),
 }
 
-/// A task in process.
+/// A running task.
 #[derive(Debug)]
 pub(crate) struct ActiveTask {
     pub(crate) queue: QueueName,

@@ -1,5 +1,5 @@
-//! Steps 10 to 66 for one queue: the shell around core's `trigger::run`. It gives the facts,
-//! makes the session, has the task started, and writes down what must be durable.
+//! Steps 10 to 66 for one queue. This module supplies the inputs of core's `trigger::run`, creates
+//! the session, starts the task and stores what must be durable.
 
 use std::sync::Arc;
 

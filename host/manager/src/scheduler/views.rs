@@ -1,4 +1,4 @@
-//! Answers to questions: the loop's state as plain views. Also where a person's `explain` is made.
+//! Answers queries with views of the loop's state, including `explain`.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ use crate::contract::status::{
 use crate::queues::{ManagerState, Phase};
 
 impl Manager {
-    /// Answers a question. An answer that nobody waits for any more is no error.
+    /// Answers a query.
     pub(super) fn answer(&mut self, question: Command, now: Timestamp) {
         let (cx, machines) = (&self.cx, &self.machines);
         let catalog = &cx.catalog;
@@ -70,12 +70,12 @@ impl Manager {
                 reply(answer, machines.worker_component(catalog, &rights, &digest))
             }
             Command::UntilIdle(answer) => self.cx.tasks.idle_waiters.push(answer),
-            // Orders are done in `definitions`.
+            // The other commands go through the command queue.
             _ => {}
         }
     }
 
-    /// A queue for people.
+    /// Returns the view of a queue.
     pub(super) fn queue_view(
         &self,
         name: &QueueName,

@@ -1,4 +1,4 @@
-//! Channels are made, altered and deleted, each in one write with its transmission queue.
+//! Defines, alters and deletes channels, each in one write with its transmission queue.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const MAX_ACTIONS: usize = 1_000;
 type PlannedQueue = (QueueName, QueueDefinition);
 
 impl Manager {
-    pub(crate) fn channel_order(
+    pub(crate) fn channel_command(
         &mut self,
         name: ManagerName,
         order: ChannelOrder,

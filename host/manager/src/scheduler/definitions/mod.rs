@@ -1,5 +1,5 @@
-//! What each order of an operator writes and puts in force: definitions (`queues`, `processes`),
-//! pauses, trigger control. [`super::orders`] carries them out.
+//! Stages the commands that change definitions, pauses and trigger control. [`super::commands`]
+//! runs them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Process definitions are made, altered and deleted, and the queues bound to them hear of it.
+//! Defines, alters and deletes processes, and reschedules the queues that are bound to them.
 
 use oncue_core::definition::{Patch as _, ProcessDefinition, ProcessPatch, dropped_parts};
 use oncue_core::names::ProcessName;
@@ -71,8 +71,8 @@ impl Manager {
         self.cx.clear_holds_of(name);
     }
 
-    /// Looks up every process definition's component anew. The queues of those that changed are
-    /// asked afresh; all others keep their holds, back-offs and alarms.
+    /// Looks up every process's component again, and reschedules the queues of those that changed.
+    /// Other queues keep their holds, back-offs and alarms.
     pub(crate) fn refresh_components(&mut self) {
         let changed = self.cx.catalog.resolve_components(self.cx.ran);
         self.machines.processes_changed(&self.cx.catalog);

@@ -1,4 +1,4 @@
-//! Queues are made, altered and deleted: checked, made durable, then in force.
+//! Defines, alters and deletes queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Manager {
 
     /// Takes the next order if it makes a queue that cannot depend on those gathered.
     fn next_new_queue(&mut self, gathered: &BTreeMap<QueueName, DefineAnswer>) -> Option<Command> {
-        let Command::DefineQueue(name, patch, _) = self.orders.waiting.front()? else {
+        let Command::DefineQueue(name, patch, _) = self.commands.waiting.front()? else {
             return None;
         };
         let definition = new_definition(&self.cx.catalog, name, patch);
@@ -87,7 +87,7 @@ impl Manager {
             && !gathered.contains_key(name)
             && definition.overlay.backout_queue.is_none()
             && definition.base.backout_queue.is_none();
-        self.orders.waiting.pop_front_if(|_| joins)
+        self.commands.waiting.pop_front_if(|_| joins)
     }
 
     /// Puts new, durable queues into effect.
@@ -165,7 +165,7 @@ impl Manager {
         self.check_alarms(name, now);
     }
 
-    /// The queue table has changed: the queue joins or leaves a target and the receivers of alarms.
+    /// Notifies the features that track queues, after a queue was defined, altered or deleted.
     pub(crate) fn update_memberships(&mut self, queue: &QueueName, now: Timestamp) {
         self.machines.bindings_changed(&self.cx.catalog);
         self.targets.update_queue(&mut self.cx, queue, now);
@@ -191,13 +191,11 @@ impl Manager {
         }
         self.shared.check_no_move(name)?;
         if entry.gate.running() > 0 {
-            return Err(ApiError::new(
-                Code::QueueInUse,
-                format!(
-                    "queue \"{name}\" has {} in process; pause it and wait for the end",
-                    number_of(u64::from(entry.gate.running()), "task")
-                ),
-            ));
+            let text = format!(
+                "queue \"{name}\" has {} in process; pause it and wait for the end",
+                number_of(u64::from(entry.gate.running()), "task")
+            );
+            return Err(ApiError::new(Code::QueueInUse, text));
         }
         Ok(self.stage_deletion(queue, now))
     }
@@ -300,8 +298,7 @@ fn check_queue(
 }
 
 fn reserved(name: &QueueName) -> ApiError {
-    ApiError::new(
-        Code::ReservedName,
-        format!("queue \"{name}\" is the queue manager's own; choose a name without \"oncue.\""),
-    )
+    let text =
+        format!("queue \"{name}\" is the queue manager's own; choose a name without \"oncue.\"");
+    ApiError::new(Code::ReservedName, text)
 }

@@ -111,7 +111,7 @@ pub(crate) fn home_fault(
 }
 
 fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {
-    let depth = shared.queue_state(transmission).map_or(0, |it| it.depth());
+    let depth = shared.depth(transmission);
     let store = &shared.store;
     let first = store.earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);
     let first = first.unwrap_or_default();

@@ -133,7 +133,7 @@ fn needs_of(
         return Err(refused(queue, why));
     }
     Ok(Needs {
-        depth: catalog.shared.queue_state(queue).map_or(0, |it| it.depth()),
+        depth: catalog.shared.depth(queue),
         max_message_length: entry.attributes.max_message_length,
         is_served: handler.is_some(),
         takes_puts: entry.attributes.put,
@@ -157,10 +157,8 @@ fn take_part(
             Some(_) => store.release(owner, &[place]),
             None if store.find(queue, *id)?.is_none() => {}
             None => {
-                return Err(ApiError::new(
-                    Code::MessageInUse,
-                    format!("message {id} is in use"),
-                ));
+                let text = format!("message {id} is in use");
+                return Err(ApiError::new(Code::MessageInUse, text));
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Homes on the loop. Every step of a move is an order, so it is checked against all before it and
-//! is finished even if whoever asked has left. The rules are [`oncue_core::home`].
+//! The loop's state for queue homes and moves. The rules are in [`oncue_core::home`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -49,6 +48,7 @@ struct MoveRow {
     safeguards: Safeguards,
 }
 
+/// The moves of queues to and from this manager, and the disputes about homes.
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,

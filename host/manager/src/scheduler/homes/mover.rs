@@ -177,8 +177,7 @@ impl Mover {
     }
 
     fn depth(&self) -> u64 {
-        let state = self.shared.queue_state(&self.queue);
-        state.map_or(0, |it| it.depth())
+        self.shared.depth(&self.queue)
     }
 
     fn part(&self) -> Result<MoveStep<Cargo>, Hindrance> {

@@ -219,8 +219,7 @@ fn channels_with_outputs(
     let may_put = attributes.is_none_or(|it| it.output.is_some() || !it.grants.put.is_empty());
     let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
     for channel in catalog.shared.channels.all() {
-        let state = catalog.shared.queue_state(&channel.queue);
-        let depth = state.map_or(0, |it| it.depth());
+        let depth = catalog.shared.depth(&channel.queue);
         let store = &catalog.shared.store;
         let mut earlier = store.earliest(&channel.queue, LOOKED_THROUGH, BATCH_BYTES)?;
         let searched = earlier.len();
@@ -234,8 +233,6 @@ fn channels_with_outputs(
 }
 
 pub(super) fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
-    ApiError::new(
-        Code::MoveRefused,
-        format!("queue \"{queue}\" cannot move: {why}"),
-    )
+    let text = format!("queue \"{queue}\" cannot move: {why}");
+    ApiError::new(Code::MoveRefused, text)
 }

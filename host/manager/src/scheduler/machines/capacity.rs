@@ -1,8 +1,6 @@
-//! Capacity between tasks: slots lent by tasks that wait for a reply, fuel lent by tasks that wait
-//! for anything, requesters that give way to the queue they wait for, and quanta that end when
-//! another queue is held at step 52.
-//!
-//! Neighbours: [`crate::tasks::requests`] is the task's side, core's ledger does the arithmetic.
+//! Shares capacity between tasks. A task lends its slot while it waits for a reply, and its fuel
+//! while it waits for anything. A requester yields to the queue that it waits for, and a quantum
+//! ends when another queue lacks room.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

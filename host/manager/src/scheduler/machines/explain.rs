@@ -1,4 +1,4 @@
-//! Why each machine does not take a queue's task, in words for `explain`.
+//! Describes, for `explain`, why each machine does not take a queue's task.
 
 use oncue_core::definition::TriggerType;
 use oncue_core::names::{ProcessName, QueueName};

@@ -1,4 +1,4 @@
-//! Who has what a queue lacks at step 52, in words for `explain`.
+//! Describes, for `explain`, which tasks hold the resource that a queue lacks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

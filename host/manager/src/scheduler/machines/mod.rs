@@ -1,7 +1,8 @@
-//! The machines that run tasks: the host itself, and workers with a ledger each.
+//! The machines that run tasks: the host itself and the workers, each with its own ledger.
 //!
-//! The rule is [`oncue_core::placement`]. Here workers come and go; [`placing`] chooses one for a
-//! start, [`moving`] sends tasks away, [`supply`] says what each loads, [`draining`] takes one out.
+//! The placement rule is in [`oncue_core::placement`]. This module tracks workers joining and
+//! leaving. [`placing`] chooses a machine, [`moving`] rebalances tasks, [`supply`] decides what a
+//! worker loads, and [`draining`] takes a machine out of service.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -292,14 +292,12 @@ impl Machines {
         if let Err(refusal) = self.ledger.could_ever(demand)
             && (attributes.must_fit_host() || self.ignores_runs_on)
         {
-            return Err(ApiError::new(
-                Code::OverCapacity,
-                format!(
-                    "process \"{name}\" can never start here: {}; lower it, or send it to larger \
+            let text = format!(
+                "process \"{name}\" can never start here: {}; lower it, or send it to larger \
                      workers with runs-on",
-                    HoldReason::from(refusal)
-                ),
-            ));
+                HoldReason::from(refusal)
+            );
+            return Err(ApiError::new(Code::OverCapacity, text));
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! Commands that change definitions: checked, made durable, put in force, answered.
+//! Commands that change definitions. Each is validated, made durable, put into effect and answered.
 //!
-//! One order is written at a time, so each is checked against all before it. The loop does not wait
-//! for the write: meanwhile it starts tasks and answers questions by the definitions in force.
+//! One command is written at a time, so each is validated against all earlier ones. The loop does
+//! not wait for the write. Meanwhile it starts tasks and answers queries by the current
+//! definitions.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -20,52 +21,52 @@ use super::staged::{Finish, Staged, answering, reply};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 
-/// The order that is being written, and those behind it.
+/// The command that is being written, and the commands that wait behind it.
 #[derive(Default)]
-pub(crate) struct Orders {
+pub(crate) struct CommandQueue {
     writing: Option<(Commit, Finish<()>)>,
 
     /// They count against the inbox's bound on commands.
     pub(super) waiting: VecDeque<Command>,
 }
 
-impl Orders {
+impl CommandQueue {
     pub(crate) fn is_idle(&self) -> bool {
         self.writing.is_none() && self.waiting.is_empty()
     }
 }
 
 impl Manager {
-    /// Takes a command: an order joins the line, a question is answered at once.
+    /// Queues a command that changes something, or answers a query at once.
     pub(super) fn command(&mut self, command: Command, now: Timestamp) {
         if command.is_order() {
-            self.orders.waiting.push_back(command);
+            self.commands.waiting.push_back(command);
         } else {
-            self.advance_orders(now);
+            self.advance_commands(now);
             self.answer(command, now);
         }
     }
 
-    /// Finishes and begins orders until one has to wait for the disk.
-    pub(super) fn advance_orders(&mut self, now: Timestamp) {
-        if self.orders.is_idle() {
+    /// Finishes and starts commands until one has to wait for the disk.
+    pub(super) fn advance_commands(&mut self, now: Timestamp) {
+        if self.commands.is_idle() {
             return;
         }
         while self.finish_write(now)
-            && let Some(order) = self.orders.waiting.pop_front()
+            && let Some(order) = self.commands.waiting.pop_front()
         {
-            self.begin_order(order, now);
+            self.begin_command(order, now);
         }
-        self.shared.inbox.set_deferred(self.orders.waiting.len());
+        self.shared.inbox.set_deferred(self.commands.waiting.len());
     }
 
-    /// False while the write is not answered; its answer then wakes the loop.
+    /// Returns false while the write is pending. Its completion then wakes the loop.
     fn finish_write(&mut self, now: Timestamp) -> bool {
-        let Some((mut commit, finish)) = self.orders.writing.take() else {
+        let Some((mut commit, finish)) = self.commands.writing.take() else {
             return true;
         };
         let Poll::Ready(written) = self.shared.inbox.poll(&mut commit) else {
-            self.orders.writing = Some((commit, finish));
+            self.commands.writing = Some((commit, finish));
             return false;
         };
         let thawed = std::mem::take(&mut self.cx.catalog.frozen);
@@ -73,7 +74,7 @@ impl Manager {
         // Its last step has answered whoever asked.
         let _ = finish(self, written.map(drop).map_err(ApiError::from), now);
         for queue in &thawed {
-            match self.orders.waiting.is_empty() {
+            match self.commands.waiting.is_empty() {
                 true => self.cx.ready.push(queue),
                 // The next order may freeze it again before its turn.
                 false => self.evaluate(queue, now),
@@ -82,7 +83,7 @@ impl Manager {
         true
     }
 
-    fn begin_order(&mut self, order: Command, now: Timestamp) {
+    fn begin_command(&mut self, order: Command, now: Timestamp) {
         let cx = &mut self.cx;
         let staged = match order {
             Command::DefineQueue(name, patch, answer) => {
@@ -102,7 +103,7 @@ impl Manager {
                 answering(delete_process(&cx.catalog, name), answer)
             }
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
-            Command::Channel(name, order) => self.channel_order(name, order, now),
+            Command::Channel(name, order) => self.channel_command(name, order, now),
             Command::Home(order) => self.home_command(order, now),
             Command::Pause(target, paused, answer) => answering(pause(cx, target, paused), answer),
             Command::Drain(name, on, answer) => {
@@ -133,12 +134,12 @@ impl Manager {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
             let commit = self.shared.store.commit(staged.unit);
-            self.orders.writing = Some((commit, staged.finish));
+            self.commands.writing = Some((commit, staged.finish));
             self.cx.catalog.frozen = staged.frozen;
         }
     }
 
-    /// Carries a change out before the first turn.
+    /// Commits and applies a change before the first turn.
     pub(super) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
         let written = self.shared.store.commit(staged.unit).await;
         let now = self.shared.now();
