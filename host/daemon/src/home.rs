@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::Context as _;
+use oncue_access::Owner;
+use oncue_access::tokens::Tokens;
 use oncue_core::code::Code;
-use oncue_server::Owner;
-use oncue_server::auth::tokens::Tokens;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::host_lock::HostLock;

@@ -3,9 +3,9 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use oncue_access::audit::Audit;
 use oncue_core::code::Code;
 use oncue_core::printable::escape_json;
-use oncue_server::Audit;
 use oncue_terminal::exit::Failure;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

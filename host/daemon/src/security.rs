@@ -3,10 +3,11 @@
 use std::num::NonZeroU32;
 use std::path::Path;
 
+use oncue_access::audit::Audit;
+use oncue_access::{Access, Mode};
 use oncue_core::code::Code;
 use oncue_net::{Tls, TlsError};
-use oncue_server::auth::{Access, Mode};
-use oncue_server::{Audit, Security};
+use oncue_server::Security;
 use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
@@ -47,7 +48,7 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
         let message = format!(
             "audit log \"{}\" cannot be opened: {error}; check that its directory exists, is \
              writable and has room",
-            data.join(oncue_server::AUDIT_DIRECTORY).display()
+            data.join(oncue_access::audit::DIRECTORY).display()
         );
         Failure::coded(Code::StoreStopped, message)
     })?;

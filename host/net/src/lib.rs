@@ -8,11 +8,7 @@
 pub mod client;
 mod dial;
 pub mod listener;
-mod stamp;
-mod throttle;
 mod tls;
 
 pub use dial::{DialError, Trust};
-pub use stamp::Stamp;
-pub use throttle::Throttle;
 pub use tls::{Tls, TlsError};

@@ -8,14 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls;
+use oncue_access::files::Stamp;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::stamp::Stamp;
+use tokio_rustls::{TlsAcceptor, rustls};
 
 /// Longest file with certificates or a key, in bytes.
 const MAX_FILE: u64 = 1 << 20;

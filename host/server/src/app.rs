@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use oncue_access::audit::Entry;
+use oncue_access::quota::Pool;
+use oncue_access::throttle::IdentityThrottle;
 use oncue_manager::api::Handle;
 use oncue_net::client::Peers;
 use tokio::sync::watch;
 
-use crate::audit::Entry;
 use crate::console::Console;
 use crate::doctor::Doctor;
-use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::security::Security;
-use crate::throttle::IdentityThrottle;
 use crate::workers::{Supplies, Workers};
 
 /// Connections at a time, unless the options say otherwise.

@@ -4,16 +4,43 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::Response;
+use oncue_access::audit::Entry;
+use oncue_access::identity::{Identity, Right};
+use oncue_access::quota::Holder;
+use oncue_access::{Principal, audit};
 use oncue_core::code::Code;
 
 use crate::app::App;
-use crate::audit::{self, AuditDetail, Entry};
-use crate::auth::Caller;
-use crate::auth::identity::{Identity, Right};
 use crate::auth::rights::{MatchedRule, Need, Rule};
 use crate::error::status_of;
-use crate::pool::Holder;
 use crate::security::Peer;
+
+/// What a route says of what it has done, for its entry: an extension of its answer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AuditDetail {
+    /// On what, where the path does not say it.
+    pub(crate) object: Option<String>,
+    /// How many messages were removed or moved.
+    pub(crate) messages: Option<u64>,
+    /// The copy that a resend put, as `QUEUE/ID`.
+    pub(crate) copy: Option<String>,
+}
+
+impl AuditDetail {
+    /// So many messages were removed or moved.
+    pub(crate) fn messages(count: u64) -> Self {
+        Self {
+            messages: Some(count),
+            ..Self::default()
+        }
+    }
+
+    /// Says it with an answer.
+    pub(crate) fn with(self, mut response: Response) -> Response {
+        response.extensions_mut().insert(self);
+        response
+    }
+}
 
 /// A request, as the audit log has it.
 pub(crate) struct AuditedRequest {
@@ -26,7 +53,7 @@ pub(crate) struct AuditedRequest {
     unnamed: Option<String>,
     pub(crate) identity: Option<Arc<Identity>>,
     /// Whom a token or a cookie names, until the request bears it.
-    pub(crate) caller: Option<Caller>,
+    pub(crate) caller: Option<Principal>,
     pub(crate) peer: Option<Peer>,
 }
 

@@ -6,6 +6,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use oncue_access::identity::Identity;
 use oncue_core::code::{Class, Code};
 use oncue_core::definition::Fault;
 use oncue_core::names::NameError;
@@ -13,7 +14,6 @@ use oncue_manager::contract::error::{Advice, ApiError};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::auth::identity::Identity;
 use crate::auth::sight;
 
 /// The media type of a problem.

@@ -18,28 +18,23 @@ use axum::body::HttpBody as _;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use oncue_access::identity::Right;
+use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_net::listener::Activity;
 use tower::{Service, ServiceExt as _};
 
 use crate::app::App;
-use crate::asked::{AuditedRequest, note};
-use crate::audit::AuditDetail;
-use crate::auth::identity::Right;
+use crate::asked::{AuditDetail, AuditedRequest, note};
 use crate::auth::rights::{self, MatchedRule};
-use crate::auth::{Caller, login, not_permitted};
-use crate::bulk;
+use crate::auth::{login, not_permitted};
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
-use crate::homes;
-use crate::origin;
-use crate::pool::{Holder, Share};
 use crate::request_span::RequestSpan;
-use crate::response_memory;
 use crate::routes::messages;
 use crate::security::Peer;
-use crate::stream;
 use crate::wire::header as names;
+use crate::{bulk, homes, origin, response_memory, stream};
 
 /// As text it would be parsed at each use.
 const REQUEST_ID: HeaderName = HeaderName::from_static(names::REQUEST_ID);
@@ -274,23 +269,18 @@ fn admit(
         request.extensions_mut().insert(peer);
     }
     // Also for one who is refused: the page that says so is for that one.
-    if let Some(Caller {
-        identity,
-        csrf,
-        proof,
-    }) = asked.caller.take()
-    {
+    if let Some(principal) = asked.caller.take() {
         let waits = is_work || waits(request.uri());
-        request.extensions_mut().insert(identity);
         if waits {
-            request.extensions_mut().insert(proof);
+            request.extensions_mut().insert(principal.clone());
         }
-        if let Some(csrf) = csrf {
-            request.extensions_mut().insert(csrf);
+        request.extensions_mut().insert(principal.identity);
+        if let Some(csrf) = principal.csrf {
+            request.extensions_mut().insert(crate::auth::Csrf(csrf));
         }
     }
     let admitted = named.and_then(|()| match is_work {
-        true => app.workers.places.take_one(asked.holder()).map(Some),
+        true => Ok(Some(app.workers.places.take_one(asked.holder())?)),
         false => place(app, request, asked.holder()),
     });
     (asked, admitted)
@@ -307,15 +297,15 @@ fn identify(
     let access = &security.access;
     if !access.is_enforced() {
         if asked.rule.is_none_or(|rule| rule.action.is_some()) {
-            asked.identity = Some(Arc::clone(access.local()));
+            asked.identity = Some(access.local().identity);
         }
         if asked.is_work() {
             return Ok(());
         }
         // A busy application must not use up what the probes need.
-        return match access.check_rate(access.local()) {
+        return match access.check_rate(&access.local().identity) {
             Err(_) if ALWAYS.contains(&request.uri().path()) => Ok(()),
-            rate => rate,
+            rate => Ok(rate?),
         };
     }
     security.look_at_tokens(false);
@@ -323,8 +313,11 @@ fn identify(
         return Ok(());
     }
     let address = asked.peer.map(|peer| peer.0.ip());
-    let route = (request.method(), request.uri().path());
-    let caller = access.caller(route, request.headers(), address, security.is_secure())?;
+    let needs_csrf = !matches!(*request.method(), Method::GET | Method::HEAD)
+        && rights::is_api(request.uri().path());
+    let credential =
+        crate::credentials::credential(request.headers(), needs_csrf, security.is_secure());
+    let caller = access.authenticate(credential, address)?;
     let identity = Arc::clone(&caller.identity);
     asked.identity = Some(Arc::clone(&identity));
     asked.caller = Some(caller);
@@ -374,7 +367,7 @@ fn place(app: &App, request: &Request, holder: Holder) -> Result<Option<Share>, 
     }
     let looks = matches!(*request.method(), Method::GET | Method::HEAD);
     let pool = if looks { &app.requests } else { &app.changes };
-    pool.take_one(holder).map(Some)
+    Ok(Some(pool.take_one(holder)?))
 }
 
 /// Whether the request may occupy its connection for long: it waits for its body, for the disk, or

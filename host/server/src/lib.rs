@@ -17,11 +17,9 @@
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | `homes` | forwards requests for a queue's messages to its home |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
-//! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
 //! | `console` | the pages for a browser |
 //! | [`auth`] | tokens, roles and grants, the table of rights, sessions of the console |
-//! | `audit` | who changed what, and who was refused |
 //! | `security` | these and TLS, as one option of the server |
 //! | `workers` | what the routes for workers read, and the client at a worker's end |
 //! | `doctor` | what a host finds when it looks at its own machine |
@@ -34,11 +32,11 @@
 
 mod app;
 mod asked;
-mod audit;
-pub mod auth;
+mod auth;
 mod bulk;
 mod console;
 mod content;
+mod credentials;
 mod doctor;
 mod error;
 mod exposition;
@@ -52,25 +50,20 @@ mod json_answer;
 mod listener;
 mod openapi;
 mod origin;
-mod owner;
 mod parsing;
-mod pool;
 mod request_span;
 mod response_memory;
 mod routes;
 mod security;
 mod stream;
-mod throttle;
 mod wire;
 mod workers;
 
 pub use app::ServerOptions;
-pub use audit::{Audit, DIRECTORY as AUDIT_DIRECTORY};
 pub use doctor::{Doctor, Finding, Standing};
 pub use front::{Front, Turn};
 pub use guard::Api;
 pub use listener::{AddressRefused, Stopped, check_address, serve};
-pub use owner::Owner;
 pub use routes::{api, openapi};
 pub use security::{Reload, Security};
 pub use workers::{OwnerClient, Supplies};

@@ -3,11 +3,12 @@
 
 use std::num::NonZeroUsize;
 
+use oncue_access::quota::Holder;
+
 use crate::app::App;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::Payload;
-use crate::pool::Holder;
 
 /// Longest body that is parsed in place, in bytes: a change of thread would cost about as much.
 pub(crate) const IN_PLACE: usize = 32 << 10;

@@ -12,8 +12,8 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
+use oncue_access::quota::{Holder, Pool, Share};
 
-use crate::pool::{Holder, Pool, Share};
 use crate::wire::header::PUT_TIME;
 
 /// Bytes of a response that need not be counted, because the number of connections bounds them.
@@ -49,7 +49,7 @@ pub(crate) fn count(pool: &Arc<Pool>, holder: Holder, response: Response) -> Res
     let mut share = pool.share(holder);
     // Waiting for room would hold the memory uncounted.
     if let Err(problem) = share.grow_now(size) {
-        return problem.into_response();
+        return crate::error::Problem::from(problem).into_response();
     }
     let share = Arc::new(share);
     response.map(|body| Body::new(CountedBody { body, share }))

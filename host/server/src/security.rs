@@ -4,15 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::audit::{Audit, Entry};
+use oncue_access::identity::PLUGINS_DIRECTORY;
+use oncue_access::{Access, audit};
 use oncue_manager::api::Handle;
 use oncue_manager::contract::status::HostEvent;
 use oncue_net::Tls;
 use tokio::sync::Notify;
 use tokio::sync::broadcast::error::RecvError;
-
-use crate::audit::{self, Audit, Entry};
-use crate::auth::Access;
-use crate::auth::identity::PLUGINS_DIRECTORY;
 
 /// How often files are looked at, whether they have changed.
 const LOOK: Duration = Duration::from_millis(500);
@@ -92,9 +91,7 @@ impl Security {
     /// Reads the tokens again if their file has changed. Asked for each request that needs one, so
     /// that a revoked token is refused from then on.
     pub(crate) fn look_at_tokens(&self, always: bool) {
-        if self.access.reload(always) {
-            self.note_host("tokens-read", &self.access.names().join(", "));
-        }
+        self.access.refresh(self.audit.as_ref(), always);
     }
 
     fn look_at_certificate(&self, always: bool) {

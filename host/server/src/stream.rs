@@ -10,10 +10,9 @@ use axum::http::{HeaderValue, header};
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse as _, Response, Sse};
 use futures_core::Stream;
+use oncue_access::quota::Share;
 use oncue_net::listener::Activity;
 use tokio::sync::mpsc;
-
-use crate::pool::Share;
 
 /// How often a comment is sent when nothing happens, so that both ends notice a dead connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);

@@ -82,7 +82,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("postgres", &["core", "store"]),
     ("manager", &["core", "api-types", "store"]),
     ("runtime", &["core", "manager", "store"]),
-    ("net", &["core", "manager"]),
+    ("access", &["core", "manager"]),
+    ("net", &["core", "manager", "access"]),
     ("server", &["core", "manager", "store", "net", "api-types"]),
     ("terminal", &["core"]),
     (
@@ -92,7 +93,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
-            "core", "store", "postgres", "manager", "runtime", "net", "server", "terminal",
+            "core", "store", "postgres", "manager", "runtime", "access", "net", "server",
+            "terminal",
         ],
     ),
     (
@@ -103,6 +105,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "postgres",
             "manager",
             "runtime",
+            "access",
             "server",
             "terminal",
             "authors",

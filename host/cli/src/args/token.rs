@@ -1,10 +1,10 @@
 //! Arguments of `token` and of `audit`.
 
 use clap::{Args, Subcommand};
+use oncue_access::identity::Role;
 use oncue_core::definition::Pattern;
 use oncue_core::names::ManagerName;
 use oncue_daemon::config::Flags;
-use oncue_server::auth::identity::Role;
 
 use super::values::millis;
 

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use oncue_access::identity::{Grants, Identity, Role};
+use oncue_access::tokens::{NewToken, Token, Tokens, TokensError};
+use oncue_access::{Owner, tokens};
 use oncue_core::code::Code;
 use oncue_daemon::config::{Config, TOKEN_VARIABLE};
 use oncue_daemon::home::make_data;
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_server::Owner;
-use oncue_server::auth::identity::{Grants, Identity, Role};
-use oncue_server::auth::tokens::{self, NewToken, Token, Tokens, TokensError};
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::format_timestamp;

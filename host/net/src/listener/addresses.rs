@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use oncue_access::quota::network_of;
+
 /// What part of all connections another machine may have.
 const PART: usize = 4;
 
@@ -14,14 +16,6 @@ pub(crate) struct Addresses {
     limit: Option<usize>,
     usual: usize,
     counts: Arc<Mutex<HashMap<u128, usize>>>,
-}
-
-/// Who stands behind an address: whoever has one of IPv6 has a network of them.
-pub fn network_of(address: IpAddr) -> u128 {
-    match address.to_canonical() {
-        IpAddr::V4(address) => u128::from(u32::from(address)),
-        IpAddr::V6(address) => u128::from(address) >> 64 << 64,
-    }
 }
 
 impl Addresses {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use oncue_access::throttle::Throttle;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 use super::addresses::AddressPlace;
 use super::closing::Closing;
 use super::options::Limits;
-use crate::throttle::Throttle;
 
 /// Most connections beyond `max-connections`; an eighth of it where that is less.
 const MAX_SPARE: usize = 32;

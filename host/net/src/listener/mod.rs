@@ -16,16 +16,16 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::throttle::Throttle;
 use tokio::net::{TcpListener, TcpSocket};
 
 use self::addresses::Addresses;
-pub use self::addresses::network_of;
+
 use self::closing::Closing;
 pub use self::connection::Connection;
 pub use self::connections::{Activity, Connections, Working};
 pub use self::options::{Limits, Protocol};
 use self::socket::Stream;
-use crate::throttle::Throttle;
 use crate::tls::Tls;
 
 /// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use oncue_access::WaitingCaller;
+use oncue_access::identity::{Identity, Right};
+use oncue_access::quota::Holder;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::VisibleQueues;
 
-use super::identity::{Identity, Right};
 use super::rights::Missing;
 use crate::app::App;
 use crate::error::Problem;
@@ -32,7 +34,32 @@ impl FromRequestParts<App> for Who {
                 "the request has no token; send the header \"authorization: Bearer TOKEN\"";
             return Err(Problem::new(Code::NotAuthorized, detail));
         }
-        Ok(Self(Arc::clone(access.local())))
+        Ok(Self(access.local().identity))
+    }
+}
+
+/// The CSRF token of the request's console session.
+#[derive(Clone, Debug)]
+pub(crate) struct Csrf(pub(crate) Arc<str>);
+
+/// Returns whose share a request is charged to.
+pub(crate) fn holder_of(extensions: &axum::http::Extensions) -> Holder {
+    let identity = extensions.get::<Arc<Identity>>();
+    identity
+        .map(|identity| Holder::of(identity))
+        .unwrap_or_default()
+}
+
+impl FromRequestParts<App> for WaitingCaller {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Self::Rejection> {
+        let access = &app.options.security.access;
+        let principal = parts.extensions.get().cloned();
+        Ok(Self::new(
+            access,
+            &principal.unwrap_or_else(|| access.local()),
+        ))
     }
 }
 
@@ -110,7 +137,7 @@ impl Who {
 
     /// The putter of this one's messages; nobody when the host asks for no identity.
     pub(crate) fn putter(&self) -> Option<String> {
-        (self.0.name != super::identity::LOCAL).then(|| self.0.name.clone())
+        (self.0.name != oncue_access::identity::LOCAL).then(|| self.0.name.clone())
     }
 }
 

@@ -7,13 +7,14 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use oncue_access::audit;
 use oncue_core::code::Code;
 use percent_encoding::{AsciiSet, percent_encode};
 
-use super::{Who, sessions};
+use super::Who;
 use crate::app::App;
-use crate::audit;
 use crate::console::Form;
+use crate::credentials::{cookie, session_cookie, session_id};
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::origin;
@@ -68,13 +69,14 @@ const fn form_cookie(is_secure: bool) -> &'static str {
 
 /// The token of the login form that this browser was given.
 fn given_form_token(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
-    sessions::cookie(headers, form_cookie(is_secure)).filter(|token| !token.is_empty())
+    cookie(headers, form_cookie(is_secure)).filter(|token| !token.is_empty())
 }
 
 /// The login form's CSRF token and its `set-cookie` header. A browser keeps the token that it has,
 /// so that forms in its other tabs stay valid.
 pub(crate) fn form_token(headers: &HeaderMap, is_secure: bool) -> (String, String) {
-    let token = given_form_token(headers, is_secure).map_or_else(sessions::random, str::to_owned);
+    let token =
+        given_form_token(headers, is_secure).map_or_else(oncue_access::random_id, str::to_owned);
     let name = form_cookie(is_secure);
     let secure = if is_secure { "; Secure" } else { "" };
     let cookie = format!("{name}={token}; Path=/; HttpOnly; SameSite=Strict{secure}");
@@ -107,16 +109,15 @@ async fn come_in(State(app): State<App>, request: Request) -> Result<Response, P
         let detail = "the form is not that of this host's login page; load /login again";
         return Err(Problem::new(Code::ForeignOrigin, detail));
     }
-    let login = security
-        .access
-        .login(field("token"), address, security.is_secure());
+    let login = security.access.login(field("token"), address);
     match login {
-        Ok((cookie, identity)) => {
+        Ok((id, identity)) => {
+            let cookie = session_cookie(Some(&id), security.is_secure());
             app.note("login", &identity.name, audit::DONE, address);
             Ok(([(header::SET_COOKIE, cookie)], Redirect::to(next)).into_response())
         }
         Err(problem) => {
-            let code = problem.code();
+            let code = problem.code;
             if code == Code::NotAuthorized {
                 app.note("login", "", code.as_str(), address);
             }
@@ -131,7 +132,10 @@ async fn go(State(app): State<App>, who: Who, parts: Parts, _form: Form) -> Resp
     let security = &app.options.security;
     let address = parts.extensions.get::<Peer>().map(|peer| peer.0.ip());
     app.note("logout", &who.0.name, audit::DONE, address);
-    let cookie = security.access.logout(&parts.headers, security.is_secure());
+    if let Some(id) = session_id(&parts.headers, security.is_secure()) {
+        security.access.logout(id);
+    }
+    let cookie = session_cookie(None, security.is_secure());
     ([(header::SET_COOKIE, cookie)], Redirect::to(LOGIN)).into_response()
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use oncue_access::identity::{Identity, Right};
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::names::QueueName;
 use oncue_core::redact::{self, HIDDEN};
@@ -12,8 +13,6 @@ use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
-
-use super::identity::{Identity, Right};
 
 /// Hides the queues that a handler's text names and the identity may not see.
 fn handler_text(identity: &Identity, text: &mut String) {
@@ -180,8 +179,8 @@ mod tests {
     use oncue_core::names::ManagerName;
     use oncue_core::trigger::HoldReason;
 
-    use super::super::identity::Role;
     use super::*;
+    use oncue_access::identity::Role;
 
     fn name(queue: &str) -> QueueName {
         QueueName::new(queue).expect("a name")

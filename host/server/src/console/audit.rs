@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::audit::{AuditFilter, AuditQuery, Cursor, DONE};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use serde_json::Value;
@@ -13,7 +14,6 @@ use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::audit::{AuditFilter, AuditQuery, Cursor, DONE};
 use crate::routes::audit::look;
 
 /// Where the page is.

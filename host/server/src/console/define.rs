@@ -1,6 +1,7 @@
 //! Defines or alters a queue or its schedule, by the dry run and the rights of `/v1/definitions`.
 
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::code::Code;
 use oncue_core::definition::{
     Fault, Origin, Patch as _, QUEUE_ATTRIBUTES, QueueAttributes, QueuePatch, Raw,
@@ -17,9 +18,8 @@ use super::params::Params;
 use super::viewer::Viewer;
 use super::{format, schedule_fields};
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 use crate::routes::definitions::looked_at;
 use crate::routes::schedules::runs;

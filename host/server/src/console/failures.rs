@@ -1,5 +1,6 @@
 //! What failed on a queue or a plugin, as every page shows it.
 
+use oncue_access::identity::Right;
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::failures::FailuresView;
 
@@ -7,7 +8,6 @@ use super::format;
 use super::params::address;
 use super::queues::ago;
 use super::viewer::Viewer;
-use crate::auth::identity::Right;
 
 #[derive(Debug)]
 pub(super) struct Failures {

@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Redirect};
+use oncue_access::identity::Right;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::{QueueFilter, QueueSort};
@@ -14,7 +15,6 @@ use super::params::{Params, address};
 use super::search;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 
 /// Hits of each kind.
 const HITS: usize = 8;

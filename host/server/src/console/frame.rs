@@ -1,15 +1,14 @@
 //! What stands around every page: the navigation, the state of the host, what needs a person now.
 
+use oncue_access::identity::Right;
 use oncue_manager::contract::status::StatusView;
 
-use super::assets;
-use super::format;
 use super::notes::Note;
 use super::page::PageError;
 use super::params::Params;
 use super::viewer::Viewer;
+use super::{assets, format};
 use crate::app::App;
-use crate::auth::identity::Right;
 
 /// The parameter that names a notice.
 pub(super) const NOTE: &str = "note";

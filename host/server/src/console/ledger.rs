@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::status::{LedgerView, ResourcesView};
 use oncue_manager::contract::target::TargetView;
@@ -16,7 +17,6 @@ use super::page::{PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 
 /// Tasks whose use is summed up.
 const TASKS: usize = 1_000;

@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use axum::response::{IntoResponse, Redirect};
+use oncue_access::quota::Holder;
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
@@ -20,7 +21,6 @@ use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::IdPath;
 use crate::parsing::on_a_thread;
-use crate::pool::Holder;
 use crate::wire::message::state_words;
 
 /// A lineage as nested lists, which the style sheet draws.

@@ -10,6 +10,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use axum::response::sse::Event;
+use oncue_access::WaitingCaller;
+use oncue_access::identity::Right;
+use oncue_access::quota::Holder;
 use oncue_manager::contract::status::HostEvent;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
@@ -18,9 +21,7 @@ use tokio::sync::mpsc;
 use super::page::PageError;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
-use crate::auth::{WaitingCaller, Who};
-use crate::pool::Holder;
+use crate::auth::Who;
 use crate::stream;
 
 /// Where the stream is.

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::message::{Body as StoredBody, DeadLetter, Message};
 use oncue_core::search::preview;
 use oncue_core::time::Timestamp;
@@ -17,7 +18,6 @@ use super::queues::ago;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{IdPath, QueuePath};

@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use axum::response::Response;
+use oncue_access::quota::Holder;
 use oncue_core::code::Code;
 use oncue_core::search::SearchText;
 use oncue_manager::api::Search;
@@ -15,12 +16,11 @@ use super::params::{Params, address};
 use super::queue_actions::OnQueue;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::QueuePath;
 use crate::parsing::on_a_thread;
-use crate::pool::Holder;
 
 /// Messages of one page.
 const ROWS: usize = 50;

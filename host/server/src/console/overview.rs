@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
 use oncue_manager::contract::error::ApiError;
@@ -18,7 +19,6 @@ use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 
 /// Rows of each part of the page.
 const ROWS: usize = 10;

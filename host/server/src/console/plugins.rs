@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::extract::State;
 use axum::response::Response;
+use oncue_access::identity::Right;
 use oncue_core::code::Code;
 use oncue_core::definition::PROCESS_ATTRIBUTES;
 use oncue_core::names::{PluginName, ProcessName};
@@ -24,7 +25,6 @@ use super::queue::{Attributes, attributes};
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 use crate::extract::{PluginPath, ProcessPath};
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Usage};
 use oncue_core::trigger::Step;
 use oncue_manager::api::TaskFilter;
@@ -23,7 +24,6 @@ use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
-use crate::auth::identity::Right;
 use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::QueuePath;

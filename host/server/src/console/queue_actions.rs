@@ -13,7 +13,7 @@ use super::form::{Form, back, confirmed, return_path};
 use super::format;
 use super::page::PageError;
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::error::Problem;
 use crate::extract::{IdPath, Payload, QueuePath};
 

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::definition::TriggerType;
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::{QueueFilter, QueueSort, QueueView};
@@ -15,7 +16,6 @@ use super::rates::Window;
 use super::spark::{SMALL, Spark};
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 
 /// Queues of one page.
 const ROWS: usize = 100;

@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use bytes::Bytes;
+use oncue_access::identity::Right;
 use oncue_core::code::Code;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
@@ -17,7 +18,6 @@ use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{IdPath, QueuePath};

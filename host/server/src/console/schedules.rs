@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use axum::response::Response;
+use oncue_access::identity::Right;
 
 use super::form::back;
 use super::format;
@@ -12,7 +13,6 @@ use super::params::{Params, address};
 use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 use crate::routes::schedules::{QueueSchedule, page_of};
 use crate::wire::page::Paging;
 

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::quota::Holder;
 use oncue_core::code::Code;
 use oncue_core::search::SearchText;
 use oncue_manager::api::{Search, SearchPage};
@@ -15,7 +16,6 @@ use crate::app::App;
 use crate::auth::Who;
 use crate::error::Problem;
 use crate::parsing::on_a_thread;
-use crate::pool::Holder;
 
 pub(super) const PATH: &str = "/messages";
 

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
@@ -20,7 +21,6 @@ use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 use crate::extract::TaskPath;
 use crate::routes::tasks::unknown;

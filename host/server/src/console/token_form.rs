@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use axum::extract::State;
+use oncue_access::identity::{Grants, Identity, Right, Role};
+use oncue_access::tokens;
+use oncue_access::tokens::{NewToken, Token};
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::quantity::parse_millis_or_never;
@@ -16,8 +19,6 @@ use super::params::Params;
 use super::tokens::{PATH, audited, check_role, end_of, find, joined, listed, write};
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::identity::{Grants, Identity, Right, Role};
-use crate::auth::tokens::{self, NewToken, Token};
 use crate::error::Problem;
 
 const GRANTS: [(Right, &str); 8] = [

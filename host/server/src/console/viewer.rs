@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
+use oncue_access::identity::{Identity, Right};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{HostEvent, VisibleQueues};
@@ -13,9 +14,7 @@ use oncue_manager::contract::task_record::TaskRecord;
 
 use super::page::PageError;
 use crate::app::App;
-use crate::auth::Csrf;
-use crate::auth::identity::{Identity, Right};
-use crate::auth::{rights, sight};
+use crate::auth::{Csrf, rights, sight};
 use crate::routes::events::is_for;
 
 /// Who looks at a page.
@@ -50,7 +49,7 @@ impl Viewer {
     /// Whom the guard found in a request.
     pub(crate) fn of(app: &App, extensions: &Extensions) -> Self {
         let access = &app.options.security.access;
-        let local = || (!access.is_enforced()).then(|| Arc::clone(access.local()));
+        let local = || (!access.is_enforced()).then(|| access.local().identity);
         Self {
             identity: extensions.get().cloned().or_else(local),
             session: extensions.get().cloned(),

@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use futures_core::Stream as _;
+use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
 use tokio::time::Sleep;
@@ -19,7 +20,6 @@ use tokio::time::Sleep;
 use crate::app::{App, ServerOptions};
 use crate::error::Problem;
 use crate::guard::BodyRead;
-use crate::pool::{Holder, Share};
 
 /// A body's buffer is at most so many times as large as what has arrived of it.
 const GROWTH: usize = 4;
@@ -74,7 +74,7 @@ impl Payload {
         parts: &Parts,
         body: Body,
     ) -> impl Future<Output = Result<Self, Problem>> {
-        let share = app.bodies.share(Holder::of_request(&parts.extensions));
+        let share = app.bodies.share(crate::auth::holder_of(&parts.extensions));
         Self::gather(&app.options, share, parts, body.into_data_stream(), None)
     }
 
@@ -86,7 +86,7 @@ impl Payload {
         body: Body,
         most: usize,
     ) -> Result<Self, Problem> {
-        let share = app.bodies.share(Holder::of_request(&parts.extensions));
+        let share = app.bodies.share(crate::auth::holder_of(&parts.extensions));
         Self::gather(
             &app.options,
             share,

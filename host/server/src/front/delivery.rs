@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use oncue_access::quota::Share;
 use oncue_core::code::Code;
 use oncue_core::quantity::format_millis;
 use oncue_manager::api::Repeatable;
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 use super::request::{Buffered, Kind, millis};
 use super::{Front, RETRY, body, proof, service};
 use crate::error::Problem;
-use crate::pool::Share;
 
 /// The longest pause between two tries.
 const MAX_PAUSE: Duration = Duration::from_millis(250);

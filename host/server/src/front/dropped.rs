@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use axum::http::{Method, request::Parts};
+use oncue_access::identity::Right;
 use oncue_core::code::Code;
 use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 
 use super::Front;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 
 /// Threads that may wait for files at a time.
@@ -57,7 +57,11 @@ impl Front {
             return None;
         };
         // Whoever lacks the right hears that from the owner.
-        let who = self.options.security.access.peek(&request.headers)?;
+        let who = self
+            .options
+            .security
+            .access
+            .peek(crate::credentials::bearer(&request.headers))?;
         let is_late = code == Code::PluginLoading && self.turn().is_none();
         let is_stopped = if is_change {
             // A stalled copy must not block a rollback.

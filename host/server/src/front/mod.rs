@@ -35,8 +35,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use oncue_access::quota::Pool;
+use oncue_access::throttle::Throttle;
 use oncue_manager::api::Handle;
-use oncue_net::Throttle;
 use oncue_store::cluster::{HostReport, Identity, Member, Role};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -50,7 +51,6 @@ use self::service::FrontService;
 pub use self::turn::Turn;
 use crate::app::{App, RequestIds, ServerOptions};
 use crate::listener::{self, Stopped};
-use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::workers::ExchangeBodies;
 

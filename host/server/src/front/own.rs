@@ -110,7 +110,7 @@ impl Front {
         let lacks_tokens = !security.access.is_enforced() && self.links.has_met_tokens();
         let Some(identity) = security
             .access
-            .peek(&parts.headers)
+            .peek(crate::credentials::bearer(&parts.headers))
             .filter(|_| !lacks_tokens)
         else {
             return Ok(false);

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{Query, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Uri, header};
+use oncue_access::quota::Holder;
 use oncue_core::quantity::parse_millis;
 use oncue_manager::contract::port::MAX_WAIT;
 use oncue_net::listener::Activity;
@@ -14,7 +15,6 @@ use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
 use crate::extract::Payload;
-use crate::pool::Holder;
 use crate::security::Peer;
 use crate::{bulk, guard};
 

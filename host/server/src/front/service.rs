@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
+use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_net::listener::Activity;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use crate::auth::login::{IDENTITY_HEADER, SESSION};
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::guard;
-use crate::pool::{Holder, Share};
 use crate::routes::transfers::LargeBatches;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
@@ -61,7 +61,11 @@ impl FrontService {
         }
         let forwarded = self.forwarded(&mut parts);
         let kind = Kind::of(&parts.method, &parts.uri);
-        let known = front.options.security.access.peek(&parts.headers);
+        let known = front
+            .options
+            .security
+            .access
+            .peek(crate::credentials::bearer(&parts.headers));
         let known = known.as_deref().map(Holder::of);
         let mut body = body.into_data_stream();
         let client = forwarded.as_ref().map_or(self.peer, |it| Peer(it.client));

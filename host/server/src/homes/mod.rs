@@ -11,6 +11,9 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use oncue_access::WaitingCaller;
+use oncue_access::identity::{Identity, Right};
+use oncue_access::quota::Holder;
 use oncue_core::code::Code;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
@@ -22,14 +25,12 @@ use tower::ServiceExt as _;
 
 use self::forward::{Forward, VIA};
 use crate::app::App;
-use crate::auth::identity::{Identity, Right};
-use crate::auth::{WaitingCaller, Who, rights, sight};
+use crate::auth::{Who, rights, sight};
 use crate::console::PageError;
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::front::wait_of;
 use crate::guard::is_get;
-use crate::pool::Holder;
 use crate::routes::{RouteResult, json};
 use crate::wire::lease;
 
@@ -151,7 +152,7 @@ async fn pass_on(
         biased;
         answer = forward.send(&payload.bytes, wait) => answer,
         () = app.stopped() => Ok(StatusCode::NO_CONTENT.into_response()),
-        () = caller.lost() => Err(WaitingCaller::problem()),
+        () = caller.lost() => Err(WaitingCaller::error().into()),
     }
 }
 

@@ -2,6 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_access::audit;
+use oncue_access::audit::{AuditQuery, Entry, MAX_ENTRIES};
 use oncue_core::code::Code;
 use serde::Serialize;
 use serde_json::Value;
@@ -11,7 +13,6 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::audit::{self, AuditQuery, Entry, MAX_ENTRIES};
 use crate::content;
 use crate::error::Problem;
 use crate::extract::Query;

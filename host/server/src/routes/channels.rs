@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 use super::queues::defined;
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::auth::{Who, sight};
 use crate::content::off_the_loop;
 use crate::error::Problem;

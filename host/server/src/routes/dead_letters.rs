@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use oncue_access::identity::Right;
 use oncue_api_types::{Discarded, Redriven};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
@@ -14,8 +15,7 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::audit::AuditDetail;
-use crate::auth::identity::Right;
+use crate::asked::AuditDetail;
 use crate::auth::{Who, sight};
 use crate::bulk::ClientHandle;
 use crate::content;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::State;
+use oncue_access::audit::Entry;
+use oncue_access::identity::{Identity, Right};
 use oncue_api_types::Changes;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
@@ -18,9 +20,7 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::audit::Entry;
 use crate::auth::Who;
-use crate::auth::identity::{Identity, Right};
 use crate::error::Problem;
 use crate::extract::{Fields, Query};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use axum::response::sse::Event;
+use oncue_access::WaitingCaller;
+use oncue_access::identity::{Identity, Right};
+use oncue_access::quota::Holder;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::HostEvent;
 use serde_json::{Value, json};
@@ -17,11 +20,9 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::auth::identity::{Identity, Right};
-use crate::auth::{WaitingCaller, Who};
+use crate::auth::Who;
 use crate::extract::Query;
 use crate::openapi::Common;
-use crate::pool::Holder;
 use crate::stream;
 
 /// Events that wait for one slow client, beside the manager's own backlog.

@@ -10,7 +10,7 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::error::Problem;
 use crate::extract::{NoBody, Query};
 use crate::front::Front;

@@ -4,6 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use oncue_access::WaitingCaller;
+use oncue_access::identity::Right;
+use oncue_access::quota::Holder;
 use oncue_api_types::Extended;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
@@ -20,13 +23,11 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::auth::identity::Right;
-use crate::auth::{WaitingCaller, Who};
+use crate::auth::Who;
 use crate::content;
 use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
 use crate::json_answer::{JsonAnswer, MAX_JSON_BODIES, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
-use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
 use crate::wire::message::{MessageContext, MessageJson};
 
@@ -111,10 +112,11 @@ async fn get_messages(
         biased;
         leased = handle.get_within(request, max_bytes) => leased?,
         () = app.stopped() => Vec::new(),
-        () = waiting_caller.lost() => return Err(WaitingCaller::problem()),
+        () = waiting_caller.lost() => return Err(WaitingCaller::error().into()),
     };
     if leased.is_empty() {
-        return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());
+        waiting?;
+        return Ok(StatusCode::NO_CONTENT.into_response());
     }
     for one in &mut leased {
         crate::homes::name_reply_for(&app, &headers, &mut one.message.header);

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_access::quota::Holder;
 use oncue_api_types::{EventJson, LineageJson, RelativeJson};
 use oncue_core::lineage::Event;
 use oncue_manager::api::Relative;
@@ -14,7 +15,6 @@ use crate::auth::Who;
 use crate::extract::{IdPath, Query};
 use crate::openapi::{Absent, Common};
 use crate::parsing::on_a_thread;
-use crate::pool::Holder;
 use crate::wire::message::{MessageJson, listed, state_words};
 
 pub(super) fn routes() -> OpenApiRouter<App> {

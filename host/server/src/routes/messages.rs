@@ -5,6 +5,7 @@ use axum::extract::{FromRequestParts as _, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use oncue_access::quota::Holder;
 pub(crate) use oncue_api_types::PageJson;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
@@ -19,17 +20,15 @@ use utoipa_axum::routes;
 use super::RouteResult;
 use crate::app::App;
 use crate::auth::Who;
-use crate::content;
 use crate::error::Problem;
 use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
-use crate::parsing;
-use crate::pool::Holder;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, is_type};
 use crate::wire::fields::{boolean, integer, text};
 use crate::wire::message::{MessageContext, MessageJson, listed};
 use crate::wire::unit::PutAnswerJson;
 use crate::wire::{header as names, put};
+use crate::{content, parsing};
 
 /// Messages of one page when nothing else is asked for.
 pub(super) const DEFAULT_PAGE: usize = 100;

@@ -2,6 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_access::WaitingCaller;
+use oncue_access::quota::Holder;
 use oncue_api_types::{Promoted, RolledBack};
 use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
@@ -14,11 +16,10 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::auth::{WaitingCaller, Who, sight};
+use crate::auth::{Who, sight};
 use crate::extract::{PluginPath, Query};
 use crate::failures::recount;
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
-use crate::pool::Holder;
 use crate::wire::fields::{millis, text};
 use crate::wire::page::{Paging, PluginsPage, cut};
 use crate::wire::schema::PluginSchema;
@@ -159,12 +160,18 @@ async fn until_loaded(
 ) -> RouteResult<()> {
     let _place = match app.waiting.take_one(Holder::of(identity)) {
         Ok(place) => place,
-        Err(full) => return app.handle.plugins_loaded(plugin, 0).await.or(Err(full)),
+        Err(full) => {
+            return app
+                .handle
+                .plugins_loaded(plugin, 0)
+                .await
+                .or(Err(full.into()));
+        }
     };
     tokio::select! {
         biased;
         loaded = app.handle.plugins_loaded(plugin, wait) => Ok(loaded?),
-        () = caller.lost() => Err(WaitingCaller::problem()),
+        () = caller.lost() => Err(WaitingCaller::error().into()),
     }
 }
 

@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Fields, NoBody, Query, QueuePath};

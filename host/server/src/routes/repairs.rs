@@ -3,6 +3,8 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
+use oncue_access::identity::Right;
+use oncue_access::quota::Holder;
 pub(crate) use oncue_api_types::Resent;
 use oncue_api_types::{Imported, Retried};
 use oncue_core::code::Code;
@@ -14,14 +16,12 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::audit::AuditDetail;
+use crate::asked::AuditDetail;
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{Fields, IdPath, NoBody, Query, QueuePath, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
-use crate::pool::Holder;
 use crate::wire::fields::boolean;
 use crate::wire::import::{self, ImportSchema};
 use crate::wire::put;

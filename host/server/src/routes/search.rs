@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use oncue_access::quota::Holder;
 use oncue_core::search::SearchText;
 use oncue_manager::api::{MAX_PAGE, Search};
 use utoipa_axum::router::OpenApiRouter;
@@ -15,7 +16,6 @@ use crate::auth::Who;
 use crate::extract::Query;
 use crate::openapi::Common;
 use crate::parsing::on_a_thread;
-use crate::pool::Holder;
 use crate::wire::fields::{integer, text};
 use crate::wire::message::listed;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use oncue_access::identity::Right;
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
@@ -17,7 +18,6 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::auth::identity::Right;
 use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Query, TaskPath};

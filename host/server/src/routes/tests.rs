@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use axum::routing::get;
+use oncue_access::quota::Holder;
 use oncue_core::time::Timestamp;
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession};
 use oncue_manager::{ManagerConfig, ManualClock, QueueManager};
@@ -12,7 +13,6 @@ use oncue_store::memory::MemoryStore;
 use tower::ServiceExt as _;
 
 use super::*;
-use crate::pool::Holder;
 
 /// A host that starts nothing.
 struct NoTasks;

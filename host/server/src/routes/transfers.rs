@@ -8,6 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use axum::response::{IntoResponse as _, Response};
+use oncue_access::identity::Right;
+use oncue_access::quota::{Holder, Pool};
 use oncue_core::code::Code;
 use oncue_manager::contract::channel::{MAX_REQUEST_BYTES, SenderRights};
 use oncue_manager::contract::link::MEDIA_TYPE;
@@ -18,11 +20,9 @@ use utoipa_axum::routes;
 use super::RouteResult;
 use crate::app::{App, ServerOptions};
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 use crate::extract::{Payload, Query, named_length};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
-use crate::pool::{Holder, Pool};
 use crate::wire::cloud_event::is_type;
 
 pub(crate) const PATH: &str = oncue_net::client::TRANSFERS_PATH;
@@ -102,7 +102,12 @@ impl LargeBatches {
     /// Whether the request is such a batch, from somebody who may send one.
     pub(crate) fn takes(options: &ServerOptions, parts: &Parts) -> bool {
         let is_large = |length| length > options.body_limit as u64 && length <= MAX_REQUEST_BYTES;
-        let sender = || options.security.access.peek(&parts.headers);
+        let sender = || {
+            options
+                .security
+                .access
+                .peek(crate::credentials::bearer(&parts.headers))
+        };
         parts.uri.path() == PATH
             && parts.method == Method::POST
             && named_length(&parts.headers).is_some_and(is_large)

@@ -7,6 +7,9 @@ use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use oncue_access::WaitingCaller;
+use oncue_access::identity::{Identity, Right};
+use oncue_access::quota::Holder;
 use oncue_core::code::Code;
 use oncue_manager::contract::link::MEDIA_TYPE;
 use oncue_manager::contract::task::ComponentVersion;
@@ -16,13 +19,11 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
-use crate::auth::identity::{Identity, Right};
-use crate::auth::{WaitingCaller, Who};
+use crate::auth::Who;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{DigestPath, Query};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
-use crate::pool::Holder;
 use crate::security::Peer;
 use crate::wire::fields::integer;
 use crate::workers::{AuditedEntrance, PIECE_BYTES, Supplies};
@@ -84,7 +85,7 @@ async fn exchange(
             () = app.stopped() => return Err(Problem::new(Code::Draining, "this host is stopping")),
         }
         // An exchange may be repeated, so a token that was only altered costs no task.
-        who = caller.renew().ok_or_else(WaitingCaller::problem)?;
+        who = caller.renew().ok_or_else(WaitingCaller::error)?;
     };
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE)], answer))
 }

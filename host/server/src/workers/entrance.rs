@@ -5,6 +5,10 @@ use std::hash::BuildHasher as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use oncue_access::audit::{Audit, DONE, Entry};
+use oncue_access::identity::{Identity, LOCAL};
+use oncue_access::quota::share_of;
+use oncue_access::throttle::IdentityThrottle;
 use oncue_core::code::Code;
 use oncue_core::names::WorkerName;
 use oncue_manager::contract::error::ApiError;
@@ -14,10 +18,6 @@ use parking_lot::Mutex;
 
 use super::ReadSecret;
 use crate::app::App;
-use crate::audit::{Audit, DONE, Entry};
-use crate::auth::identity::{Identity, LOCAL};
-use crate::pool::share_of;
-use crate::throttle::IdentityThrottle;
 
 /// Values that are remembered as written down; with one more all are forgotten.
 const MAX_AUDITED: usize = 4_096;

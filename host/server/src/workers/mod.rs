@@ -9,6 +9,8 @@ use std::sync::{Arc, Once};
 
 use axum::body::BodyDataStream;
 use axum::http::request::Parts;
+use oncue_access::quota::{Holder, Pool};
+use oncue_access::throttle::IdentityThrottle;
 use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
 use oncue_manager::contract::task::ComponentVersion;
 use oncue_manager::contract::worker::MAX_WORKERS;
@@ -18,8 +20,6 @@ pub(crate) use self::entrance::AuditedEntrance;
 use crate::app::ServerOptions;
 use crate::error::Problem;
 use crate::extract::Payload;
-use crate::pool::{Holder, Pool};
-use crate::throttle::IdentityThrottle;
 
 pub(crate) const EXCHANGE: &str = "/v1/workers/exchange";
 

@@ -1,6 +1,6 @@
 //! What is written down of changes and refusals, and what is not.
 
-use oncue_server::auth::identity::Role;
+use oncue_access::identity::Role;
 use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, grants};

@@ -1,10 +1,10 @@
 //! A host with tokens: who is refused what.
 
 use axum::http::StatusCode;
+use oncue_access::identity::{Grants, Role};
+use oncue_access::tokens::Tokens;
+use oncue_access::{Access, Mode, tokens};
 use oncue_manager::contract::status::HostEvent;
-use oncue_server::auth::identity::{Grants, Role};
-use oncue_server::auth::tokens::{self, Tokens};
-use oncue_server::auth::{Access, Mode};
 use oncue_server::{Security, ServerOptions};
 use serde_json::{Value, json};
 

@@ -1,11 +1,11 @@
 //! What readers with few rights learn of a handler that reaches further than they do.
 
+use oncue_access::identity::{Grants, Role};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{GetOptions, PutOptions, PutRequest};
 use oncue_manager::contract::status::HostEvent;
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
-use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;
 
 use crate::guarded::{Guarded, grants, patterns};

@@ -1,8 +1,8 @@
 //! Who may define, see and use channels. These servers have no link, so nothing leaves them.
 
+use oncue_access::identity::{Grants, Role};
 use oncue_manager::contract::link::MEDIA_TYPE;
 use oncue_server::ServerOptions;
-use oncue_server::auth::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, grants, patterns};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use oncue_server::auth::identity::{Grants, Role};
-use oncue_server::auth::tokens::Tokens;
+use oncue_access::identity::{Grants, Role};
+use oncue_access::tokens::Tokens;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 

@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use axum::http::Request;
+use oncue_access::identity::{Grants, Role};
 use oncue_manager::contract::status::HostEvent;
-use oncue_server::auth::identity::{Grants, Role};
 
 use crate::console::{HtmlPage, send};
 use crate::guarded::{Guarded, grants};

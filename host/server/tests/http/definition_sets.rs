@@ -1,6 +1,6 @@
 //! Many definitions in one request: all of them or none, and a look tells what would be done.
 
-use oncue_server::auth::identity::{Grants, Role};
+use oncue_access::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, grants, patterns};

@@ -1,6 +1,6 @@
 //! What fails comes first: in the lists of `/v1` and on the pages.
 
-use oncue_server::auth::identity::{Grants, Role};
+use oncue_access::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::console::{act, get};

@@ -1,10 +1,11 @@
 //! A server with tokens, two queues and an audit log.
 
+use oncue_access::audit::Audit;
+use oncue_access::identity::{Grants, Identity, Role};
+use oncue_access::tokens::{NewToken, Tokens};
+use oncue_access::{Access, Mode, tokens};
 use oncue_core::definition::Pattern;
-use oncue_server::auth::identity::{Grants, Identity, Role};
-use oncue_server::auth::tokens::{self, NewToken, Tokens};
-use oncue_server::auth::{Access, Mode};
-use oncue_server::{Audit, Security, ServerOptions};
+use oncue_server::{Security, ServerOptions};
 use serde_json::{Value, json};
 
 use crate::harness::{Answered, Server};

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::identity::{Grants, Identity, Role};
+use oncue_access::tokens::{NewToken, Tokens};
+use oncue_access::{Access, Mode, tokens};
 use oncue_net::Tls;
-use oncue_server::auth::identity::{Grants, Identity, Role};
-use oncue_server::auth::tokens::{self, NewToken, Tokens};
-use oncue_server::auth::{Access, Mode};
 use oncue_server::{Security, ServerOptions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

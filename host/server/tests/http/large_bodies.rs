@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
+use oncue_access::identity::Role;
 use oncue_server::ServerOptions;
-use oncue_server::auth::identity::Role;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 

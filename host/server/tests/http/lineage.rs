@@ -1,10 +1,10 @@
 //! A message by its id alone, and its way from queue to queue.
 
+use oncue_access::identity::Role;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::status::HostEvent;
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
-use oncue_server::auth::identity::Role;
 use serde_json::{Value, json};
 
 use crate::console;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use oncue_access::identity::{Grants, Role};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::worker::{Offer, WorkerRights};
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession, WorkerSeat};
-use oncue_server::auth::identity::{Grants, Role};
 
 use crate::guarded::{Guarded, patterns};
 use crate::harness::Server;

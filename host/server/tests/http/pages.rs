@@ -1,6 +1,6 @@
 //! Lists page by page: each entry once, in the order that was asked for, and no cursor but theirs.
 
-use oncue_server::auth::identity::{Grants, Role};
+use oncue_access::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, grants};

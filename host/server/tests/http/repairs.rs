@@ -1,6 +1,6 @@
 //! Retrying now, sending an edited copy, importing dead letters.
 
-use oncue_server::auth::identity::{Grants, Role};
+use oncue_access::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::console;

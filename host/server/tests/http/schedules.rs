@@ -1,6 +1,6 @@
 //! The list of schedules.
 
-use oncue_server::auth::identity::Role;
+use oncue_access::identity::Role;
 use serde_json::json;
 
 use crate::guarded::{Guarded, grants};

@@ -1,8 +1,8 @@
 //! Bodies shown in part and searched.
 
 use bytes::Bytes;
+use oncue_access::identity::Role;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
-use oncue_server::auth::identity::Role;
 use serde_json::{Value, json};
 
 use crate::console;

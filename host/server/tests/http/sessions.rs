@@ -5,10 +5,10 @@ use std::pin::Pin;
 use axum::body::{Body, BodyDataStream};
 use axum::http::Request;
 use futures_core::Stream as _;
+use oncue_access::identity::{Grants, Role};
+use oncue_access::tokens::{Tokens, revoke};
+use oncue_access::{Access, Mode};
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_server::auth::identity::{Grants, Role};
-use oncue_server::auth::tokens::{Tokens, revoke};
-use oncue_server::auth::{Access, Mode};
 use oncue_server::{Security, ServerOptions};
 use tower::ServiceExt as _;
 

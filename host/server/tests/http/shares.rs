@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use bytes::Bytes;
-use oncue_server::auth::identity::Role;
+use oncue_access::identity::Role;
 use oncue_server::{Api, ServerOptions};
 use serde_json::json;
 use tower::Service;

@@ -1,7 +1,7 @@
 //! What somebody sees of what handlers said, and of queues that a grant of all does not reach.
 
+use oncue_access::identity::{Grants, Role};
 use oncue_manager::contract::status::HostEvent;
-use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;
 
 use crate::guarded::{Guarded, grants, patterns};

@@ -1,6 +1,6 @@
 //! Who may use targets, and have alarms sent to a queue.
 
-use oncue_server::auth::identity::{Grants, Role};
+use oncue_access::identity::{Grants, Role};
 use serde_json::json;
 
 use crate::guarded::{Guarded, patterns};

@@ -3,13 +3,14 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use oncue_access::identity::{Grants, Role};
+use oncue_access::tokens;
+use oncue_access::tokens::Tokens;
 use oncue_core::names::WorkerName;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::worker::{MAX_WORKERS, Offer};
-use oncue_server::auth::identity::{Grants, Role};
-use oncue_server::auth::tokens::{self, Tokens};
 use oncue_server::{ServerOptions, Supplies};
 
 use crate::guarded::{Guarded, patterns};

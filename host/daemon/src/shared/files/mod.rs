@@ -8,11 +8,11 @@ use std::io;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use oncue_access::Access;
+use oncue_access::tokens::shared::POLL;
 use oncue_postgres::Postgres;
 use oncue_runtime::Sandbox;
 use oncue_runtime::plugin::{PluginDirectoryConfig, PluginSharing, SharedPlugins};
-use oncue_server::auth::Access;
-use oncue_server::auth::tokens::shared::POLL;
 use oncue_store::cluster::{Member, Role};
 use oncue_terminal::exit::{Exit, Failure};
 

@@ -3,8 +3,8 @@
 
 use std::io;
 
+use oncue_access::Access;
 use oncue_postgres::{Document, Files};
-use oncue_server::auth::Access;
 use oncue_store::cluster::Member;
 
 const NAME: &str = "sessions";

@@ -4,16 +4,15 @@
 //! The store's tokens take effect in memory even if the file cannot be written. Each host reports
 //! the revision that is in effect, and a revocation is complete once all running hosts have it.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
+use std::{io, thread};
 
+use oncue_access::Access;
+use oncue_access::tokens::shared::{Local, POLL, TokenSet};
+use oncue_access::tokens::{Tokens, TokensError};
 use oncue_manager::contract::plugin::UNSHARED;
 use oncue_postgres::{Document, Files, Postgres};
-use oncue_server::auth::Access;
-use oncue_server::auth::tokens::shared::{Local, POLL, TokenSet};
-use oncue_server::auth::tokens::{Tokens, TokensError};
 use oncue_store::cluster::Member;
 use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};

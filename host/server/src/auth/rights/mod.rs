@@ -6,12 +6,12 @@ mod table;
 use std::borrow::Cow;
 
 use axum::http::Method;
+use oncue_access::identity::Right::{Admin, Observe};
+use oncue_access::identity::{Identity, Right};
 use oncue_core::names::QueueName;
 
 use self::Need::{Everywhere, Identity as Someone, Nothing, OnQueue, SeesQueue, Somewhere};
 use self::table::TABLE;
-use super::identity::Identity;
-use super::identity::Right::{self, Admin, Observe};
 
 /// What a route asks of an identity before anything else is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

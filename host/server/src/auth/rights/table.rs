@@ -1,11 +1,12 @@
 //! Which right each route needs: the one table. A route that is not in it can be reached by an
 //! administrator only, and a test finds it.
 
-use super::Need::{self, Everywhere, Identity as Someone, Nothing, OnQueue, SeesQueue, Somewhere};
-use super::Rule;
-use crate::auth::identity::Right::{
+use oncue_access::identity::Right::{
     Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer, Work,
 };
+
+use super::Need::{self, Everywhere, Identity as Someone, Nothing, OnQueue, SeesQueue, Somewhere};
+use super::Rule;
 
 const fn look(path: &'static str, need: Need) -> Rule {
     Rule {

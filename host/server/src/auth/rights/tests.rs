@@ -1,8 +1,9 @@
 //! A route is found as the router finds it, and each has its rule.
 
+use oncue_access::identity::Right::{Browse, Operate, Put};
+use oncue_access::identity::{Grants, Role};
+
 use super::*;
-use crate::auth::identity::Right::{Browse, Operate, Put};
-use crate::auth::identity::{Grants, Role};
 
 fn need(method: &Method, path: &str) -> Option<(Need, Option<String>)> {
     let found = find(method, path)?;

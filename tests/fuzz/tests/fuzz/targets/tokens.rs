@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_server::auth::tokens::{Tokens, revoke};
+use oncue_access::tokens::{Tokens, revoke};
 
 use crate::harness::{Format, Fuzzer};
 

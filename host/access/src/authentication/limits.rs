@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
-use oncue_net::listener::network_of;
+
+use crate::quota::network_of;
 
 /// Requests that an identity may make at once before its rate holds, as a multiple of the rate.
 const BURST: u32 = 2;

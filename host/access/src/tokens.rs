@@ -107,10 +107,10 @@ fn directory_of(path: &Path) -> &Path {
 }
 
 /// The hash of a token.
-pub(super) type Hash = [u8; 32];
+pub(crate) type Hash = [u8; 32];
 
 /// The hash under which a token is kept.
-pub(super) fn hash_of(token: &str) -> Hash {
+pub(crate) fn hash_of(token: &str) -> Hash {
     Sha256::digest(token.as_bytes()).into()
 }
 
@@ -196,7 +196,7 @@ impl From<&Grants> for WrittenGrants {
     }
 }
 
-pub(crate) fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
+pub fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
     let fault = |fact: String| Fault::new(right, fact).under(&["grants"]);
     if texts.len() > MAX_PATTERNS {
         let count = texts.len();
@@ -293,7 +293,7 @@ impl Tokens {
     }
 
     /// The one of that hash, also when it has ended.
-    pub(super) fn find(&self, hash: &Hash) -> Option<&Token> {
+    pub(crate) fn find(&self, hash: &Hash) -> Option<&Token> {
         self.by_hash.get(hash).and_then(|at| self.all.get(*at))
     }
 
@@ -366,7 +366,7 @@ fn check_name(name: &str) -> Result<(), String> {
 
 /// A new token must not pass for the host in the audit log or as a message's putter. Tokens that
 /// are in a file already keep their names.
-pub(crate) fn check_new_name(name: &str) -> Result<(), &'static str> {
+pub fn check_new_name(name: &str) -> Result<(), &'static str> {
     let lower = name.to_ascii_lowercase();
     if [LOCAL, HOST, PLUGINS_DIRECTORY].contains(&lower.as_str())
         || lower.starts_with(RESERVED_PREFIX)
@@ -423,7 +423,7 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
 
 /// Gives a token other rights and another end, unless it has changed since it was read as `known`.
 /// Its secret stays.
-pub(crate) fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
+pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
     change(path, |tokens| {
         let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {
             let cure = "was changed by somebody else meanwhile; look at it again";

@@ -17,12 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::response::Response;
 use oncue_manager::{Clock as _, SystemClock};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-pub(crate) use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
+pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
 /// The directory within the data directory.
 pub const DIRECTORY: &str = "audit";
@@ -37,85 +36,58 @@ const FILE_BYTES: u64 = 10 << 20;
 const FILES: usize = 10;
 
 /// Longest object or path in an entry, in characters.
-pub(crate) const MAX_OBJECT: usize = 300;
+pub const MAX_OBJECT: usize = 300;
 
 /// The result of what was done.
-pub(crate) const DONE: &str = "done";
+pub const DONE: &str = "done";
 
 /// One line.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = AuditEntry)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// When, in milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    pub time: u64,
     /// Whose token it was; `local` where no token is asked for, `plugins-directory` for changes by
     /// files, `host` for the host itself, nothing when the request named nobody.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) identity: Option<String>,
+    pub identity: Option<String>,
     /// Where the request came from.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<String>,
+    pub address: Option<String>,
     /// What was asked for, such as `queue-alter`; the method and path where the route has no name.
-    pub(crate) action: String,
+    pub action: String,
     /// On what.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) object: String,
+    pub object: String,
     /// Which message of it, where one was meant.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     /// How many messages were removed or moved.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) messages: Option<u64>,
+    pub messages: Option<u64>,
     /// The copy that a resend put, as `QUEUE/ID`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) copy: Option<String>,
+    pub copy: Option<String>,
     /// Of a plugin the version that serves since then, if one does.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) digest: Option<String>,
+    pub digest: Option<String>,
     /// `done`, or the code of the refusal.
-    pub(crate) result: String,
+    pub result: String,
     /// The status of the answer.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) status: Option<u16>,
+    pub status: Option<u16>,
     /// The request's id.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) request_id: Option<String>,
+    pub request_id: Option<String>,
     /// The number of refused or failed requests before this one that the rate limit left out.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unwritten: Option<u64>,
-}
-
-/// What a route says of what it has done, for its entry: an extension of its answer.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AuditDetail {
-    /// On what, where the path does not say it.
-    pub(crate) object: Option<String>,
-    /// How many messages were removed or moved.
-    pub(crate) messages: Option<u64>,
-    /// The copy that a resend put, as `QUEUE/ID`.
-    pub(crate) copy: Option<String>,
-}
-
-impl AuditDetail {
-    /// So many messages were removed or moved.
-    pub(crate) fn messages(count: u64) -> Self {
-        Self {
-            messages: Some(count),
-            ..Self::default()
-        }
-    }
-
-    /// Says it with an answer.
-    pub(crate) fn with(self, mut response: Response) -> Response {
-        response.extensions_mut().insert(self);
-        response
-    }
+    pub unwritten: Option<u64>,
 }
 
 impl Entry {
     /// An entry of now.
-    pub(crate) fn new(action: &str, object: &str, result: &str) -> Self {
+    pub fn new(action: &str, object: &str, result: &str) -> Self {
         Self {
             time: SystemClock.now().0,
             identity: None,
@@ -134,7 +106,7 @@ impl Entry {
     }
 
     /// Who did it, from where.
-    pub(crate) fn by(mut self, identity: Option<&str>, address: Option<IpAddr>) -> Self {
+    pub fn by(mut self, identity: Option<&str>, address: Option<IpAddr>) -> Self {
         self.identity = identity.map(str::to_owned);
         self.address = address.map(|address| address.to_canonical().to_string());
         self
@@ -182,11 +154,11 @@ impl Audit {
 
     /// Notes that the host did something itself.
     pub fn note_host(&self, action: &str, object: &str) {
-        self.note(&Entry::new(action, object, DONE).by(Some(crate::auth::identity::HOST), None));
+        self.note(&Entry::new(action, object, DONE).by(Some(crate::identity::HOST), None));
     }
 
     /// Writes an entry. One that cannot be written is warned of, and what was asked for goes on.
-    pub(crate) fn note(&self, entry: &Entry) {
+    pub fn note(&self, entry: &Entry) {
         let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
         line.push(b'\n');
         let written = {
@@ -211,7 +183,7 @@ impl Audit {
     }
 
     /// Where it is.
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.0.directory
     }
 }

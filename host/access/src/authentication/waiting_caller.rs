@@ -3,29 +3,24 @@
 //! A request is held to its token when it comes. A stream of events, or a get that waits, would
 //! outlive a token that is revoked or expires meanwhile; so it asks here, and ends with it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::FromRequestParts;
-use axum::http::request::Parts;
 use oncue_core::code::Code;
+use oncue_manager::ApiError;
 use tokio::time::timeout;
 
-use super::identity::Identity;
-use super::tokens::Hash;
-use super::{Access, now, ran};
-use crate::app::App;
-use crate::error::Problem;
+use super::{Access, Principal, now, ran};
+use crate::identity::Identity;
+use crate::tokens::Hash;
 
 /// The longest time between two looks when nothing has changed: the system's clock may be set.
 const LOOK: Duration = Duration::from_secs(60);
 
 /// What somebody was let in by.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Proof {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Proof {
     /// Nothing: the host asked nobody.
-    #[default]
     None,
     Token(Hash),
     /// A session, and the token that began it.
@@ -39,31 +34,26 @@ pub(crate) enum Proof {
 
 /// Whoever waits, and by what right.
 #[derive(Clone, Debug)]
-pub(crate) struct WaitingCaller {
+pub struct WaitingCaller {
     access: Access,
     proof: Proof,
     /// With the rights that it had when it came.
-    identity: Option<Arc<Identity>>,
-}
-
-impl FromRequestParts<App> for WaitingCaller {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
-        // A proof that the guard has not noted is none, and with tokens that stands for nobody.
-        let proof = parts.extensions.get::<Proof>().copied();
-        Ok(Self {
-            access: app.options.security.access.clone(),
-            proof: proof.unwrap_or_default(),
-            identity: parts.extensions.get().cloned(),
-        })
-    }
+    identity: Arc<Identity>,
 }
 
 impl WaitingCaller {
+    /// Watches the credentials of a principal.
+    pub fn new(access: &Access, principal: &Principal) -> Self {
+        Self {
+            access: access.clone(),
+            proof: principal.proof,
+            identity: Arc::clone(&principal.identity),
+        }
+    }
+
     /// Resolves once it is over: the token was revoked, altered or has expired, the session was
     /// ended, or the host began to ask for tokens.
-    pub(crate) async fn lost(&self) {
+    pub async fn lost(&self) {
         let mut changes = self.access.changes();
         loop {
             let now = now();
@@ -80,12 +70,12 @@ impl WaitingCaller {
     }
 
     /// Goes on with the rights of now, if the token still holds.
-    pub(crate) fn renew(&mut self) -> Option<Arc<Identity>> {
+    pub fn renew(&mut self) -> Option<Arc<Identity>> {
         let Proof::Token(token) = &self.proof else {
             return None;
         };
-        self.identity = Some(self.access.identity(token).ok()?);
-        self.identity.clone()
+        self.identity = self.access.identity(token).ok()?;
+        Some(Arc::clone(&self.identity))
     }
 
     fn was_altered(&self) -> bool {
@@ -93,13 +83,13 @@ impl WaitingCaller {
             return false;
         };
         let now = self.access.identity(token).ok();
-        self.identity.is_some() && self.identity != now
+        now.as_ref() != Some(&self.identity)
     }
 
     /// What whoever waited is told.
-    pub(crate) fn problem() -> Problem {
+    pub fn error() -> ApiError {
         let detail = "the token was altered, was revoked or has expired while the request waited";
-        Problem::new(Code::NotAuthorized, detail)
+        ApiError::new(Code::NotAuthorized, detail)
     }
 }
 

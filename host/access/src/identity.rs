@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 pub const LOCAL: &str = "local";
 
 /// In the audit log, the host itself.
-pub(crate) const HOST: &str = "host";
+pub const HOST: &str = "host";
 
 /// In the audit log, whoever changed a file of the plugins directory.
-pub(crate) const PLUGINS_DIRECTORY: &str = "plugins-directory";
+pub const PLUGINS_DIRECTORY: &str = "plugins-directory";
 
 /// Something that an identity may do. All but the last two are given for all queues by a role, or
 /// for some queues by a grant.
@@ -179,7 +179,7 @@ pub struct Grants {
 }
 
 impl Grants {
-    pub(crate) fn of(&self, right: Right) -> &[Pattern] {
+    pub fn of(&self, right: Right) -> &[Pattern] {
         match right {
             Right::Put => &self.put,
             Right::Get => &self.get,

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{DONE, FILES, back, name_of};
 
 /// Most entries of one answer.
-pub(crate) const MAX_ENTRIES: usize = 1_000;
+pub const MAX_ENTRIES: usize = 1_000;
 
 /// Bytes that one answer looks at.
 pub(super) const MAX_SCAN: u64 = 16 << 20;
@@ -25,30 +25,30 @@ const LIST: [&str; 1] = ["audit"];
 
 /// What is wanted.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditQuery {
+pub struct AuditQuery {
     /// Only what comes after this point, which an earlier answer named.
-    pub(crate) cursor: Option<Cursor>,
+    pub cursor: Option<Cursor>,
     /// Only what comes before this point, the last of it.
-    pub(crate) before: Option<Cursor>,
+    pub before: Option<Cursor>,
     /// Only what is not older, in milliseconds since the Unix epoch.
-    pub(crate) since: Option<u64>,
-    pub(crate) wanted: AuditFilter,
+    pub since: Option<u64>,
+    pub wanted: AuditFilter,
     /// At most so many.
-    pub(crate) max: usize,
+    pub max: usize,
 }
 
 /// Which entries are wanted: those that bear all of these texts, whatever the case of ASCII
 /// letters. An empty text is in every entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AuditFilter {
+pub struct AuditFilter {
     /// In the identity's name.
-    pub(crate) identity: String,
+    pub identity: String,
     /// In the action.
-    pub(crate) action: String,
+    pub action: String,
     /// In what the action was on.
-    pub(crate) object: String,
+    pub object: String,
     /// Only what was refused, or failed.
-    pub(crate) refused: bool,
+    pub refused: bool,
 }
 
 impl AuditFilter {
@@ -71,7 +71,7 @@ impl AuditFilter {
 
 /// A point in the log: a file, which keeps its number while it is renamed, and a place in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     pub(super) file: u64,
     pub(super) offset: u64,
 }
@@ -107,14 +107,14 @@ impl std::str::FromStr for Cursor {
 
 /// Entries, the oldest first.
 #[derive(Debug)]
-pub(crate) struct AuditEntries {
-    pub(crate) entries: Vec<Value>,
+pub struct AuditEntries {
+    pub entries: Vec<Value>,
     /// Where to go on.
-    pub(crate) next: Cursor,
+    pub next: Cursor,
     /// Where to go on backwards; nothing at the log's beginning, and when it was read forwards.
-    pub(crate) previous: Option<Cursor>,
+    pub previous: Option<Cursor>,
     /// There are more already.
-    pub(crate) more: bool,
+    pub more: bool,
 }
 
 impl AuditEntries {
@@ -177,7 +177,7 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
 ///
 /// # Errors
 /// A file cannot be read.
-pub(crate) fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
+pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut parts = parts(directory)?;
     match (query.cursor, query.since) {
         _ if query.before.is_some() => back::read(&mut parts, query),

@@ -1,23 +1,43 @@
-//! Rate limits for audit entries that clients can cause at will.
+//! Rate limits for log lines and audit entries that clients can cause at will.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
 
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use parking_lot::Mutex;
+
+/// The least time between two warnings of one kind.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// When a warning was last written.
+#[derive(Debug, Default)]
+pub struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    /// Whether the warning is to be written this time.
+    pub fn is_due(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|last| last.elapsed() >= PAUSE);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 /// Events per second that an identity may cause once its burst is used up.
 const SUSTAINED_RATE: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
 /// A rate limit for each identity. Only administrators create identities, which bounds its size.
-pub(crate) struct IdentityThrottle {
+pub struct IdentityThrottle {
     quota: Quota,
     /// Each identity's limiter, and the number of its events rejected since the last accepted one.
     by_name: Mutex<HashMap<String, (DefaultDirectRateLimiter, u64)>>,
 }
 
 impl IdentityThrottle {
-    pub(crate) fn new(burst: usize) -> Self {
+    pub fn new(burst: usize) -> Self {
         let burst = u32::try_from(burst).ok().and_then(NonZeroU32::new);
         Self {
             quota: Quota::per_second(SUSTAINED_RATE).allow_burst(burst.unwrap_or(SUSTAINED_RATE)),
@@ -27,7 +47,7 @@ impl IdentityThrottle {
 
     /// Counts an event. Returns `None` if it exceeds the limit, and otherwise the number of events
     /// that were rejected since the identity's last accepted one.
-    pub(crate) fn check(&self, name: &str) -> Option<u64> {
+    pub fn check(&self, name: &str) -> Option<u64> {
         let mut by_name = self.by_name.lock();
         let (limiter, rejected) = by_name
             .entry(name.to_owned())

@@ -2,9 +2,14 @@
 
 use oncue_core::definition::Pattern;
 
-use super::identity::{Grants, Role};
-use super::tokens::{NewToken, create, revoke};
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+
 use super::*;
+use oncue_access::identity::{Grants, Identity, Role};
+use oncue_access::tokens::{NewToken, Tokens, create, revoke};
+use oncue_access::{Access, Mode};
+use oncue_core::code::Code;
 
 fn new(name: &str, expires: Option<u64>) -> NewToken {
     NewToken {
@@ -26,10 +31,10 @@ fn ask(access: &Access, authorization: Option<&str>) -> Result<String, (Code, St
     if let Some(value) = authorization {
         headers.insert(header::AUTHORIZATION, value.parse().expect("a value"));
     }
-    let caller = access.caller((&Method::GET, "/v1/queues"), &headers, None, false);
+    let caller = access.authenticate(credential(&headers, false, false), None);
     caller
         .map(|caller| caller.identity.name.clone())
-        .map_err(|problem| (problem.code(), problem.detail().to_owned()))
+        .map_err(|problem| (problem.code, problem.to_string()))
 }
 
 #[track_caller]
@@ -121,31 +126,34 @@ fn a_session_is_worth_what_its_token_is() {
     let path = Tokens::path(folder.path());
     let token = create(&path, new("a", None)).expect("created");
     let access = Access::load(folder.path(), Mode::Auto, None).expect("loaded");
-    assert!(access.login("oncue_other", None, false).is_err());
-    let (cookie, identity) = access.login(&token, None, false).expect("a session");
+    assert!(access.login("oncue_other", None).is_err());
+    let (id, identity) = access.login(&token, None).expect("a session");
     assert_eq!(identity.name, "a");
-    let cookie = cookie.to_str().expect("ASCII");
+    let cookie = session_cookie(Some(&id), false);
     assert!(!cookie.contains(&token));
     let mut headers = HeaderMap::new();
     let pair = cookie.split(';').next().expect("a pair");
     headers.insert(header::COOKIE, pair.parse().expect("a value"));
-    let ask = |route, headers: &HeaderMap| access.caller(route, headers, None, false);
-    let caller = ask((&Method::GET, "/v1/queues"), &headers).expect("named");
-    let csrf = caller.csrf.expect("a session has one").0;
+    let ask = |needs_csrf, headers: &HeaderMap| {
+        access.authenticate(credential(headers, needs_csrf, false), None)
+    };
+    // Over TLS the cookie has another name.
+    assert_eq!(session_id(&headers, true), None);
+    let caller = ask(false, &headers).expect("named");
+    let csrf = caller.csrf.expect("a session has one");
     // A change needs the header that only a page of the session has.
-    let change = (&Method::POST, "/v1/pause");
+    let change = true;
     let forged = ask(change, &headers).expect_err("forged");
-    assert_eq!(forged.code(), Code::ForeignOrigin);
+    assert_eq!(forged.code, Code::ForeignOrigin);
     let mut own = headers.clone();
     own.insert(CSRF, csrf.parse().expect("a value"));
     assert!(ask(change, &own).is_ok());
     own.insert(CSRF, HeaderValue::from_static("guess"));
     assert!(ask(change, &own).is_err());
-    // A form's field is looked at by its own route.
-    assert!(ask((&Method::POST, "/queues/a/pause"), &headers).is_ok());
+
     revoke(&path, "a").expect("revoked");
     access.reload(false);
-    assert!(ask((&Method::GET, "/v1/queues"), &headers).is_err());
+    assert!(ask(false, &headers).is_err());
 }
 
 #[test]
@@ -161,7 +169,7 @@ fn an_identity_has_a_rate_and_an_address_a_number_of_failures() {
         .count();
     assert!((3..50).contains(&passed), "{passed}");
     let problem = access.check_rate(&identity).expect_err("too fast");
-    assert_eq!(problem.code(), Code::RateLimited);
+    assert_eq!(problem.code, Code::RateLimited);
     // The limit outlives a new reading.
     access.reload(true);
     assert!(access.check_rate(&identity).is_err());
@@ -169,12 +177,38 @@ fn an_identity_has_a_rate_and_an_address_a_number_of_failures() {
     let fail = |value: &str| {
         let mut headers = HeaderMap::new();
         headers.insert(header::AUTHORIZATION, value.parse().expect("a value"));
-        let caller = access.caller((&Method::GET, "/v1/queues"), &headers, address, false);
-        caller.map(|_| ()).map_err(|problem| problem.code())
+        let caller = access.authenticate(credential(&headers, false, false), address);
+        caller.map(|_| ()).map_err(|problem| problem.code)
     };
     let codes: Vec<_> = (0..100).map(|_| fail("Bearer no")).collect();
     assert_eq!(codes[0], Err(Code::NotAuthorized));
     assert_eq!(codes[99], Err(Code::RateLimited));
     // Whoever has a token is not shut out by a neighbour's failures.
     assert_eq!(fail(&format!("Bearer {token}")), Ok(()));
+}
+
+#[test]
+fn cookies_are_out_of_reach_of_scripts_and_other_sites() {
+    let plain = session_cookie(Some("id"), false);
+    for part in [
+        "oncue-session=",
+        "; Path=/",
+        "; HttpOnly",
+        "; SameSite=Strict",
+    ] {
+        assert!(plain.contains(part), "{plain}");
+    }
+    assert!(!plain.contains("Secure"));
+    let secure = session_cookie(Some("id"), true);
+    assert!(secure.starts_with("__Host-oncue-session=") && secure.ends_with("; Secure"));
+}
+
+#[test]
+fn a_cookie_that_stands_twice_is_none() {
+    let mut headers = HeaderMap::new();
+    let check = |headers: &HeaderMap, wanted| assert_eq!(cookie(headers, "a"), wanted);
+    headers.insert(header::COOKIE, HeaderValue::from_static("b=1; a=2"));
+    check(&headers, Some("2"));
+    headers.append(header::COOKIE, HeaderValue::from_static("a=3"));
+    check(&headers, None);
 }

@@ -10,59 +10,57 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use axum::http::Extensions;
 use oncue_core::code::Code;
-use oncue_net::Throttle;
-use oncue_net::listener::network_of;
+use oncue_manager::ApiError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::auth::identity::{Identity, LOCAL};
-use crate::error::Problem;
+use crate::identity::{Identity, LOCAL};
+use crate::throttle::Throttle;
 
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Whose share is charged: a token's, by a keyed hash of its name, or nobody's.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Holder(Option<u64>);
+pub struct Holder(Option<u64>);
 
 impl Holder {
     /// All clients together that only another host can name.
-    pub(crate) const UNKNOWN: Self = Self(Some(0));
+    pub const UNKNOWN: Self = Self(Some(0));
 
     /// The holder that stands for an identity.
-    pub(crate) fn of(identity: &Identity) -> Self {
+    pub fn of(identity: &Identity) -> Self {
         Self::named(&identity.name)
     }
 
     /// Returns the holder for the identity with this name.
     #[inline]
-    pub(crate) fn named(name: &str) -> Self {
+    pub fn named(name: &str) -> Self {
         Self((name != LOCAL).then(|| KEY.hash_one(name)))
     }
 
     /// Returns the holder for the unauthenticated clients of one network.
-    pub(crate) fn of_address(address: IpAddr) -> Self {
+    pub fn of_address(address: IpAddr) -> Self {
         Self(Some(KEY.hash_one(network_of(address))))
     }
+}
 
-    /// The holder of a request that has passed the guard.
-    pub(crate) fn of_request(extensions: &Extensions) -> Self {
-        let identity = extensions.get::<Arc<Identity>>();
-        identity
-            .map(|identity| Self::of(identity))
-            .unwrap_or_default()
+/// Returns the network of an address. An IPv6 client usually controls a whole /64.
+pub fn network_of(address: IpAddr) -> u128 {
+    match address.to_canonical() {
+        IpAddr::V4(address) => u128::from(u32::from(address)),
+        IpAddr::V6(address) => u128::from(address) >> 64 << 64,
     }
 }
 
 /// Returns how much one token may hold if the other tokens leave it `available`.
-pub(crate) fn share_of(available: usize) -> usize {
+pub fn share_of(available: usize) -> usize {
     available - available.div_ceil(4)
 }
 
 /// The amount, and who holds how much of it.
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub struct Pool {
     total: usize,
     /// What is counted, in the plural.
     unit: &'static str,
@@ -92,11 +90,7 @@ enum Full {
 
 impl Pool {
     /// A pool of `total` units. Refusals name the unit, and the setting if there is one.
-    pub(crate) fn new(
-        total: usize,
-        unit: &'static str,
-        setting: Option<&'static str>,
-    ) -> Arc<Self> {
+    pub fn new(total: usize, unit: &'static str, setting: Option<&'static str>) -> Arc<Self> {
         Arc::new(Self {
             total,
             unit,
@@ -108,7 +102,7 @@ impl Pool {
     }
 
     /// A share that holds nothing yet.
-    pub(crate) fn share(self: &Arc<Self>, holder: Holder) -> Share {
+    pub fn share(self: &Arc<Self>, holder: Holder) -> Share {
         Share {
             pool: Arc::clone(self),
             holder,
@@ -120,13 +114,13 @@ impl Pool {
     ///
     /// # Errors
     /// `too-many-requests`.
-    pub(crate) fn take_one(self: &Arc<Self>, holder: Holder) -> Result<Share, Problem> {
+    pub fn take_one(self: &Arc<Self>, holder: Holder) -> Result<Share, ApiError> {
         let mut share = self.share(holder);
         share.try_grow(1, 1).map_err(|full| self.refusal(full))?;
         Ok(share)
     }
 
-    fn refusal(&self, full: Full) -> Problem {
+    fn refusal(&self, full: Full) -> ApiError {
         let Self { total, unit, .. } = self;
         let fact = match full {
             Full::Pool => format!("the host's {total} {unit} are in use"),
@@ -141,13 +135,13 @@ impl Pool {
         if self.warnings.is_due() {
             tracing::warn!("requests are refused: {fact}; send fewer at once{cure}");
         }
-        Problem::new(Code::TooManyRequests, format!("{fact}; try again{cure}"))
+        ApiError::new(Code::TooManyRequests, format!("{fact}; try again{cure}"))
     }
 }
 
 /// What one request holds of a pool, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Share {
     pool: Arc<Pool>,
     holder: Holder,
     amount: usize,
@@ -155,7 +149,7 @@ pub(crate) struct Share {
 
 impl Share {
     /// Whose it is.
-    pub(crate) fn holder(&self) -> Holder {
+    pub fn holder(&self) -> Holder {
         self.holder
     }
 
@@ -164,12 +158,12 @@ impl Share {
     ///
     /// # Errors
     /// `too-many-requests` when there was no room within `wait_max`.
-    pub(crate) async fn grow(
+    pub async fn grow(
         &mut self,
         more: usize,
         rest: usize,
         wait_max: Duration,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), ApiError> {
         match self.try_grow(more, rest) {
             Ok(()) => Ok(()),
             // Boxed: a timer would enlarge the future of every request.
@@ -181,7 +175,7 @@ impl Share {
     ///
     /// # Errors
     /// `too-many-requests` when there is no room.
-    pub(crate) fn grow_now(&mut self, more: usize) -> Result<(), Problem> {
+    pub fn grow_now(&mut self, more: usize) -> Result<(), ApiError> {
         self.try_grow(more, more)
             .map_err(|full| self.pool.refusal(full))
     }
@@ -191,7 +185,7 @@ impl Share {
         more: usize,
         rest: usize,
         wait_max: Duration,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), ApiError> {
         let pool = Arc::clone(&self.pool);
         let mut late = std::pin::pin!(tokio::time::sleep(wait_max));
         loop {

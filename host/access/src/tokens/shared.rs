@@ -5,15 +5,14 @@
 //! that is old, cut short or missing neither brings one back nor shuts anybody out.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use oncue_net::Stamp;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, read_token, replace};
+use crate::files::Stamp;
 
 /// Time between two looks of a host at its file and at the database.
 pub const POLL: Duration = Duration::from_millis(200);

@@ -24,7 +24,7 @@ impl Owner {
     /// # Errors
     /// The directory cannot be looked at.
     pub fn of(data: &Path) -> io::Result<Self> {
-        let made_by_host = fs::metadata(data.join(crate::AUDIT_DIRECTORY));
+        let made_by_host = fs::metadata(data.join(crate::audit::DIRECTORY));
         let has_served = made_by_host.is_ok();
         let found = made_by_host.or_else(|_| fs::metadata(data))?;
         Ok(Self {
@@ -42,7 +42,7 @@ impl Owner {
     }
 
     /// Gives a file that was just made to this user, if the host could not read it otherwise.
-    pub(crate) fn adopt(&self, file: &File) -> io::Result<()> {
+    pub fn adopt(&self, file: &File) -> io::Result<()> {
         if self.is_shut_out_by(file.metadata()?.uid()) {
             fchown(file, Some(self.user), Some(self.group))?;
         }

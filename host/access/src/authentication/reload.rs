@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use super::tokens::shared::TokenSet;
-use super::tokens::{Tokens, TokensError};
 use super::{Access, Mode};
+use crate::audit::Audit;
+use crate::tokens::shared::TokenSet;
+use crate::tokens::{Tokens, TokensError};
 
 impl Access {
     /// Applies the tokens of a shared store from memory, for as long as the file cannot be brought
@@ -13,6 +14,15 @@ impl Access {
         if self.0.shared.load().as_deref() != set {
             self.0.shared.store(set.cloned().map(Arc::new));
             self.reload(true);
+        }
+    }
+
+    /// Reloads the tokens as [`Self::reload`] does, and records a reload in the audit log.
+    pub fn refresh(&self, audit: Option<&Audit>, always: bool) {
+        if self.reload(always)
+            && let Some(audit) = audit
+        {
+            audit.note_host("tokens-read", &self.names().join(", "));
         }
     }
 
@@ -97,12 +107,12 @@ impl Access {
     }
 
     /// Why the file could not be used when it was read last, for operators.
-    pub(crate) fn fault(&self) -> Option<String> {
+    pub fn fault(&self) -> Option<String> {
         self.0.fault.load().as_deref().cloned()
     }
 
     /// What anybody is told while a fault of the file keeps everybody out.
-    pub(crate) fn why_closed(&self) -> Option<&'static str> {
+    pub fn why_closed(&self) -> Option<&'static str> {
         let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
         is_closed.then_some("the host cannot use its tokens file and lets nobody in; see its log")
     }

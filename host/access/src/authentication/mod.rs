@@ -1,0 +1,409 @@
+//! Turns a token or a console session into an identity, and limits each identity's request rate.
+//!
+//! A host without a tokens file is as open as its loopback address: every caller is `local` and
+//! has all rights. Once the file exists, every request needs an identity until the host stops. If
+//! the file disappears or cannot be read, all callers are refused.
+
+mod limits;
+mod reload;
+mod sessions;
+mod waiting_caller;
+
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use governor::DefaultDirectRateLimiter;
+use oncue_core::code::Code;
+use oncue_manager::{ApiError, Clock as _, SystemClock};
+use tokio::sync::watch;
+
+use self::sessions::Sessions;
+pub use self::sessions::{SESSION_LIFETIME, random_id};
+use self::waiting_caller::Proof;
+pub use self::waiting_caller::WaitingCaller;
+use crate::files::Stamp;
+use crate::identity::{self, Identity};
+use crate::tokens::{self, Tokens, TokensError, hash_of};
+
+/// Whether requests need a token.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// As soon as there is a tokens file.
+    #[default]
+    Auto,
+    /// Always; a host without a token does not start.
+    Required,
+    /// Never.
+    Off,
+}
+
+/// Why a host's tokens cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error("{0} [invalid-configuration]")]
+    Tokens(#[from] TokensError),
+    /// There are none.
+    #[error(
+        "setting \"auth\" is required and there is no token in \"{0}\"; make one with \"oncue \
+         token create\" [invalid-configuration]"
+    )]
+    NoTokens(PathBuf),
+}
+
+/// Who may use a host. Cheap to clone.
+#[derive(Clone)]
+pub struct Access(Arc<AuthInner>);
+
+struct AuthInner {
+    mode: Mode,
+    path: Option<PathBuf>,
+    /// Set once and never unset.
+    is_enforced: AtomicBool,
+    held: ArcSwap<TokenTable>,
+    stamp: Mutex<Option<Stamp>>,
+    /// Why the file could not be used when it was read last.
+    fault: ArcSwapOption<String>,
+    /// The tokens of a shared store, while the file is behind them.
+    shared: ArcSwapOption<tokens::shared::TokenSet>,
+    rate: Option<NonZeroU32>,
+    local: Arc<Identity>,
+    local_limit: Option<DefaultDirectRateLimiter>,
+    sessions: Sessions,
+    failures: limits::Failures,
+    /// Refusals that are written down, and how many were not since the last that was.
+    refusals: limits::Failures,
+    unwritten: AtomicU64,
+    /// Told whenever somebody who was let in may have lost that.
+    changes: watch::Sender<()>,
+}
+
+/// The tokens, and a limit for each if there is a rate.
+#[derive(Default)]
+struct TokenTable {
+    tokens: Tokens,
+    limits: Vec<(String, Arc<DefaultDirectRateLimiter>)>,
+}
+
+impl std::fmt::Debug for Access {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut shown = formatter.debug_struct("Access");
+        shown.field("enforced", &self.is_enforced());
+        shown.finish_non_exhaustive()
+    }
+}
+
+impl Default for Access {
+    fn default() -> Self {
+        Self::open()
+    }
+}
+
+/// What a caller presents to prove its identity.
+#[derive(Clone, Copy)]
+pub enum Credential<'a> {
+    /// A token.
+    Token(&'a str),
+    /// A console session.
+    Session {
+        /// The secret that [`Access::login`] returned.
+        id: &'a str,
+        /// The CSRF token that the request carries, if the request must carry one.
+        csrf: Option<&'a [u8]>,
+    },
+    /// The request has no usable credential. The text tells the caller what to send.
+    Missing(&'static str),
+}
+
+/// An authenticated caller.
+#[derive(Clone, Debug)]
+pub struct Principal {
+    /// The caller's name and rights at the time of authentication.
+    pub identity: Arc<Identity>,
+    /// The CSRF token of the console session, if the caller has one.
+    pub csrf: Option<Arc<str>>,
+    proof: Proof,
+}
+
+/// The monotonic clock in milliseconds, by which sessions end.
+fn ran() -> u64 {
+    SystemClock.ran()
+}
+
+/// The wall clock in milliseconds, by which tokens end: their file names a date.
+fn now() -> u64 {
+    SystemClock.now().0
+}
+
+impl Access {
+    /// Everyone who reaches the host may do everything.
+    #[must_use]
+    pub fn open() -> Self {
+        Self::new(Mode::Off, None, None)
+    }
+
+    fn new(mode: Mode, path: Option<PathBuf>, rate: Option<NonZeroU32>) -> Self {
+        Self(Arc::new(AuthInner {
+            mode,
+            path,
+            is_enforced: AtomicBool::new(false),
+            held: ArcSwap::default(),
+            stamp: Mutex::new(None),
+            fault: ArcSwapOption::empty(),
+            shared: ArcSwapOption::empty(),
+            rate,
+            local: Arc::new(Identity::local()),
+            local_limit: rate.map(limits::of_identity),
+            sessions: Sessions::default(),
+            failures: limits::Failures::default(),
+            refusals: limits::Failures::default(),
+            unwritten: AtomicU64::new(0),
+            changes: watch::Sender::default(),
+        }))
+    }
+
+    /// Who the tokens file of a data directory names. `rate` is how many requests a second each
+    /// identity may make.
+    ///
+    /// # Errors
+    /// The file cannot be used, or tokens are required and there is none.
+    pub fn load(data: &Path, mode: Mode, rate: Option<NonZeroU32>) -> Result<Self, AccessError> {
+        let path = Tokens::path(data);
+        let access = Self::new(mode, Some(path.clone()), rate);
+        if mode == Mode::Off {
+            return Ok(access);
+        }
+        *access.stamp_read() = access.stamp();
+        let tokens = Tokens::read(&path)?;
+        let some = tokens
+            .as_ref()
+            .is_some_and(|tokens| !tokens.all().is_empty());
+        if mode == Mode::Required && !some {
+            return Err(AccessError::NoTokens(path));
+        }
+        if let Some(tokens) = tokens {
+            access.take(tokens);
+        }
+        Ok(access)
+    }
+
+    /// Whether every request needs an identity.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.0.is_enforced.load(Ordering::Acquire)
+    }
+
+    /// Names of all tokens with their roles, for the log and the audit log.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        let held = self.0.held.load();
+        let tokens = held.tokens.all().iter();
+        tokens
+            .map(|token| format!("{} ({})", token.identity.name, token.identity.role))
+            .collect()
+    }
+
+    /// The tokens file and the tokens that hold, of a host that asks for them.
+    pub fn tokens(&self) -> Option<(PathBuf, Vec<tokens::Token>)> {
+        let path = self.0.path.clone().filter(|_| self.is_enforced())?;
+        Some((path, self.0.held.load().tokens.all().to_vec()))
+    }
+
+    /// How the file looks now.
+    fn stamp(&self) -> Option<Stamp> {
+        self.0.path.as_deref().and_then(Stamp::of)
+    }
+
+    /// How the file looked when it was read last. Held while it is read.
+    fn stamp_read(&self) -> MutexGuard<'_, Option<Stamp>> {
+        self.0.stamp.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, tokens: Tokens) {
+        let before = self.0.held.load();
+        let limits = self.0.rate.map(|rate| {
+            let limit_of = |name: &str| {
+                let known = before.limits.iter().find(|(its, _)| its == name);
+                known.map_or_else(
+                    || Arc::new(limits::of_identity(rate)),
+                    |(_, limit)| Arc::clone(limit),
+                )
+            };
+            let names = tokens.all().iter().map(|token| token.identity.name.clone());
+            names
+                .map(|name| {
+                    let limit = limit_of(&name);
+                    (name, limit)
+                })
+                .collect()
+        });
+        self.0.held.store(Arc::new(TokenTable {
+            tokens,
+            limits: limits.unwrap_or_default(),
+        }));
+        self.0.is_enforced.store(true, Ordering::Release);
+        self.0.changes.send_replace(());
+    }
+
+    /// Told whenever somebody who was let in may have lost that.
+    fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    /// Returns the principal of a host that has no tokens.
+    pub fn local(&self) -> Principal {
+        Principal {
+            identity: Arc::clone(&self.0.local),
+            csrf: None,
+            proof: Proof::None,
+        }
+    }
+
+    /// Authenticates a caller, and counts a failure against its address.
+    ///
+    /// # Errors
+    /// `not-authorized`; `foreign-origin` for a wrong CSRF token; `rate-limited` if the address has
+    /// failed too often.
+    pub fn authenticate(
+        &self,
+        credential: Credential<'_>,
+        address: Option<IpAddr>,
+    ) -> Result<Principal, ApiError> {
+        let principal = match credential {
+            Credential::Token(token) => self.by_token(token),
+            Credential::Session { id, csrf } => self.by_session(id, csrf),
+            Credential::Missing(detail) => Err(refused(detail)),
+        };
+        principal.map_err(|error| self.failed(address, error))
+    }
+
+    /// Returns the identity of a token without counting a failure.
+    pub fn peek(&self, token: Option<&str>) -> Option<Arc<Identity>> {
+        if !self.is_enforced() {
+            return Some(Arc::clone(&self.0.local));
+        }
+        Some(self.by_token(token?).ok()?.identity)
+    }
+
+    /// Begins a console session with a token. Returns the session's id and the token's identity.
+    ///
+    /// # Errors
+    /// `not-authorized`, or `rate-limited` if the address has failed too often.
+    pub fn login(
+        &self,
+        token: &str,
+        address: Option<IpAddr>,
+    ) -> Result<(String, Arc<Identity>), ApiError> {
+        let hash = hash_of(token.trim());
+        let identity = self
+            .identity(&hash)
+            .map_err(|error| self.failed(address, error))?;
+        Ok((self.0.sessions.begin(hash, ran()), identity))
+    }
+
+    /// Ends a console session.
+    pub fn logout(&self, id: &str) {
+        self.0.sessions.end(id);
+        self.0.changes.send_replace(());
+    }
+
+    fn by_token(&self, token: &str) -> Result<Principal, ApiError> {
+        let token = hash_of(token);
+        Ok(Principal {
+            identity: self.identity(&token)?,
+            csrf: None,
+            proof: Proof::Token(token),
+        })
+    }
+
+    fn by_session(&self, id: &str, csrf: Option<&[u8]>) -> Result<Principal, ApiError> {
+        let session = self.0.sessions.of(id, ran());
+        let session =
+            session.ok_or_else(|| refused("the session has ended; log in or send a token"))?;
+        let identity = self.identity(&session.token)?;
+        if csrf.is_some_and(|sent| sent != session.csrf.as_bytes()) {
+            let detail = "the request comes with a cookie and without the oncue-csrf token of its \
+                          session; load the page again";
+            return Err(ApiError::new(Code::ForeignOrigin, detail));
+        }
+        Ok(Principal {
+            identity,
+            csrf: Some(session.csrf.into()),
+            proof: Proof::Session {
+                id: session.id,
+                token: session.token,
+            },
+        })
+    }
+
+    fn identity(&self, hash: &tokens::Hash) -> Result<Arc<Identity>, ApiError> {
+        let held = self.0.held.load();
+        let token = held.tokens.find(hash).ok_or_else(|| {
+            refused("the token is not one of this host; it may have been revoked")
+        })?;
+        if token.expires.is_some_and(|end| end <= now()) {
+            let name = &token.identity.name;
+            return Err(refused(&format!("token \"{name}\" has expired")));
+        }
+        Ok(Arc::clone(&token.identity))
+    }
+
+    /// Counts a failure of an address; too many are answered otherwise, and not told.
+    fn failed(&self, address: Option<IpAddr>, problem: ApiError) -> ApiError {
+        if address.is_none_or(|address| self.0.failures.count(address)) {
+            return self.why_closed().map_or(problem, refused);
+        }
+        let detail = "too many requests without a valid token came from this address; wait";
+        ApiError::new(Code::RateLimited, detail)
+    }
+
+    /// Counts a refusal of somebody. `None` when that one has been refused so often that it is not
+    /// to be written down; else how many were not since the last that was.
+    pub fn refused(&self, name: Option<&str>, address: Option<IpAddr>) -> Option<u64> {
+        let is_written = match (name, address) {
+            (Some(name), _) => self.0.refusals.count_name(name),
+            (None, Some(address)) => self.0.refusals.count(address),
+            (None, None) => true,
+        };
+        if is_written {
+            return Some(self.0.unwritten.swap(0, Ordering::Relaxed));
+        }
+        self.0.unwritten.fetch_add(1, Ordering::Relaxed);
+        None
+    }
+
+    /// Holds an identity to its rate.
+    ///
+    /// # Errors
+    /// `rate-limited`.
+    pub fn check_rate(&self, identity: &Identity) -> Result<(), ApiError> {
+        let Some(rate) = self.0.rate else {
+            return Ok(());
+        };
+        let held = self.0.held.load();
+        let of_token = || {
+            let found = held.limits.iter().find(|(name, _)| *name == identity.name);
+            found.map(|(_, limit)| &**limit)
+        };
+        let limit = if identity.name == identity::LOCAL {
+            self.0.local_limit.as_ref()
+        } else {
+            of_token()
+        };
+        if limit.is_none_or(|limit| limit.check().is_ok()) {
+            return Ok(());
+        }
+        let name = &identity.name;
+        let detail = format!(
+            "\"{name}\" makes more than {rate} requests a second; make fewer, or raise rate-limit"
+        );
+        Err(ApiError::new(Code::RateLimited, detail))
+    }
+}
+
+fn refused(detail: &str) -> ApiError {
+    ApiError::new(Code::NotAuthorized, detail)
+}

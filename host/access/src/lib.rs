@@ -1,0 +1,20 @@
+//! Who the caller is, what it may do, how much it may hold, and the record of what it did.
+//!
+//! This crate knows no protocol: no request, path, header or status code. It does not know the
+//! operations either; the service layer decides which right each one needs.
+
+#![forbid(unsafe_code)]
+
+pub mod audit;
+mod authentication;
+pub mod files;
+pub mod identity;
+mod owner;
+pub mod quota;
+pub mod throttle;
+pub mod tokens;
+
+pub use authentication::{
+    Access, AccessError, Credential, Mode, Principal, SESSION_LIFETIME, WaitingCaller, random_id,
+};
+pub use owner::Owner;

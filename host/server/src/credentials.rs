@@ -1,0 +1,74 @@
+//! How HTTP carries credentials: a bearer token, or the cookie of a console session.
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use oncue_access::{Credential, SESSION_LIFETIME};
+
+/// The header in which a page proves that it belongs to its session.
+const CSRF: &str = "oncue-csrf";
+
+/// Longest token that is looked at, in bytes.
+const MAX_TOKEN: usize = 256;
+
+/// Returns the credential of a request. With `needs_csrf`, a cookie counts only together with the
+/// CSRF header of its session.
+pub(crate) fn credential(headers: &HeaderMap, needs_csrf: bool, is_secure: bool) -> Credential<'_> {
+    if headers.contains_key(header::AUTHORIZATION) {
+        let malformed = "the authorization header is not \"Bearer\" and a token of this host";
+        return bearer(headers).map_or(Credential::Missing(malformed), Credential::Token);
+    }
+    let Some(id) = session_id(headers, is_secure) else {
+        let detail = "the request has no token; send the header \"authorization: Bearer TOKEN\"";
+        return Credential::Missing(detail);
+    };
+    let csrf = needs_csrf.then(|| headers.get(CSRF).map_or(&[][..], HeaderValue::as_bytes));
+    Credential::Session { id, csrf }
+}
+
+/// Returns the token in the authorization header.
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let value = headers.get(header::AUTHORIZATION)?;
+    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
+    let token = token.trim();
+    let is_token = !token.is_empty() && token.len() <= MAX_TOKEN;
+    (scheme.eq_ignore_ascii_case("bearer") && is_token).then_some(token)
+}
+
+/// Returns the cookie's name. Over TLS no other path, domain or plain connection can set it.
+const fn cookie_name(is_secure: bool) -> &'static str {
+    if is_secure {
+        "__Host-oncue-session"
+    } else {
+        "oncue-session"
+    }
+}
+
+/// Returns the id in the session cookie.
+pub(crate) fn session_id(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
+    cookie(headers, cookie_name(is_secure))
+}
+
+/// Returns the `set-cookie` value that stores a session's id, or removes it for `None`.
+pub(crate) fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
+    let (id, seconds) = id.map_or(("", 0), |id| (id, SESSION_LIFETIME / 1_000));
+    let name = cookie_name(is_secure);
+    let secure = if is_secure { "; Secure" } else { "" };
+    format!("{name}={id}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{secure}")
+}
+
+/// The value of a cookie, if the request bears it once.
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let lines = headers.get_all(header::COOKIE).iter();
+    let pairs = lines
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split(';'));
+    let mut found = pairs.filter_map(|pair| {
+        let (its, value) = pair.split_once('=')?;
+        (its.trim() == name).then(|| value.trim())
+    });
+    let value = found.next()?;
+    // Two of one name: one of them was planted.
+    found.next().is_none().then_some(value)
+}
+
+#[cfg(test)]
+mod tests;
