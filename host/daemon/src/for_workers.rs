@@ -9,7 +9,7 @@ use oncue_core::time::Millis;
 use oncue_manager::Handle;
 use oncue_runtime::Secrets;
 use oncue_runtime::plugin::PluginFiles;
-use oncue_server::Supplies;
+use oncue_service::Supplies;
 use oncue_terminal::exit::Failure;
 
 use crate::config::Config;

@@ -14,7 +14,7 @@ use oncue_runtime::plugin::{
     Capacity, CompileCommand, Compiler, PluginDirectory, PluginDirectoryConfig, PluginKeys,
 };
 use oncue_runtime::{Components, SandboxLimits, Secrets, WasmTaskHost};
-use oncue_server::Doctor;
+use oncue_service::Doctor;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::memory::MemoryStore;

@@ -76,6 +76,7 @@ pub(super) fn server_options(config: &Config, security: Security) -> ServerOptio
         .unwrap_or(defaults.body_limit as u64);
     let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     ServerOptions {
+        pages: Some(oncue_console::pages()),
         body_limit: bytes(limit),
         body_memory: bytes(limit.saturating_mul(BODIES_AT_ONCE)),
         supplies: Some(for_workers::supplies(config)),

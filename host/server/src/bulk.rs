@@ -7,52 +7,20 @@
 
 use std::convert::Infallible;
 
-use axum::extract::{FromRequestParts, Request};
-use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Response};
-use oncue_manager::api::Handle;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use tokio::sync::watch;
-
-use crate::app::App;
 
 /// Closed when the client of a request has left.
 #[derive(Clone)]
-struct Client(watch::Receiver<()>);
-
-/// A handle whose waits for plugins end when the client leaves.
-pub(crate) struct ClientHandle(pub(crate) Handle);
-
-impl FromRequestParts<App> for ClientHandle {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
-        let client = parts.extensions.remove::<Client>();
-        Ok(Self(app.handle.awaited_by(client.map(|client| client.0))))
-    }
-}
+pub struct Client(pub watch::Receiver<()>);
 
 /// The request's client counts as present until the result is dropped.
 pub(crate) fn watch_client(request: &mut Request) -> watch::Sender<()> {
     let (present, client) = watch::channel(());
     request.extensions_mut().insert(Client(client));
     present
-}
-
-/// Whether a request of `/v1` or of the console is one of them.
-pub(crate) fn is_bulk(method: &Method, path: &str) -> bool {
-    match *method {
-        Method::POST => {
-            path.ends_with("/clear")
-                || path.ends_with("/redrive")
-                || path.ends_with("/discard")
-                || path.ends_with("/retry")
-        }
-        Method::DELETE => path
-            .strip_prefix("/v1/queues/")
-            .is_some_and(|queue| !queue.contains('/')),
-        _ => false,
-    }
 }
 
 /// Waits for an answer that is worked out to its end even when nobody waits.

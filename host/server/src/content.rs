@@ -4,18 +4,16 @@ use std::io;
 
 use axum::body::Body as AnswerBody;
 use axum::http::{HeaderMap, HeaderValue, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use oncue_access::quota::Holder;
 use oncue_core::message::{Body, Message};
-use oncue_manager::api::Handle;
-use oncue_manager::contract::error::ApiError;
+use oncue_service::operations::Contents;
+use oncue_service::{Session, off_the_loop};
 use tokio::sync::mpsc;
 
-use crate::app::App;
-use crate::error::Problem;
+use crate::endpoints::is_api;
 use crate::json_answer::{JsonAnswer, Shape};
-use crate::routes::RouteResult;
+use crate::reply::RouteResult;
 use crate::stream::Parts;
 use crate::wire::cloud_event::essence;
 use crate::wire::message::{MessageContext, headers as message_headers};
@@ -26,22 +24,14 @@ const PART: u64 = 256 << 10;
 /// Parts that wait for one slow client.
 const WAITING_PARTS: usize = 2;
 
-/// Runs a read of the store, or of a large body, where it may block.
-///
-/// # Errors
-/// A fault of ours, when the read panicked.
-pub(crate) async fn off_the_loop<T: Send + 'static>(
-    read: impl FnOnce() -> T + Send + 'static,
-) -> RouteResult<T> {
-    tokio::task::spawn_blocking(read).await.map_err(|error| {
-        tracing::error!("a blocking read ended: {error}");
-        Problem::internal()
-    })
-}
-
 /// Whether the client asks for JSON by name.
 pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
     accepts(headers, "application/json")
+}
+
+/// Returns whether a browser asks for a page.
+pub(crate) fn wants_page(path: &str, headers: &HeaderMap) -> bool {
+    !is_api(path) && accepts(headers, "text/html")
 }
 
 /// Whether the client asks for a media type by name.
@@ -62,8 +52,7 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 
 /// One message, as the client wants it.
 pub(crate) async fn one(
-    app: &App,
-    holder: Holder,
+    session: &Session,
     message: &Message,
     place: MessageContext<'_>,
     asked: &HeaderMap,
@@ -71,10 +60,10 @@ pub(crate) async fn one(
     if wants_json(asked) {
         let error = place
             .state
-            .and_then(|state| app.handle.last_error(message, state));
+            .and_then(|state| session.messages().contents().last_error(message, state));
         return JsonAnswer::new(Shape::Object, [(message, place)])
             .with_last_error(error)
-            .respond(app, holder)
+            .respond(session)
             .await;
     }
     let mut headers = message_headers(message, place);
@@ -91,7 +80,7 @@ pub(crate) async fn one(
         Body::Whole(bytes) => AnswerBody::from(bytes.clone()),
         stored @ Body::Stored { size, .. } => {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(*size));
-            in_parts(app.handle.clone(), stored.clone())
+            in_parts(session.messages().contents(), stored.clone())
         }
     };
     Ok((headers, body).into_response())
@@ -99,12 +88,12 @@ pub(crate) async fn one(
 
 /// A large body, read as the client takes it. If the message is settled meanwhile, the answer
 /// breaks off short of its length, which clients notice.
-fn in_parts(handle: Handle, body: Body) -> AnswerBody {
+fn in_parts(contents: Contents, body: Body) -> AnswerBody {
     let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(WAITING_PARTS);
     tokio::spawn(async move {
         let mut offset = 0;
         while offset < body.len() {
-            let part = part(&handle, &body, offset).await;
+            let part = part(&contents, &body, offset).await;
             let end = part.is_err();
             offset += part.as_ref().map_or(0, |bytes| bytes.len() as u64);
             if sender.send(part).await.is_err() || end {
@@ -115,15 +104,12 @@ fn in_parts(handle: Handle, body: Body) -> AnswerBody {
     AnswerBody::from_stream(Parts(receiver))
 }
 
-async fn part(handle: &Handle, body: &Body, offset: u64) -> io::Result<Bytes> {
-    let (handle, body) = (handle.clone(), body.clone());
-    let read: Result<Result<Bytes, ApiError>, Problem> =
-        off_the_loop(move || handle.read_body(&body, offset, PART)).await;
-    match read {
-        Ok(Ok(bytes)) if !bytes.is_empty() => Ok(bytes),
-        Ok(Ok(_)) => Err(io::ErrorKind::UnexpectedEof.into()),
-        Ok(Err(error)) => Err(io::Error::other(error.message)),
-        Err(problem) => Err(io::Error::other(problem.detail().to_owned())),
+async fn part(contents: &Contents, body: &Body, offset: u64) -> io::Result<Bytes> {
+    let (contents, body) = (contents.clone(), body.clone());
+    let read = off_the_loop(move || contents.read_body(&body, offset, PART)).await;
+    match read.flatten() {
+        Ok(bytes) if bytes.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+        read => read.map_err(io::Error::other),
     }
 }
 

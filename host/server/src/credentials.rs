@@ -6,6 +6,12 @@ use oncue_access::{Credential, SESSION_LIFETIME};
 /// The header in which a page proves that it belongs to its session.
 const CSRF: &str = "oncue-csrf";
 
+/// The path at which a host of a shared store asks the owner whose session a cookie belongs to.
+pub const SESSION: &str = "/session";
+
+/// The response header of [`SESSION`] that carries the identity's name.
+pub const IDENTITY_HEADER: &str = "oncue-identity";
+
 /// Longest token that is looked at, in bytes.
 const MAX_TOKEN: usize = 256;
 
@@ -43,12 +49,12 @@ const fn cookie_name(is_secure: bool) -> &'static str {
 }
 
 /// Returns the id in the session cookie.
-pub(crate) fn session_id(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
+pub fn session_id(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
     cookie(headers, cookie_name(is_secure))
 }
 
 /// Returns the `set-cookie` value that stores a session's id, or removes it for `None`.
-pub(crate) fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
+pub fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
     let (id, seconds) = id.map_or(("", 0), |id| (id, SESSION_LIFETIME / 1_000));
     let name = cookie_name(is_secure);
     let secure = if is_secure { "; Secure" } else { "" };
@@ -56,7 +62,7 @@ pub(crate) fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
 }
 
 /// The value of a cookie, if the request bears it once.
-pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines
         .filter_map(|line| line.to_str().ok())

@@ -3,18 +3,15 @@
 //! The one place that knows which status a code has. A handler returns a [`Problem`]; the outermost
 //! layer ([`crate::guard`]) writes it, because only that layer knows the request's id.
 
-use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use oncue_access::identity::Identity;
+use axum::{Extension, Json};
 use oncue_core::code::{Class, Code};
 use oncue_core::definition::Fault;
 use oncue_core::names::NameError;
-use oncue_manager::contract::error::{Advice, ApiError};
+use oncue_manager::contract::error::ApiError;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use crate::auth::sight;
 
 /// The media type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
@@ -27,26 +24,24 @@ const RETRY_AFTER: u16 = 1;
 
 /// Why a request was not done.
 #[derive(Clone, Debug)]
-pub(crate) struct Problem {
+pub struct Problem {
     code: Code,
     detail: String,
     faults: Vec<Fault>,
-    advice: Option<Box<Advice>>,
 }
 
 impl Problem {
     /// A problem whose sentence ends with its code.
-    pub(crate) fn new(code: Code, detail: impl std::fmt::Display) -> Self {
+    pub fn new(code: Code, detail: impl std::fmt::Display) -> Self {
         Self {
             code,
             detail: format!("{detail} [{code}]"),
             faults: Vec::new(),
-            advice: None,
         }
     }
 
     /// A problem that lists what is wrong with the input.
-    pub(crate) fn with_faults(code: Code, faults: Vec<Fault>) -> Self {
+    pub fn with_faults(code: Code, faults: Vec<Fault>) -> Self {
         let mut told: Vec<String> = faults
             .iter()
             .take(TOLD_FAULTS)
@@ -75,19 +70,19 @@ impl Problem {
     }
 
     /// A fault of ours: what happened goes to the log, not to the client.
-    pub(crate) fn internal() -> Self {
+    pub fn internal() -> Self {
         let detail = "the request could not be finished for a fault of the queue manager; \
                       report it with the request id";
         Self::new(Code::Internal, detail)
     }
 
     /// The status of the answer.
-    pub(crate) fn status(&self) -> StatusCode {
+    pub fn status(&self) -> StatusCode {
         status_of(self.code)
     }
 
     /// The permanent code.
-    pub(crate) fn code(&self) -> Code {
+    pub fn code(&self) -> Code {
         self.code
     }
 
@@ -96,19 +91,17 @@ impl Problem {
         matches!(self.code.class(), Class::Internal | Class::Corrupt)
     }
 
-    pub(crate) fn detail(&self) -> &str {
+    pub fn detail(&self) -> &str {
         &self.detail
     }
 
-    pub(crate) fn faults(&self) -> &[Fault] {
+    pub fn faults(&self) -> &[Fault] {
         &self.faults
     }
 
-    /// Adds what only some callers may see. Without this call, any caller may read the problem.
-    pub(crate) fn reveal_to(&mut self, identity: Option<&Identity>) {
-        if let Some((identity, advice)) = identity.zip(self.advice.take()) {
-            self.detail = Self::new(self.code, sight::advice(identity, &advice)).detail;
-        }
+    /// Returns a response that the console will render as a page.
+    pub fn into_page(self) -> Response {
+        (Extension(AsPage), self).into_response()
     }
 
     /// Writes the problem for the request of that id.
@@ -186,10 +179,26 @@ impl From<ApiError> for Problem {
             code: error.code,
             detail: error.message,
             faults: error.faults,
-            advice: error.advice,
         }
     }
 }
+
+impl From<Problem> for ApiError {
+    fn from(problem: Problem) -> Self {
+        Self {
+            faults: problem.faults,
+            ..Self::verbatim(problem.code, problem.detail)
+        }
+    }
+}
+
+/// Marks a response whose problem is to be shown as a page.
+#[derive(Clone, Copy)]
+pub(crate) struct AsPage;
+
+/// Marks a response that is no error itself, but tells of an action that was not done.
+#[derive(Clone, Copy, Debug)]
+pub struct NotDone(pub Code);
 
 impl From<NameError> for Problem {
     fn from(error: NameError) -> Self {

@@ -7,17 +7,16 @@ use axum::Extension;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use oncue_access::quota::Holder;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
-use oncue_manager::api::Handle;
 use oncue_manager::contract::failures::LastFailure;
+use oncue_service::Session;
+use oncue_service::operations::Contents;
 
-use crate::app::App;
 use crate::error::Problem;
-use crate::parsing::{self, IN_PLACE};
+use crate::parsing::IN_PLACE;
+use crate::reply::RouteResult;
 use crate::response_memory::{self, Counted, UNCOUNTED};
-use crate::routes::RouteResult;
 use crate::wire::message::{MessageContext, MessageJson, to_json};
 
 /// Bytes of bodies in one answer, before base64 and escapes. What does not fit is left out and
@@ -29,7 +28,7 @@ const WAIT_FACTOR: u32 = 10;
 
 /// How the messages are written.
 #[derive(Clone, Copy)]
-pub(crate) enum Shape {
+pub enum Shape {
     /// The only one, as an object.
     Object,
     /// The same as a line of a file, safe to print on a terminal.
@@ -38,7 +37,7 @@ pub(crate) enum Shape {
 }
 
 /// Messages whose bodies are still to be read and encoded.
-pub(crate) struct JsonAnswer {
+pub struct JsonAnswer {
     shape: Shape,
     /// A body that does not fit is `None`.
     messages: Vec<(MessageJson, Option<Body>)>,
@@ -47,7 +46,7 @@ pub(crate) struct JsonAnswer {
 }
 
 impl JsonAnswer {
-    pub(crate) fn new<'a>(
+    pub fn new<'a>(
         shape: Shape,
         messages: impl IntoIterator<Item = (&'a Message, MessageContext<'a>)>,
     ) -> Self {
@@ -76,8 +75,8 @@ impl JsonAnswer {
 
     /// # Errors
     /// As [`Self::encode_counted`].
-    pub(crate) async fn respond(self, app: &App, holder: Holder) -> RouteResult<Response> {
-        let body = self.encode_counted(app, holder).await?;
+    pub(crate) async fn respond(self, session: &Session) -> RouteResult<Response> {
+        let body = self.encode_counted(session).await?;
         let content_type = [(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
@@ -89,13 +88,20 @@ impl JsonAnswer {
     ///
     /// # Errors
     /// `too-many-requests` while unread answers fill their memory, or as [`Self::encode`].
-    pub(crate) async fn encode_counted(self, app: &App, holder: Holder) -> RouteResult<Bytes> {
-        let (mut share, size) = (app.answers.share(holder), self.size());
+    pub async fn encode_counted(self, session: &Session) -> RouteResult<Bytes> {
+        let (mut share, size) = (
+            session.limits().answers.share(session.holder()),
+            self.size(),
+        );
         if size > IN_PLACE {
-            let wait = app.options.body_wait.saturating_mul(WAIT_FACTOR);
+            let wait = session
+                .limits()
+                .bounds
+                .body_wait
+                .saturating_mul(WAIT_FACTOR);
             share.grow(size, size, wait).await?;
         }
-        let json = self.encode(app, holder).await?;
+        let json = self.encode(session).await?;
         if json.len() <= IN_PLACE {
             return Ok(json.into());
         }
@@ -108,12 +114,15 @@ impl JsonAnswer {
 
     /// # Errors
     /// `too-many-requests` when no thread came free in time, or a failed read.
-    async fn encode(self, app: &App, holder: Holder) -> RouteResult<String> {
+    async fn encode(self, session: &Session) -> RouteResult<String> {
+        let contents = session.messages().contents();
         if self.size() <= IN_PLACE && self.bodies().all(|body| matches!(body, Body::Whole(_))) {
-            return self.write(&app.handle);
+            return self.write(&contents);
         }
-        let handle = app.handle.clone();
-        parsing::on_a_thread(app, holder, move || self.write(&handle)).await?
+        session
+            .limits()
+            .on_a_thread(session.holder(), move || self.write(&contents))
+            .await?
     }
 
     fn bodies(&self) -> impl Iterator<Item = &Body> {
@@ -126,11 +135,11 @@ impl JsonAnswer {
             .unwrap_or(usize::MAX)
     }
 
-    fn write(self, handle: &Handle) -> RouteResult<String> {
+    fn write(self, contents: &Contents) -> RouteResult<String> {
         let mut list = Vec::with_capacity(self.messages.len());
         for (json, body) in self.messages {
             list.push(match body {
-                Some(body) => json.with_body(&handle.body(&body)?),
+                Some(body) => json.with_body(&contents.body(&body)?),
                 None => json.without_body(),
             });
         }

@@ -14,13 +14,14 @@ use axum::response::Response;
 use axum::serve::IncomingStream;
 use bytes::Bytes;
 use oncue_core::code::Code;
-use oncue_manager::api::Handle;
 use oncue_net::listener::{Activity, Connection, Limits, Listener, Protocol};
+use oncue_service::Backend;
 use tokio::sync::watch;
 use tower::Service;
 
-use crate::app::{App, ServerOptions};
+use crate::app::App;
 use crate::error::Problem;
+use crate::options::ServerOptions;
 use crate::security::{Peer, Security};
 use crate::wire::header::REQUEST_ID;
 
@@ -78,20 +79,16 @@ pub enum Stopped {
 /// The listener is where it may not be ([`check_address`]), or cannot be used.
 pub async fn serve(
     listener: std::net::TcpListener,
-    handle: Handle,
+    backend: impl Into<Backend>,
     options: ServerOptions,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Stopped> {
-    let app = App::new(handle.clone(), options.clone());
+    let app = App::new(backend.into(), options.clone());
     let api = crate::routes::api_of(app.clone());
-    let sampled = crate::console::sample(app.clone());
-    let kept = async {
-        tokio::spawn(sampled);
-        options.security.clone().keep(handle).await;
-    };
+    let kept = app.upkeep();
     let shutdown = async move {
         shutdown.await;
-        app.stop();
+        app.service.stop();
     };
     let service = move |connection, peer| api.on(connection, peer);
     run(listener, &options, service, kept, shutdown).await

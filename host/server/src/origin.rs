@@ -16,9 +16,9 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use oncue_core::code::Code;
 
-use crate::app::ServerOptions;
-use crate::auth::rights;
+use crate::endpoints::is_api;
 use crate::error::Problem;
+use crate::options::ServerOptions;
 
 /// How the page's origin relates to the request's, as the browser sees it.
 const FETCH_SITE: &str = "sec-fetch-site";
@@ -51,7 +51,7 @@ pub(crate) fn check(options: &ServerOptions, request: &Request) -> Result<(), Pr
 }
 
 /// Whether the headers alone show that no foreign page has sent the request.
-pub(crate) fn is_own(headers: &HeaderMap, has_tokens: bool) -> bool {
+pub fn is_own(headers: &HeaderMap, has_tokens: bool) -> bool {
     match (headers.get(header::ORIGIN), headers.get(FETCH_SITE)) {
         (None, _) => true,
         (Some(_), Some(site)) => site == "same-origin",
@@ -89,9 +89,7 @@ fn is_console_form(request: &Request, has_tokens: bool) -> bool {
     let headers = request.headers();
     let by_cookie =
         headers.contains_key(header::COOKIE) && !headers.contains_key(header::AUTHORIZATION);
-    request.method() == Method::POST
-        && !rights::is_api(request.uri().path())
-        && (by_cookie || !has_tokens)
+    request.method() == Method::POST && !is_api(request.uri().path()) && (by_cookie || !has_tokens)
 }
 
 fn check_local(

@@ -1,56 +1,27 @@
 //! Large bodies are parsed off the async workers, which every other request needs, and only a few
 //! at a time: a parsed tree is many times as large as its text.
 
-use std::num::NonZeroUsize;
+use oncue_service::Limits;
 
-use oncue_access::quota::Holder;
-
-use crate::app::App;
-use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::Payload;
 
 /// Longest body that is parsed in place, in bytes: a change of thread would cost about as much.
 pub(crate) const IN_PLACE: usize = 32 << 10;
 
-/// How many large bodies are parsed at a time. At least two, so that one token cannot have all.
-pub(crate) fn threads() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    cores.clamp(2, 4)
-}
-
 /// Runs work whose cost grows with the length of a body.
 ///
 /// # Errors
 /// `too-many-requests` when its turn did not come in time.
-pub(crate) async fn run<T: Send + 'static>(
-    app: &App,
+pub async fn run<T: Send + 'static>(
+    limits: &Limits,
     payload: &Payload,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     if payload.bytes.len() <= IN_PLACE {
         return Ok(work());
     }
-    on_a_thread(app, payload.holder(), work).await
-}
-
-/// Runs work on a large body when one of the threads for that is free.
-///
-/// # Errors
-/// As [`run`].
-pub(crate) async fn on_a_thread<T: Send + 'static>(
-    app: &App,
-    holder: Holder,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Problem> {
-    let mut turn = app.parsers.share(holder);
-    turn.grow(1, 1, app.options.body_time).await?;
-    off_the_loop(move || {
-        // Held by the thread, which goes on when the client hangs up.
-        let _turn = turn;
-        work()
-    })
-    .await
+    Ok(limits.on_a_thread(payload.holder(), work).await?)
 }
 
 #[cfg(test)]

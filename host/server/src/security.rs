@@ -4,14 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_access::audit::{Audit, Entry};
-use oncue_access::identity::PLUGINS_DIRECTORY;
-use oncue_access::{Access, audit};
-use oncue_manager::api::Handle;
-use oncue_manager::contract::status::HostEvent;
+use oncue_access::Access;
+use oncue_access::audit::Audit;
 use oncue_net::Tls;
+use oncue_service::Service;
 use tokio::sync::Notify;
-use tokio::sync::broadcast::error::RecvError;
 
 /// How often files are looked at, whether they have changed.
 const LOOK: Duration = Duration::from_millis(500);
@@ -46,19 +43,18 @@ impl Security {
     }
 
     /// Whether browsers reach the host over TLS.
-    pub(crate) fn is_secure(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         self.is_proxied || self.tls.is_some()
     }
 
     /// Looks after files that change, and after what happens without a request; until it is
     /// dropped.
-    pub(crate) async fn keep(self, handle: Handle) {
-        let files = self.clone().watch_files(Some(handle.clone()));
-        let events = self.note_events(handle);
-        tokio::join!(files, events);
+    pub(crate) async fn keep(self, service: Service) {
+        let files = self.clone().watch_files(Some(service.clone()));
+        tokio::join!(files, service.audit_plugin_files());
     }
 
-    pub(crate) async fn watch_files(self, handle: Option<Handle>) {
+    pub(crate) async fn watch_files(self, service: Option<Service>) {
         let mut reported = None;
         let mut ticks = tokio::time::interval(LOOK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -73,9 +69,9 @@ impl Security {
                 tracing::error!("a look at tokens and certificates panicked");
             }
             let fault = self.access.fault();
-            if let Some(handle) = &handle
+            if let Some(service) = &service
                 && fault != reported
-                && handle.report_tokens(fault.clone()).await.is_ok()
+                && service.report_tokens(fault.clone()).await
             {
                 reported = fault;
             }
@@ -98,41 +94,10 @@ impl Security {
         let Some(tls) = &self.tls else {
             return;
         };
-        if tls.reload(always) {
-            self.note_host("certificate-read", "");
-        }
-    }
-
-    fn note_host(&self, action: &str, object: &str) {
-        if let Some(audit) = &self.audit {
-            audit.note_host(action, object);
-        }
-    }
-
-    /// Changes by files in the plugins directory are changes too.
-    async fn note_events(self, handle: Handle) {
-        let Some(audit) = &self.audit else {
-            return;
-        };
-        let mut events = handle.events();
-        loop {
-            match events.recv().await {
-                Ok(HostEvent::Plugin {
-                    name,
-                    state,
-                    digest,
-                    ..
-                }) => {
-                    let mut entry = Entry::new(&format!("plugin-{state}"), &name, audit::DONE);
-                    entry.digest = digest;
-                    audit.note(&entry.by(Some(PLUGINS_DIRECTORY), None));
-                }
-                Ok(_) => {}
-                Err(RecvError::Lagged(missed)) => {
-                    self.note_host("events-missed", &missed.to_string());
-                }
-                Err(RecvError::Closed) => return,
-            }
+        if tls.reload(always)
+            && let Some(audit) = &self.audit
+        {
+            audit.note_host("certificate-read", "");
         }
     }
 }

@@ -22,7 +22,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 struct Endless;
 
 /// Server-sent events from a channel, which proxies are told to pass on as they come.
-pub(crate) fn events(receiver: mpsc::Receiver<Result<Event, Infallible>>) -> Response {
+pub fn events(receiver: mpsc::Receiver<Result<Event, Infallible>>) -> Response {
     let stream = Sse::new(Parts(receiver)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
     ([("x-accel-buffering", "no")], Extension(Endless), stream).into_response()
 }
@@ -39,7 +39,7 @@ pub(crate) fn keep_connection(response: &mut Response, connection: &Activity, oc
 /// The reading end of a bounded channel, as the stream that an answer is made of. It ends when the
 /// writing end is dropped.
 #[derive(Debug)]
-pub(crate) struct Parts<T>(pub(crate) mpsc::Receiver<T>);
+pub struct Parts<T>(pub mpsc::Receiver<T>);
 
 impl<T> Stream for Parts<T> {
     type Item = T;

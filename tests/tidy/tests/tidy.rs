@@ -74,6 +74,44 @@ fn only_the_runtime_names_wasmtime() {
     );
 }
 
+/// Protocol front ends. They reach the queue manager only through the service layer.
+const FRONT_ENDS: [&str; 2] = ["host/server/src", "host/console/src"];
+
+#[test]
+fn no_front_end_can_reach_the_managers_handle() {
+    let names_it = |text: &str| {
+        let mut words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.any(|word| word == "Handle" || word == "QueueManager") || text.contains(".handle(")
+    };
+    let found = rust().into_iter().filter(|source| {
+        let is_front_end = FRONT_ENDS.iter().any(|folder| source.is_in(folder));
+        is_front_end
+            && !source.path.ends_with("tests.rs")
+            && names_it(&source.text.replace("runtime::Handle", ""))
+    });
+    none(
+        "a front end names the manager",
+        found.map(|source| source.path).collect(),
+    );
+}
+
+#[test]
+fn access_and_service_know_no_protocol() {
+    for name in ["access", "service"] {
+        let path = root().join(format!("host/{name}/Cargo.toml"));
+        let text = std::fs::read_to_string(path).expect("a manifest");
+        let is_http = |line: &&str| {
+            ["axum", "http", "hyper", "tower"]
+                .iter()
+                .any(|it| line.starts_with(it))
+        };
+        none(
+            name,
+            text.lines().filter(is_http).map(str::to_owned).collect(),
+        );
+    }
+}
+
 /// What each crate may depend on, of ours.
 const DIRECTION: &[(&str, &[&str])] = &[
     ("core", &[]),
@@ -84,7 +122,33 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("runtime", &["core", "manager", "store"]),
     ("access", &["core", "manager"]),
     ("net", &["core", "manager", "access"]),
-    ("server", &["core", "manager", "store", "net", "api-types"]),
+    (
+        "service",
+        &["core", "api-types", "manager", "store", "access"],
+    ),
+    (
+        "server",
+        &[
+            "core",
+            "manager",
+            "store",
+            "net",
+            "api-types",
+            "access",
+            "service",
+        ],
+    ),
+    (
+        "console",
+        &[
+            "core",
+            "api-types",
+            "manager",
+            "access",
+            "service",
+            "server",
+        ],
+    ),
     ("terminal", &["core"]),
     (
         "authors",
@@ -93,8 +157,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
-            "core", "store", "postgres", "manager", "runtime", "access", "net", "server",
-            "terminal",
+            "core", "store", "postgres", "manager", "runtime", "access", "service", "console",
+            "net", "server", "terminal",
         ],
     ),
     (
@@ -106,6 +170,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "manager",
             "runtime",
             "access",
+            "service",
             "server",
             "terminal",
             "authors",

@@ -71,6 +71,7 @@ struct AuthInner {
     shared: ArcSwapOption<tokens::shared::TokenSet>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,
+    anonymous: Arc<Identity>,
     local_limit: Option<DefaultDirectRateLimiter>,
     sessions: Sessions,
     failures: limits::Failures,
@@ -156,6 +157,11 @@ impl Access {
             shared: ArcSwapOption::empty(),
             rate,
             local: Arc::new(Identity::local()),
+            anonymous: Arc::new(Identity {
+                name: String::new(),
+                role: identity::Role::Application,
+                ..Identity::local()
+            }),
             local_limit: rate.map(limits::of_identity),
             sessions: Sessions::default(),
             failures: limits::Failures::default(),
@@ -257,6 +263,15 @@ impl Access {
     pub fn local(&self) -> Principal {
         Principal {
             identity: Arc::clone(&self.0.local),
+            csrf: None,
+            proof: Proof::None,
+        }
+    }
+
+    /// Returns the principal of a caller that is not authenticated. It has no name and no right.
+    pub fn anonymous(&self) -> Principal {
+        Principal {
+            identity: Arc::clone(&self.0.anonymous),
             csrf: None,
             proof: Proof::None,
         }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use oncue_server::{Finding, Standing};
+use oncue_service::{Finding, Standing};
 
 /// How it stands with one thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,7 +17,7 @@ use oncue_manager::Handle;
 use oncue_manager::contract::cluster::Member;
 use oncue_manager::contract::hosts::hosts_view;
 use oncue_runtime::SandboxLimits;
-use oncue_server::{Doctor, Finding};
+use oncue_service::{Doctor, Finding};
 
 pub use self::line::{FindingState, Line, Of};
 use crate::config::Config;

@@ -60,7 +60,10 @@ impl Fitness {
     /// Checks until the front is gone.
     pub(super) async fn watch(mut self, front: Weak<Front>) {
         for round in (0..CHECKS_PER_READ).cycle() {
-            let Some(handle) = front.upgrade().map(|front| front.handle()) else {
+            let Some(handle) = front
+                .upgrade()
+                .map(|front| front.backend().map(oncue_manager::Handle::from))
+            else {
                 return;
             };
             let roster = self.member.roster().unwrap_or_default();

@@ -173,7 +173,9 @@ impl<'a> SharedHost<'a> {
         announce(self.config, address, self.home);
         notify::ready(address);
         let front = Arc::clone(&self.front);
-        tokio::spawn(notify::alive(move || front.handle()));
+        tokio::spawn(notify::alive(move || {
+            front.backend().map(oncue_manager::Handle::from)
+        }));
         let turns = async {
             let ended = self.take_turns(follower).await;
             drop((stop, leave));
@@ -193,7 +195,7 @@ impl<'a> SharedHost<'a> {
     /// Begins the end at the first signal, and resolves at the second.
     async fn obey(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
         let signal = signals.next(reload).await;
-        if let Some(handle) = self.front.handle() {
+        if let Some(handle) = self.front.backend().map(oncue_manager::Handle::from) {
             handle.stop_was_asked();
         }
         tracing::info!(signal, "stopping");

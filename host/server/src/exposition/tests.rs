@@ -13,7 +13,8 @@ use tower::ServiceExt as _;
 
 use super::Format;
 use super::parser::{Parsed, parse};
-use crate::app::{App, ServerOptions};
+use crate::app::App;
+use crate::options::ServerOptions;
 use crate::routes::{api_of, tests::app};
 
 /// The page that documents every name.
@@ -40,20 +41,27 @@ async fn scrape(app: &App, path: &str, format: Format) -> String {
     String::from_utf8(body.to_vec()).expect("text")
 }
 
-async fn define(app: &App, name: &str) {
+async fn define(manager: &oncue_manager::QueueManager, name: &str) {
     let name = QueueName::new(name).expect("a name");
-    let defined = app.handle.define_queue(name, QueuePatch::default()).await;
+    let defined = manager
+        .handle()
+        .define_queue(name, QueuePatch::default())
+        .await;
     defined.expect("it is defined");
 }
 
-async fn put(app: &App, queue: &str, messages: usize) {
+async fn put(manager: &oncue_manager::QueueManager, queue: &str, messages: usize) {
     let put = || PutRequest {
         queue: QueueName::new(queue).expect("a name"),
         body: bytes::Bytes::from_static(b"12345"),
         options: PutOptions::default(),
     };
     let puts = (0..messages).map(|_| put()).collect();
-    app.handle.put(puts, None).await.expect("they are taken");
+    manager
+        .handle()
+        .put(puts, None)
+        .await
+        .expect("they are taken");
 }
 
 /// One value of a page in OpenMetrics.
@@ -154,9 +162,9 @@ fn names(page: &str, format: Format) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn both_formats_can_be_read_strictly() {
-    let (app, _manager) = app(ServerOptions::default());
-    define(&app, "orders").await;
-    put(&app, "orders", 3).await;
+    let (app, manager) = app(ServerOptions::default());
+    define(&manager, "orders").await;
+    put(&manager, "orders", 3).await;
     for path in ["/metrics", "/metrics/detailed"] {
         for format in [Format::Prometheus, Format::OpenMetrics] {
             let page = scrape(&app, path, format).await;
@@ -167,8 +175,8 @@ async fn both_formats_can_be_read_strictly() {
 
 #[tokio::test]
 async fn every_name_is_documented_and_every_documented_name_is_there() {
-    let (app, _manager) = app(ServerOptions::default());
-    define(&app, "orders").await;
+    let (app, manager) = app(ServerOptions::default());
+    define(&manager, "orders").await;
     let mut found = BTreeSet::new();
     for path in ["/metrics", "/metrics/detailed"] {
         found.extend(names(
@@ -187,17 +195,18 @@ async fn every_name_is_documented_and_every_documented_name_is_there() {
 
 #[tokio::test]
 async fn counts_are_those_of_the_messages() {
-    let (app, _manager) = app(ServerOptions::default());
-    define(&app, "orders").await;
-    define(&app, "audit").await;
-    put(&app, "orders", 3).await;
-    put(&app, "audit", 1).await;
+    let (app, manager) = app(ServerOptions::default());
+    define(&manager, "orders").await;
+    define(&manager, "audit").await;
+    put(&manager, "orders", 3).await;
+    put(&manager, "audit", 1).await;
     let wrong = PutRequest {
         queue: QueueName::new("nowhere").expect("a name"),
         body: bytes::Bytes::new(),
         options: PutOptions::default(),
     };
-    app.handle
+    manager
+        .handle()
         .put(vec![wrong], None)
         .await
         .expect_err("it is refused");
@@ -225,13 +234,13 @@ async fn counts_are_those_of_the_messages() {
 
 #[tokio::test]
 async fn the_page_about_the_host_is_no_longer_with_ten_thousand_queues() {
-    let (app, _manager) = app(ServerOptions::default());
+    let (app, manager) = app(ServerOptions::default());
     let lines = |page: &str| page.lines().count();
     let before = lines(&scrape(&app, "/metrics", Format::Prometheus).await);
     for number in 0..10_000 {
-        define(&app, &format!("q{number}")).await;
+        define(&manager, &format!("q{number}")).await;
     }
-    put(&app, "q17", 1).await;
+    put(&manager, "q17", 1).await;
     let after = scrape(&app, "/metrics", Format::Prometheus).await;
     assert_eq!(lines(&after), before);
     // One by one they are bounded, and it is said that some are missing.

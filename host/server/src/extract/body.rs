@@ -2,7 +2,8 @@
 
 use std::borrow::BorrowMut;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -15,11 +16,12 @@ use futures_core::Stream as _;
 use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
+use oncue_service::Session;
 use tokio::time::Sleep;
 
-use crate::app::{App, ServerOptions};
+use crate::app::App;
 use crate::error::Problem;
-use crate::guard::BodyRead;
+use crate::options::ServerOptions;
 
 /// A body's buffer is at most so many times as large as what has arrived of it.
 const GROWTH: usize = 4;
@@ -28,10 +30,14 @@ const GROWTH: usize = 4;
 /// with its head anyway.
 const SHORT_BODY: usize = 8 << 10;
 
+/// Noted by whoever reads a request's body to its end.
+#[derive(Clone)]
+pub(crate) struct BodyRead(pub(crate) Arc<AtomicBool>);
+
 /// A whole body, and its share of the memory for bodies until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Payload {
-    pub(crate) bytes: Bytes,
+pub struct Payload {
+    pub bytes: Bytes,
     share: Share,
 }
 
@@ -60,7 +66,7 @@ impl FromRequest<App> for Payload {
 
     async fn from_request(request: Request, app: &App) -> Result<Self, Problem> {
         let (parts, body) = request.into_parts();
-        Self::read(app, &parts, body).await
+        Self::read(app, holder_of(&parts), &parts, body).await
     }
 }
 
@@ -71,22 +77,23 @@ impl Payload {
     /// `body-too-large`, `too-many-requests`, `timed-out`, or one that ends before its length.
     pub(crate) fn read(
         app: &App,
+        holder: Holder,
         parts: &Parts,
         body: Body,
     ) -> impl Future<Output = Result<Self, Problem>> {
-        let share = app.bodies.share(crate::auth::holder_of(&parts.extensions));
+        let share = app.service.limits().bodies.share(holder);
         Self::gather(&app.options, share, parts, body.into_data_stream(), None)
     }
 
     /// Reads the few bytes that a client without a token may send. They are bounded by the number
     /// of connections, and take nothing of the memory that puts need.
-    pub(crate) async fn read_small(
+    pub async fn read_small(
         app: &App,
         parts: &Parts,
         body: Body,
         most: usize,
     ) -> Result<Self, Problem> {
-        let share = app.bodies.share(crate::auth::holder_of(&parts.extensions));
+        let share = app.service.limits().bodies.share(holder_of(parts));
         Self::gather(
             &app.options,
             share,
@@ -172,6 +179,14 @@ impl Payload {
     pub(crate) fn holder(&self) -> Holder {
         self.share.holder()
     }
+}
+
+fn holder_of(parts: &Parts) -> Holder {
+    parts
+        .extensions
+        .get()
+        .map(Session::holder)
+        .unwrap_or_default()
 }
 
 fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Problem {

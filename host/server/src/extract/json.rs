@@ -42,7 +42,7 @@ impl Fields {
         read: impl FnOnce(Raw) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let (bytes, content_type) = (self.payload.bytes.clone(), self.content_type.clone());
-        parsing::run(&self.app, &self.payload, move || {
+        parsing::run(self.app.service.limits(), &self.payload, move || {
             if bytes.iter().all(u8::is_ascii_whitespace) {
                 return read(Raw::Table(Vec::new()));
             }

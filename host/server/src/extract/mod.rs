@@ -3,15 +3,18 @@
 
 mod body;
 mod json;
+mod large;
 mod misplaced;
 mod path;
 mod query;
 
-pub(crate) use body::{Payload, named_length};
+pub(crate) use body::BodyRead;
+pub use body::Payload;
 pub(crate) use json::{Fields, without_bom};
+pub(crate) use large::{ExchangeBodies, LargeBatches};
 pub(crate) use misplaced::{NoBody, refuse_headers};
-pub(crate) use path::{
-    BackupPath, ChannelPath, CheckPath, DigestPath, IdPath, MachinePath, PluginPath, ProcessPath,
-    QueuePath, SenderPath, TargetPath, TaskPath, TokenPath,
+pub(crate) use path::{BackupPath, CheckPath, DigestPath, MachinePath, TokenPath};
+pub use path::{
+    ChannelPath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath, TaskPath,
 };
 pub(crate) use query::Query;

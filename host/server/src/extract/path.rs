@@ -10,9 +10,9 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
 use oncue_core::unit_of_work::LeaseToken;
 use oncue_manager::contract::task::TaskId;
+use oncue_service::operations::Check;
 
 use crate::error::Problem;
-use crate::routes::health::Check;
 use crate::wire::lease;
 
 /// The raw text of one parameter of the path.
@@ -39,7 +39,7 @@ macro_rules! name_path {
     ($(#[$doc:meta])* $path:ident($name:ident) = $parameter:literal) => {
         $(#[$doc])*
         #[derive(Debug)]
-        pub(crate) struct $path(pub(crate) $name);
+        pub struct $path(pub $name);
 
         impl<S: Send + Sync> FromRequestParts<S> for $path {
             type Rejection = Problem;
@@ -142,7 +142,7 @@ impl<S: Send + Sync> FromRequestParts<S> for DigestPath {
 
 /// `{id}`: a message.
 #[derive(Debug)]
-pub(crate) struct IdPath(pub(crate) MessageId);
+pub struct IdPath(pub MessageId);
 
 impl<S: Send + Sync> FromRequestParts<S> for IdPath {
     type Rejection = Problem;
@@ -172,7 +172,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TokenPath {
 
 /// `{task}`: a task.
 #[derive(Debug)]
-pub(crate) struct TaskPath(pub(crate) TaskId);
+pub struct TaskPath(pub TaskId);
 
 impl<S: Send + Sync> FromRequestParts<S> for TaskPath {
     type Rejection = Problem;

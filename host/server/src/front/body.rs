@@ -8,15 +8,14 @@ use axum::body::{Body, HttpBody};
 use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
+use oncue_service::Operation;
 use tokio::time::Sleep;
 
 use super::request::Buffered;
-use crate::console::LIVE_PATH;
-use crate::guard::EVENTS;
 
 /// By its path: a message may have any content type.
 pub(super) fn is_event_stream(request: &Buffered, response: &Response) -> bool {
-    response.status().is_success() && [EVENTS, LIVE_PATH].contains(&request.parts.uri.path())
+    response.status().is_success() && request.endpoint.operation == Operation::WatchEvents
 }
 
 pub(super) struct Watched {

@@ -9,9 +9,10 @@ use oncue_access::quota::Share;
 use oncue_core::code::Code;
 use oncue_core::quantity::format_millis;
 use oncue_manager::api::Repeatable;
+use oncue_service::Effect;
 use tokio::time::Instant;
 
-use super::request::{Buffered, Kind, millis};
+use super::request::{Buffered, millis};
 use super::{Front, RETRY, body, proof, service};
 use crate::error::Problem;
 
@@ -86,7 +87,7 @@ impl Front {
                     "the owner is changing".to_owned()
                 }
                 Outcome::NotDone(why) => why,
-                Outcome::InDoubt(why) if request.kind == Kind::Read => why,
+                Outcome::InDoubt(why) if request.effect() == Effect::Read => why,
                 Outcome::InDoubt(why) if has_key => {
                     tries.doubt.get_or_insert(began);
                     why
@@ -94,7 +95,7 @@ impl Front {
                 Outcome::InDoubt(why) => return Err(unknown(&why)),
             };
             let is_stopping = self.route.borrow().is_stopping;
-            if is_stopping && request.kind.is_waiting_get() {
+            if is_stopping && request.is_waiting_get() {
                 return Ok(StatusCode::NO_CONTENT.into_response());
             }
             let deadline = *tries
@@ -120,7 +121,7 @@ impl Front {
         tries: &mut Tries,
         place: &mut Option<Share>,
     ) -> Result<(Outcome, bool), Problem> {
-        if let Some(admitted) = self.admit(request.kind) {
+        if let Some(admitted) = self.admit(request.effect()) {
             // No answer is lost within a process, so a first try here saves the key's rows.
             let puts = tries.doubt.is_some().then(|| tries.puts(self.patience()));
             let outcome = self.answer_here(admitted, request, puts).await;
@@ -137,7 +138,10 @@ impl Front {
             .unwrap_or_else(|| self.deadline(request.arrived));
         let puts = || tries.puts(self.patience());
         let outcome = Box::pin(self.forward(owner, request, deadline, puts)).await;
-        Ok((outcome, matches!(request.kind, Kind::Put | Kind::Settle)))
+        Ok((
+            outcome,
+            matches!(request.effect(), Effect::Put | Effect::Settle),
+        ))
     }
 
     fn give_up(&self, tries: &Tries, is_stopping: bool) -> Problem {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::http::{Method, request::Parts};
-use oncue_access::identity::Right;
+use axum::http::request::Parts;
 use oncue_core::code::Code;
-use percent_encoding::percent_decode_str;
+use oncue_service::Operation;
 use tokio::sync::Semaphore;
 
 use super::Front;
+use crate::endpoints::Endpoint;
 use crate::error::Problem;
 
 /// Threads that may wait for files at a time.
@@ -34,16 +34,20 @@ impl Front {
     }
 
     /// Why the request must not go on, if it would take the version before for the new one.
-    pub(super) async fn await_files(&self, request: &Parts) -> Option<Problem> {
+    pub(super) async fn await_files(&self, endpoint: Endpoint, request: &Parts) -> Option<Problem> {
+        let operation = endpoint.operation;
+        let is_change = matches!(
+            operation,
+            Operation::RedriveMessages | Operation::RollBackPlugin | Operation::PromotePlugin
+        );
         // The owner waits for its own files by itself, but only for those that it can read.
-        let is_change = request.method == Method::POST;
-        if !counts_on_files(request) || (is_change && self.turn().is_some()) {
+        if operation != Operation::AwaitPlugins && (!is_change || self.turn().is_some()) {
             return None;
         }
         let dropped = Arc::clone(self.dropped.get()?);
-        let path = request.uri.path();
-        let plugin = path.strip_prefix("/v1/plugins/");
-        let plugin = plugin.map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned());
+        let [plugin, _] = endpoint.names(request.uri.path());
+        let is_of_plugin = operation != Operation::RedriveMessages;
+        let plugin = plugin.filter(|_| is_of_plugin).map(String::from);
         let waited = async {
             let thread = Arc::clone(&dropped.threads).acquire_owned().await;
             tokio::task::spawn_blocking(move || {
@@ -65,20 +69,10 @@ impl Front {
         let is_late = code == Code::PluginLoading && self.turn().is_none();
         let is_stopped = if is_change {
             // A stalled copy must not block a rollback.
-            is_late && path.ends_with("/redrive") && who.may_somewhere(Right::Operate)
+            is_late && !is_of_plugin
         } else {
-            (is_late || code == Code::PluginRefused) && who.may(Right::Observe)
+            is_late || code == Code::PluginRefused
         };
-        is_stopped.then(|| Problem::new(code, why))
-    }
-}
-
-fn counts_on_files(Parts { method, uri, .. }: &Parts) -> bool {
-    let path = uri.path();
-    match *method {
-        Method::POST => ["/redrive", "/rollback", "/promote"]
-            .iter()
-            .any(|it| path.ends_with(it)),
-        _ => path.starts_with("/v1/plugins") && uri.query().is_some_and(|it| it.contains("wait=")),
+        (is_stopped && operation.is_open_to(&who)).then(|| Problem::new(code, why))
     }
 }

@@ -8,14 +8,16 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use oncue_core::code::Code;
 use oncue_manager::api::Repeatable;
+use oncue_service::Effect;
 use tokio::time::Instant;
 
+use super::Front;
 use super::body::{self, Watched};
 use super::delivery::Outcome;
 use super::link::Link;
+use super::process::Process;
 use super::proof::{FORWARDED, Forwarded, Greeting};
-use super::request::{Buffered, Kind, remove_hop_headers};
-use super::{Front, Process};
+use super::request::{Buffered, remove_hop_headers};
 
 /// Tells the follower what became of a request: the code of a refusal, or a word below.
 const OUTCOME: &str = "oncue-outcome";
@@ -37,7 +39,7 @@ impl Front {
         puts: Repeatable,
     ) -> Response {
         let only = |word| (StatusCode::SERVICE_UNAVAILABLE, [(OUTCOME, word)]).into_response();
-        let Some(admitted) = self.admit(request.kind) else {
+        let Some(admitted) = self.admit(request.effect()) else {
             return only(NOT_DONE);
         };
         match self.answer_here(admitted, request, Some(puts)).await {
@@ -114,7 +116,7 @@ impl Front {
         }
         *self.heard.lock() = Some(link.answered);
         // A handover is answered only after the change.
-        let grace = if request.kind == Kind::Handover {
+        let grace = if request.effect() == Effect::Handover {
             self.patience()
         } else {
             LAST_ANSWER
@@ -123,7 +125,7 @@ impl Front {
             biased;
             outcome = self.exchange(link, &owner, request, puts()) => outcome,
             () = self.lost(&owner, request.arrived, grace) => Outcome::InDoubt(silent()),
-            () = self.stopping(), if request.kind.is_waiting_get() => Outcome::Interrupted,
+            () = self.stopping(), if request.is_waiting_get() => Outcome::Interrupted,
         }
     }
 

@@ -10,7 +10,8 @@ use oncue_store::cluster::Roster;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::FRESH;
-use super::{Front, Process, RETRY, Turn};
+use super::process::Process;
+use super::{Front, RETRY, Turn};
 use crate::error::Problem;
 
 /// How long the database may take to say who is there.
@@ -18,7 +19,7 @@ const ROSTER_TIME: Duration = Duration::from_secs(3);
 
 impl Turn {
     fn drained_hosts(&self) -> BTreeSet<String> {
-        let mut names = self.app.handle.drained().borrow().clone();
+        let mut names = self.app.service.drained().borrow().clone();
         // That one is about tasks, even where a host bears the name.
         names.remove(HOST);
         names
@@ -62,7 +63,7 @@ impl Front {
         let name = &self.member.identity().name;
         let is_drained = || turn.drained_hosts().contains(name);
         let should_leave = || is_drained() || self.member.is_unfit();
-        let (mut changes, mut logged) = (turn.app.handle.drained(), String::new());
+        let (mut changes, mut logged) = (turn.app.service.drained(), String::new());
         loop {
             // One that took over though drained or unfit serves for a lease first: its successor
             // may be what failed.

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tokio_rustls::rustls::RootCertStore;
 
+use super::process::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
-use super::{Front, Process};
 
 /// How long an answer vouches for its connection: less than a crowded host leaves one open.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
@@ -41,14 +41,6 @@ pub(super) struct Links {
     secret: Secret,
     pub(super) pool: Pool<Remote>,
     has_met_tokens: AtomicBool,
-}
-
-impl Front {
-    /// Returns the authorities that vouch for other hosts.
-    #[must_use]
-    pub fn trust(&self) -> &Trust {
-        self.links.pool.trust()
-    }
 }
 
 impl Links {

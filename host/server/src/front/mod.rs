@@ -22,6 +22,7 @@ mod forward;
 mod handover;
 mod link;
 mod own;
+mod process;
 mod proof;
 mod reach;
 mod request;
@@ -34,10 +35,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Router;
 use oncue_access::quota::Pool;
 use oncue_access::throttle::Throttle;
-use oncue_manager::api::Handle;
+use oncue_net::Trust;
+use oncue_service::Backend;
 use oncue_store::cluster::{HostReport, Identity, Member, Role};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -45,36 +46,22 @@ use tokio::time::Instant;
 use tokio_rustls::rustls::RootCertStore;
 
 use self::link::Links;
+use self::process::Process;
 use self::proof::Secret;
-pub(crate) use self::request::wait_of;
+
 use self::service::FrontService;
 pub use self::turn::Turn;
-use crate::app::{App, RequestIds, ServerOptions};
+use crate::app::{App, RequestIds};
+use crate::extract::{ExchangeBodies, LargeBatches};
 use crate::listener::{self, Stopped};
-use crate::routes::transfers::LargeBatches;
-use crate::workers::ExchangeBodies;
+use crate::options::ServerOptions;
+use crate::routing::Site;
 
 /// A request waits so long for an owner, or two leases if that is longer.
 const LEAST_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The pause between two looks at an owner that does not serve yet.
 const RETRY: Duration = Duration::from_millis(25);
-
-/// A process among the hosts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Process {
-    identity: Identity,
-    nonce: u64,
-}
-
-impl From<&HostReport> for Process {
-    fn from(report: &HostReport) -> Self {
-        Self {
-            identity: report.identity.clone(),
-            nonce: report.nonce,
-        }
-    }
-}
 
 /// Where requests go.
 #[derive(Default)]
@@ -90,7 +77,7 @@ pub struct Front {
     member: Arc<Member>,
     options: ServerOptions,
     /// Made once: their document takes a while.
-    routes: Router<App>,
+    site: Site<App>,
     secret: Secret,
     links: Links,
     route: watch::Sender<Route>,
@@ -127,7 +114,7 @@ impl Front {
             member,
             links: Links::new(secret.clone(), roots, options.max_connections)?,
             secret,
-            routes: crate::routes::router(),
+            site: crate::routes::site(&options),
             route: watch::Sender::default(),
             heard: Mutex::default(),
             trouble: Mutex::new("this host is starting".to_owned()),
@@ -182,8 +169,14 @@ impl Front {
 
     /// The queue manager, while this host has one that serves.
     #[must_use]
-    pub fn handle(&self) -> Option<Handle> {
-        self.turn().map(|turn| turn.app.handle.clone())
+    pub fn backend(&self) -> Option<Backend> {
+        self.turn().map(|turn| turn.backend.clone())
+    }
+
+    /// Returns the authorities that vouch for other hosts.
+    #[must_use]
+    pub fn trust(&self) -> &Trust {
+        self.links.pool.trust()
     }
 
     /// Tells load balancers that this host is about to end. It goes on answering.

@@ -6,37 +6,19 @@ use axum::Json;
 use axum::extract::FromRequestParts as _;
 use axum::response::{IntoResponse as _, Response};
 use oncue_core::code::Code;
+use oncue_service::{Admission, AnsweredBy, Operation, diagnose, hosts_view, off_the_loop};
 use serde_json::json;
 
 use super::Front;
-use super::request::{Buffered, Kind};
-use crate::auth::rights;
+use super::request::Buffered;
+use crate::endpoints::Endpoint;
 use crate::error::Problem;
 use crate::extract::Query;
-use crate::guard::ALWAYS;
 use crate::routes::{Readiness, doctor, metrics};
-use crate::{content, exposition, hosts, origin};
-
-/// Pages that a follower makes itself, in [`Front::own_page`].
-const PAGES: [&str; 3] = ["/v1/doctor", "/v1/hosts", "/metrics"];
-
-/// An owner answers what begins so even while it is unconfirmed, since they tell of that.
-const DIAGNOSES: [&str; 5] = [
-    "/v1/status",
-    "/v1/alarms",
-    "/v1/health/",
-    "/hosts",
-    "/assets/",
-];
+use crate::{exposition, origin};
 
 pub(super) fn is_own(request: &Buffered) -> bool {
-    let path = request.parts.uri.path();
-    request.kind == Kind::Read
-        && (ALWAYS.contains(&path) || PAGES.contains(&path) || is_diagnosis(path))
-}
-
-fn is_diagnosis(path: &str) -> bool {
-    DIAGNOSES.iter().any(|start| path.starts_with(start)) || path.ends_with("/explain")
+    request.endpoint.operation.answered_by() != AnsweredBy::Owner
 }
 
 impl Front {
@@ -44,29 +26,34 @@ impl Front {
         self: &Arc<Self>,
         request: &Buffered,
     ) -> Result<Response, Problem> {
-        let path = request.parts.uri.path();
+        let Endpoint {
+            operation, is_page, ..
+        } = request.endpoint;
+        let is_readyz = operation == Operation::Readyz;
+        // A follower has no console.
+        let needs_owner = is_page || operation.answered_by() != AnsweredBy::AnyHost;
         let query = Query::from_request_parts(&mut request.parts.clone(), &()).await?;
         origin::check(&self.options, &request.copy())?;
-        let any_role = path == "/readyz" && Readiness::read(&query)?.any_role;
+        let any_role = is_readyz && Readiness::read(&query)?.any_role;
         if any_role && self.is_leaving() {
             return Err(Problem::new(Code::Draining, "this host is stopping"));
         }
-        if let Some(turn) = self.turn().filter(|_| path != "/readyz" || self.serves()) {
+        if let Some(turn) = self.turn().filter(|_| !is_readyz || self.serves()) {
             let response = turn.call(request, request.copy()).await;
             if !response.status().is_server_error() || self.route.borrow().has_turn(&turn) {
                 return Ok(response);
             }
         }
-        if path == "/readyz" {
+        if is_readyz {
             self.check_follower_is_ready(any_role)?;
         }
-        if ALWAYS.contains(&path) {
+        if operation.admission() == Admission::Probe {
             return Ok(Json(json!({ "status": "ok" })).into_response());
         }
-        if is_diagnosis(path) || !self.is_surely_allowed(request)? {
+        if needs_owner || !self.is_surely_allowed(request)? {
             // The owner decides, and writes a refusal down.
             let answer = self.deliver(request, None).await?;
-            if is_diagnosis(path) || !answer.status().is_success() {
+            if needs_owner || !answer.status().is_success() {
                 return Ok(answer);
             }
         }
@@ -75,16 +62,16 @@ impl Front {
     }
 
     async fn own_page(&self, request: &Buffered) -> Result<Response, Problem> {
-        match request.parts.uri.path() {
-            "/v1/hosts" => Ok(Json(hosts::view(&self.member).await).into_response()),
-            "/metrics" => {
+        match request.endpoint.operation {
+            Operation::ListHosts => Ok(Json(hosts_view(&self.member).await).into_response()),
+            Operation::Metrics => {
                 let member = Arc::clone(&self.member);
-                let page = content::off_the_loop(move || exposition::of_member(&member)).await?;
+                let page = off_the_loop(move || exposition::of_member(&member)).await?;
                 metrics::write(&request.parts.headers, page)
             }
-            _ => Ok(doctor::findings(self.options.doctor.as_ref())
-                .await?
-                .into_response()),
+            _ => {
+                Ok(doctor::findings(diagnose(self.options.doctor.as_ref()).await?).into_response())
+            }
         }
     }
 
@@ -116,7 +103,6 @@ impl Front {
             return Ok(false);
         };
         security.access.check_rate(&identity)?;
-        let rule = rights::find(&parts.method, parts.uri.path());
-        Ok(rule.is_some_and(|rule| rule.check(&identity).is_ok()))
+        Ok(request.endpoint.operation.is_open_to(&identity))
     }
 }

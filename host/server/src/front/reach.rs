@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use oncue_manager::contract::hosts::unreached_note;
 
-use super::{Front, Process};
+use super::Front;
+use super::process::Process;
 
 /// Between two rounds lies a lease, or this if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(10);

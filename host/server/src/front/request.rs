@@ -4,69 +4,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Query, Request};
+use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, Uri, header};
+use axum::http::{HeaderMap, Uri, header};
 use oncue_access::quota::Holder;
-use oncue_core::quantity::parse_millis;
-use oncue_manager::contract::port::MAX_WAIT;
 use oncue_net::listener::Activity;
+use oncue_service::Effect;
 use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
+use crate::endpoints::{Endpoint, wait_of};
 use crate::extract::Payload;
 use crate::security::Peer;
-use crate::{bulk, guard};
-
-/// What decides whether a request may be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Read,
-    Put,
-    /// With the milliseconds that it may wait for a message.
-    Get(u64),
-    /// An ack, nack or extend: the lease's token makes a repeat harmless.
-    Settle,
-    /// Of many commits: a refusal does not say that nothing was done.
-    Bulk,
-    Handover,
-    Change,
-}
-
-impl Kind {
-    pub(super) fn of(method: &Method, uri: &Uri) -> Self {
-        let path = uri.path();
-        let in_queue = path
-            .strip_prefix("/v1/queues/")
-            .and_then(|rest| rest.split_once('/'));
-        let is_put = path == "/v1/units" || matches!(in_queue, Some((_, "messages")));
-        match *method {
-            Method::GET | Method::HEAD => Self::Read,
-            Method::POST if is_put => Self::Put,
-            Method::POST if guard::is_get(path) => Self::Get(wait_of(uri).unwrap_or(0)),
-            Method::POST if path.starts_with("/v1/leases/") => Self::Settle,
-            Method::POST if path == "/v1/handover" => Self::Handover,
-            _ if bulk::is_bulk(method, path) => Self::Bulk,
-            _ => Self::Change,
-        }
-    }
-
-    pub(super) fn is_waiting_get(self) -> bool {
-        matches!(self, Self::Get(1..))
-    }
-}
-
-/// `None` also for a wait that the route will refuse.
-pub(crate) fn wait_of(uri: &Uri) -> Option<u64> {
-    let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
-    let (_, wait) = pairs.iter().find(|(name, _)| name == "wait")?;
-    parse_millis(wait).ok().filter(|wait| *wait <= MAX_WAIT)
-}
 
 pub(super) struct Buffered {
     pub(super) parts: Parts,
     pub(super) payload: Payload,
-    pub(super) kind: Kind,
+    pub(super) endpoint: Endpoint,
     pub(super) arrived: Instant,
     pub(super) client: Peer,
     pub(super) holder: Holder,
@@ -74,6 +28,20 @@ pub(super) struct Buffered {
 }
 
 impl Buffered {
+    pub(super) fn effect(&self) -> Effect {
+        self.endpoint.operation.effect()
+    }
+
+    pub(super) fn is_waiting_get(&self) -> bool {
+        self.wait().is_some()
+    }
+
+    /// Returns the milliseconds that a get may wait for a message, unless it does not wait.
+    fn wait(&self) -> Option<u64> {
+        let wait = (self.effect() == Effect::Get).then(|| wait_of(&self.parts.uri))?;
+        wait.filter(|wait| *wait > 0)
+    }
+
     /// The request as it is to be sent now.
     pub(super) fn copy(&self) -> Request {
         let body = &self.payload.bytes;
@@ -92,9 +60,7 @@ impl Buffered {
     }
 
     fn with_rest_of_wait(&self) -> Option<Uri> {
-        let Kind::Get(wait @ 1..) = self.kind else {
-            return None;
-        };
+        let wait = self.wait()?;
         let rest = format!(
             "wait={}ms",
             wait.saturating_sub(millis(self.arrived.elapsed()))

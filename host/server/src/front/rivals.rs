@@ -8,7 +8,8 @@ use std::time::Duration;
 use oncue_store::cluster::{Identity, Lease};
 use tokio::task::JoinSet;
 
-use super::{Front, Process};
+use super::Front;
+use super::process::Process;
 
 /// Bounds for the wait, which is a beat. A silent host delays each failover by that much.
 const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(1));

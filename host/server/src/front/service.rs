@@ -8,26 +8,27 @@ use std::task::{Context, Poll};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
 use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_net::listener::Activity;
+use oncue_service::{Admission, Effect, Operation};
 use tokio::time::Instant;
 use tower::Service;
 
 use super::Front;
 use super::proof::{FORWARDED, Forwarded, Greeting, HELLO};
-use super::request::{Buffered, Kind};
-use crate::auth::login::{IDENTITY_HEADER, SESSION};
+use super::request::Buffered;
+use crate::content::wants_page;
+use crate::credentials::{IDENTITY_HEADER, SESSION};
 use crate::error::Problem;
-use crate::extract::Payload;
+use crate::extract::{LargeBatches, Payload};
 use crate::guard;
-use crate::routes::transfers::LargeBatches;
+use crate::reply::protect;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
-use crate::workers::EXCHANGE;
 
 /// The front, for one connection.
 #[derive(Clone)]
@@ -60,7 +61,11 @@ impl FrontService {
             return (StatusCode::NO_CONTENT, [(HELLO, greeting)]).into_response();
         }
         let forwarded = self.forwarded(&mut parts);
-        let kind = Kind::of(&parts.method, &parts.uri);
+        let endpoint =
+            front
+                .site
+                .endpoints
+                .find(&parts.method, parts.uri.path(), parts.uri.query());
         let known = front
             .options
             .security
@@ -69,7 +74,9 @@ impl FrontService {
         let known = known.as_deref().map(Holder::of);
         let mut body = body.into_data_stream();
         let client = forwarded.as_ref().map_or(self.peer, |it| Peer(it.client));
-        let received = self.receive(&parts, &mut body, kind, known, client).await;
+        let received = self
+            .receive(&parts, &mut body, endpoint.operation, known, client)
+            .await;
         let (payload, place) = match received {
             Ok(received) => received,
             Err(problem) => {
@@ -85,14 +92,14 @@ impl FrontService {
         let _working = self.connection.work();
         if known.is_some()
             && forwarded.is_none()
-            && let Some(problem) = front.await_files(&parts).await
+            && let Some(problem) = front.await_files(endpoint, &parts).await
         {
             return front.finish(&parts.headers, Err(problem));
         }
         let request = Buffered {
             parts,
             payload,
-            kind,
+            endpoint,
             arrived: Instant::now(),
             client,
             holder: known.unwrap_or(Holder::UNKNOWN),
@@ -103,7 +110,7 @@ impl FrontService {
             None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
             None => front.deliver(&request, place).await,
         };
-        let answer = answer.or_else(|problem| front.refuse(&request.parts, known, problem));
+        let answer = answer.or_else(|problem| front.refuse(&request, known, problem));
         let response = front.finish(&request.parts.headers, answer);
         if self.connection.should_give_way() {
             closing(response)
@@ -140,24 +147,27 @@ impl FrontService {
         &self,
         parts: &Parts,
         body: &mut BodyDataStream,
-        kind: Kind,
+        operation: Operation,
         known: Option<Holder>,
         client: Peer,
     ) -> Result<(Payload, Option<Share>), Problem> {
         let front = &self.front;
-        let occupant = known.filter(|_| kind != Kind::Read);
+        let kind = operation.effect();
+        let occupant = known.filter(|_| kind != Effect::Read);
         let place = occupant
             .map(|holder| front.places.take_one(holder))
             .transpose()?;
         let _working = occupant.map(|_| self.connection.work());
-        if let Some(holder) = known.filter(|_| LargeBatches::takes(&front.options, parts)) {
+        if let Some(holder) = known.filter(|_| {
+            operation == Operation::ReceiveBatch && LargeBatches::takes(&front.options, parts)
+        }) {
             let read = front
                 .large_batches
                 .read(&front.options, holder, parts, body);
             return Ok((Box::pin(read).await?, place));
         }
         let share = match known {
-            Some(holder) if parts.uri.path() == EXCHANGE => {
+            Some(holder) if operation == Operation::Exchange => {
                 return Ok((
                     Box::pin(front.exchanges.read(holder, parts, body)).await?,
                     place,
@@ -179,8 +189,8 @@ impl FrontService {
 
     /// Returns the identity that sends a long console form, so that the form does not compete with
     /// unauthenticated requests for memory. Only the owner knows the sessions, so it is asked.
-    async fn session_holder(&self, parts: &Parts, kind: Kind, client: Peer) -> Option<Holder> {
-        let is_form = kind != Kind::Read && !parts.headers.contains_key(header::AUTHORIZATION);
+    async fn session_holder(&self, parts: &Parts, kind: Effect, client: Peer) -> Option<Holder> {
+        let is_form = kind != Effect::Read && !parts.headers.contains_key(header::AUTHORIZATION);
         if !is_form || Payload::is_short(parts) || !parts.headers.contains_key(header::COOKIE) {
             return None;
         }
@@ -200,7 +210,7 @@ impl FrontService {
         let request = Buffered {
             parts: probe,
             payload: payload.ok()?,
-            kind: Kind::Read,
+            endpoint: front.site.endpoints.find(&Method::GET, SESSION, None),
             arrived: Instant::now(),
             client,
             holder: Holder::UNKNOWN,
@@ -217,11 +227,13 @@ impl Front {
     /// Without an owner, a browser gets a page, and an unknown client no name or address.
     fn refuse(
         &self,
-        asked: &Parts,
+        request: &Buffered,
         known: Option<Holder>,
         mut problem: Problem,
     ) -> Result<Response, Problem> {
-        if problem.code() != Code::StoreMoved || guard::ALWAYS.contains(&asked.uri.path()) {
+        if problem.code() != Code::StoreMoved
+            || request.endpoint.operation.admission() == Admission::Probe
+        {
             return Err(problem);
         }
         if known.is_none() {
@@ -232,7 +244,15 @@ impl Front {
             let detail = format!("this host cannot reach {missing}; nothing was done");
             problem = Problem::new(Code::StoreMoved, detail);
         }
-        crate::console::outage(asked, &problem).ok_or(problem)
+        let Parts { uri, headers, .. } = &request.parts;
+        let pages = self
+            .options
+            .pages
+            .as_ref()
+            .filter(|_| wants_page(uri.path(), headers));
+        pages
+            .and_then(|pages| pages.outage_page(&problem))
+            .ok_or(problem)
     }
 
     /// Gives an answer that no route has made what the guard gives the others.
@@ -243,7 +263,7 @@ impl Front {
         };
         let id = guard::request_id(asked).unwrap_or_else(|| self.ids.next());
         let mut response = answer.unwrap_or_else(|problem| problem.write(&id));
-        guard::protect(response.headers_mut());
+        protect(response.headers_mut());
         let id = HeaderValue::try_from(id).expect("request ids are visible ASCII");
         response.headers_mut().insert(REQUEST_ID, id);
         response

@@ -8,8 +8,9 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_core::code::Code;
-use oncue_manager::api::{Handle, Repeatable};
+use oncue_manager::api::Repeatable;
 use oncue_manager::panics::essential;
+use oncue_service::{Backend, Doctor, Effect};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -17,11 +18,11 @@ use tower::Service as _;
 
 use super::body::{self, Watched};
 use super::delivery::Outcome;
-use super::request::{Buffered, Kind};
+use super::request::Buffered;
 use super::{Front, Route};
-use crate::app::{App, ServerOptions};
-use crate::doctor::Doctor;
+use crate::app::App;
 use crate::guard::Api;
+use crate::options::ServerOptions;
 
 /// How long requests under way may hold up the end of a turn, while new ones wait.
 const LAST_REQUESTS: Duration = Duration::from_secs(4);
@@ -29,6 +30,7 @@ const LAST_REQUESTS: Duration = Duration::from_secs(4);
 /// A turn as the owner, from [`Front::begin_turn`] to [`Front::end_turn`].
 pub struct Turn {
     pub(super) app: App,
+    pub(super) backend: Backend,
     api: Api,
     /// Each request under way has a receiver of one of these two.
     requests: watch::Sender<()>,
@@ -55,7 +57,7 @@ impl Turn {
     /// Starts no more tasks, and resolves when those that run have ended, and all work on whole
     /// queues. Clients are served meanwhile.
     pub async fn finish_work(&self) {
-        self.app.handle.finish_tasks().await;
+        self.app.service.finish_tasks().await;
         self.bulk_requests.closed().await;
     }
 
@@ -83,19 +85,20 @@ impl Route {
 
 impl Front {
     /// From now on requests go to this queue manager.
-    pub fn begin_turn(&self, handle: Handle, doctor: Doctor) -> Arc<Turn> {
+    pub fn begin_turn(&self, backend: impl Into<Backend>, doctor: Doctor) -> Arc<Turn> {
+        let backend = backend.into();
         let options = ServerOptions {
             doctor: Some(doctor),
             ..self.options.clone()
         };
         // A first token may have come with the store.
         options.security.look_at_tokens(false);
-        let upkeep = tokio::spawn(essential(options.security.clone().keep(handle.clone())));
-        let app = App::new(handle, options);
-        tokio::spawn(crate::console::sample(app.clone()));
+        let app = App::new(backend.clone(), options);
+        let upkeep = tokio::spawn(essential(app.upkeep()));
         let turn = Arc::new(Turn {
-            api: crate::routes::layered(self.routes.clone(), app.clone()),
+            api: Api::new(app.clone(), self.site.clone()),
             app,
+            backend,
             requests: watch::Sender::default(),
             bulk_requests: watch::Sender::default(),
             successor: watch::Sender::default(),
@@ -113,22 +116,22 @@ impl Front {
         // One that takes longer is ended by the drain, and says how far it came.
         let _ = timeout(LAST_REQUESTS / 2, turn.bulk_requests.closed()).await;
         // Unlike the stop of the routes, this lets a get finish that has found a message.
-        turn.app.handle.drain();
+        turn.app.service.drain();
         let answered = async { tokio::join!(turn.requests.closed(), turn.bulk_requests.closed()) };
         if timeout_at(deadline, answered).await.is_err() {
             tracing::warn!("the store is given up while requests are still under way");
         }
-        turn.app.stop();
+        turn.app.service.stop();
         turn.upkeep.abort();
     }
 
     /// `None` unless this host is the owner for sure.
-    pub(super) fn admit(&self, kind: Kind) -> Option<Admitted> {
+    pub(super) fn admit(&self, kind: Effect) -> Option<Admitted> {
         // Counted under the borrow, so that `end_turn` misses none.
         let route = self.route.borrow();
         let turn = route.turn.clone().filter(|_| self.member.is_confirmed())?;
         let counted = match kind {
-            Kind::Bulk => turn.bulk_requests.subscribe(),
+            Effect::Bulk => turn.bulk_requests.subscribe(),
             _ => turn.requests.subscribe(),
         };
         Some(Admitted { turn, counted })
@@ -144,7 +147,7 @@ impl Front {
         if let Some(puts) = puts {
             copy.extensions_mut().insert(puts);
         }
-        if request.kind == Kind::Handover {
+        if request.effect() == Effect::Handover {
             // It outlasts the turn, and gets its audit line even if its client leaves.
             drop(counted);
             copy.extensions_mut().insert(Arc::clone(self));
@@ -158,15 +161,15 @@ impl Front {
         };
         let has_ended = || !self.route.borrow().has_turn(&turn);
         let status = response.status();
-        let is_refused = match (request.kind, response.extensions().get::<Code>()) {
-            (Kind::Bulk, _) | (_, None) => false,
-            (_, Some(Code::StoreMoved)) | (Kind::Put | Kind::Get(_), Some(Code::Draining)) => true,
-            (kind, Some(_)) => kind == Kind::Read && status.is_server_error() && has_ended(),
+        let is_refused = match (request.effect(), response.extensions().get::<Code>()) {
+            (Effect::Bulk, _) | (_, None) => false,
+            (_, Some(Code::StoreMoved)) | (Effect::Put | Effect::Get, Some(Code::Draining)) => true,
+            (kind, Some(_)) => kind == Effect::Read && status.is_server_error() && has_ended(),
         };
         if is_refused {
             return Outcome::NotDone(self.why_unserved());
         }
-        if request.kind.is_waiting_get() && status == StatusCode::NO_CONTENT && has_ended() {
+        if request.is_waiting_get() && status == StatusCode::NO_CONTENT && has_ended() {
             return Outcome::Interrupted;
         }
         if response.body().size_hint().exact().is_some()

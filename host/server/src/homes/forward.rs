@@ -2,6 +2,7 @@
 //! been done.
 
 use std::fmt::Display;
+use std::pin::Pin;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -12,19 +13,50 @@ use axum::response::Response;
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
+use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::ApiError;
 use oncue_manager::api::SWITCH_WAIT;
 use oncue_manager::contract::link::LinkError;
-use oncue_net::client::Peer;
+use oncue_manager::contract::port::PutRequest;
+use oncue_net::client::{Peer, Peers};
+use oncue_service::{Home, HomeLink};
 use serde::Deserialize;
 
-use crate::app::App;
 use crate::error::Problem;
-use crate::routes::RouteResult;
+use crate::reply::{RouteResult, protect};
 use crate::wire::header::{EVENT_PREFIX, PREFIX};
+
+/// Forwards the puts of front ends that have no HTTP request to relay.
+pub(crate) struct Relay(pub(crate) Option<Peers>);
+
+impl HomeLink for Relay {
+    fn put(
+        &self,
+        home: Home,
+        put: PutRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<PutAnswer, ApiError>> + Send + '_>> {
+        Box::pin(async move {
+            let request = Request::post(format!("/v1/queues/{}/messages", home.queue)).body(());
+            let (mut parts, ()) = request.map_err(|_| Problem::internal())?.into_parts();
+            parts.headers = crate::wire::put::to_headers(&put.options);
+            let response = Forward::new(self.0.as_ref(), &home, &parts)
+                .send(&put.body, 0)
+                .await?;
+            let id = response.headers().get(crate::wire::header::ID);
+            let id = id
+                .and_then(|id| id.to_str().ok()?.parse().ok())
+                .ok_or_else(|| {
+                    Forward::new(None, &home, &parts).unknown("its answer names no message")
+                })?;
+            Ok(PutAnswer {
+                id,
+                repeated: response.status() == StatusCode::OK,
+            })
+        })
+    }
+}
 
 /// One for each manager that has forwarded the request.
 pub(super) const VIA: HeaderName = HeaderName::from_static("x-oncue-via");
@@ -72,7 +104,7 @@ fn returned_headers(theirs: &HeaderMap) -> HeaderMap {
         .collect();
     let sandbox = HeaderValue::from_static("sandbox");
     headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
-    crate::guard::protect(&mut headers);
+    protect(&mut headers);
     headers
 }
 
@@ -90,20 +122,14 @@ struct RefusalFault {
 }
 
 pub(super) struct Forward<'a> {
-    app: &'a App,
-    queue: &'a QueueName,
-    home: &'a ManagerName,
+    peers: Option<&'a Peers>,
+    to: &'a Home,
     parts: &'a Parts,
     pub(super) headers: HeaderMap,
 }
 
 impl<'a> Forward<'a> {
-    pub(super) fn new(
-        app: &'a App,
-        queue: &'a QueueName,
-        home: &'a ManagerName,
-        parts: &'a Parts,
-    ) -> Self {
+    pub(super) fn new(peers: Option<&'a Peers>, to: &'a Home, parts: &'a Parts) -> Self {
         let passes = |name: &str| {
             name.starts_with(PREFIX) || name.starts_with(EVENT_PREFIX) || PASSED.contains(&name)
         };
@@ -115,9 +141,8 @@ impl<'a> Forward<'a> {
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
         Self {
-            app,
-            queue,
-            home,
+            peers,
+            to,
             parts,
             headers,
         }
@@ -126,16 +151,12 @@ impl<'a> Forward<'a> {
     /// `wait` is how long the request asks to wait for a message.
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
-        let way = self
-            .app
-            .options
+        let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
+        let peers = self
             .peers
-            .as_ref()
-            .zip(self.app.handle.way_to(self.home));
-        let (peers, channel) =
-            way.ok_or_else(|| self.not_done(self.app.handle.no_way_to(self.home)))?;
+            .ok_or_else(|| self.not_done("this host reaches no other manager"))?;
         let reach = peers
-            .reach(self.home, &channel)
+            .reach(&self.to.manager, channel)
             .await
             .map_err(|why| self.not_done(why))?;
         if let Some(token) = &reach.token {
@@ -166,7 +187,7 @@ impl<'a> Forward<'a> {
     }
 
     fn add_hop(&mut self) -> Result<(), Problem> {
-        let own = self.app.handle.manager_name();
+        let own = self.to.own_name.as_str();
         let lines = self
             .parts
             .headers
@@ -180,7 +201,7 @@ impl<'a> Forward<'a> {
             .take(MAX_HOPS)
             .collect();
         if via.contains(&own) || via.len() == MAX_HOPS {
-            let (queue, way) = (self.queue, via.join(" -> "));
+            let (queue, way) = (&self.to.queue, via.join(" -> "));
             let detail = format!(
                 "queue \"{queue}\" has no home that the managers agree on ({way} -> {own}); run \
                  \"oncue queue move {queue} --to HOME --force\" at each"
@@ -217,7 +238,7 @@ impl<'a> Forward<'a> {
             let detail = format!(
                 "the request has too many headers to be forwarded to \"{}\"; send properties in \
                  the one header oncue-properties",
-                self.home
+                self.to.manager
             );
             return Err(Problem::new(Code::InvalidMessage, detail));
         }
@@ -232,7 +253,7 @@ impl<'a> Forward<'a> {
         else {
             return Err(self.unknown(format!("something on the way said {status}")));
         };
-        let (queue, home) = (self.queue, self.home);
+        let (queue, home) = (&self.to.queue, &self.to.manager);
         Err(match code {
             // Passed on as they are, these would seem to be about the client or this host.
             Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
@@ -258,7 +279,7 @@ impl<'a> Forward<'a> {
     }
 
     fn not_done(&self, why: impl Display) -> Problem {
-        let (queue, home) = (self.queue, self.home);
+        let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!("queue \"{queue}\": nothing was done at its home \"{home}\": {why}");
         Problem::new(Code::HomeUnreachable, detail)
     }
@@ -267,7 +288,7 @@ impl<'a> Forward<'a> {
         if self.parts.method != Method::POST {
             return self.not_done(why);
         }
-        let (queue, home) = (self.queue, self.home);
+        let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
             "queue \"{queue}\": its home \"{home}\" may or may not have done it: {why}; repeat a \
              put only under an idempotency key"

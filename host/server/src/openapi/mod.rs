@@ -7,6 +7,7 @@ mod parameters;
 use std::collections::BTreeMap;
 
 use axum::http::Method;
+use oncue_service::Need;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{
@@ -15,7 +16,7 @@ use utoipa::openapi::{
 };
 use utoipa::{IntoResponses, Modify, OpenApi as _, ToSchema as _};
 
-use crate::auth::rights;
+use crate::endpoints::Endpoints;
 use crate::error::{FaultJson, PROBLEM_JSON, ProblemJson};
 use crate::wire::header::REQUEST_ID;
 use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
@@ -146,21 +147,25 @@ impl Modify for Schemes {
     }
 }
 
-/// Says which right an operation needs, from the one table.
-fn say_right(operation: &mut Operation, method: &Method, path: &str) {
-    let Some(found) = rights::find(method, path) else {
-        return;
-    };
-    if found.rule.need == rights::Need::Nothing {
+/// Says which right an operation needs.
+fn say_right(operation: &mut Operation, need: Need) {
+    if need == Need::Nothing {
         operation.security = Some(Vec::new());
     }
     let said = operation.description.take().unwrap_or_default();
-    let needs = found.rule.need.sentence();
+    let needs = match need {
+        Need::Nothing => "Needs no token.".to_owned(),
+        Need::Identity => "Needs a token; shows what its identity may see.".to_owned(),
+        Need::Everywhere(right) => format!("Needs the right `{right}`."),
+        Need::Somewhere(right) => format!("Needs the right `{right}` on each queue it touches."),
+        Need::OnQueue(right) => format!("Needs the right `{right}` on the queue."),
+        Need::SeesQueue => "Needs any right on the queue.".to_owned(),
+    };
     operation.description = Some(format!("{said}\n\n{needs}").trim_start().to_owned());
 }
 
 /// Adds what is the same for every answer, and what each operation needs.
-pub(crate) fn finish(mut document: OpenApi) -> OpenApi {
+pub(crate) fn finish(mut document: OpenApi, endpoints: &Endpoints) -> OpenApi {
     let request_id = HeaderBuilder::new()
         .schema(Some(ObjectBuilder::new().schema_type(Type::String).build()))
         .description(Some("Names the request in the host's log"))
@@ -177,7 +182,10 @@ pub(crate) fn finish(mut document: OpenApi) -> OpenApi {
             let Some(operation) = operation else {
                 continue;
             };
-            say_right(operation, &method, path);
+            say_right(
+                operation,
+                endpoints.find(&method, path, None).operation.need(),
+            );
             bodies::plain(operation);
             bodies::binary(operation);
             parameters::describe(operation, path);

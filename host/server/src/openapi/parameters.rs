@@ -3,10 +3,9 @@
 
 use oncue_core::outcome::Outcome;
 use oncue_manager::contract::status::QueueSort;
+use oncue_service::operations::Check;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::{Object, ObjectBuilder, RefOr, Schema, Type};
-
-use crate::routes::health::Check;
 
 /// Names of queues, perhaps with that of their manager.
 const QUEUE: &str = "^[A-Za-z0-9._-]{1,128}(@[A-Za-z0-9._-]{1,128})?$";

@@ -1,22 +1,20 @@
 //! The audit log.
 
 use axum::Json;
-use axum::extract::State;
 use oncue_access::audit;
 use oncue_access::audit::{AuditQuery, Entry, MAX_ENTRIES};
 use oncue_core::code::Code;
+use oncue_service::{Operation, Session};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::content;
 use crate::error::Problem;
 use crate::extract::Query;
 use crate::openapi::{Absent, Common};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, text};
 
 /// Entries of one answer when nothing else is asked for.
@@ -26,8 +24,8 @@ const PARAMETERS: [&str; 8] = [
     "cursor", "before", "since", "identity", "action", "object", "refused", "max",
 ];
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(read_audit))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::ReadAudit, routes!(read_audit))
 }
 
 /// Entries of the audit log, the oldest first.
@@ -71,7 +69,7 @@ pub(super) struct AuditPage {
         Common, Absent
     )
 )]
-async fn read_audit(State(app): State<App>, query: Query) -> RouteResult<Json<AuditPage>> {
+async fn read_audit(session: Session, query: Query) -> RouteResult<Json<AuditPage>> {
     let mut wanted = AuditQuery {
         max: DEFAULT_MAX,
         ..AuditQuery::default()
@@ -97,29 +95,14 @@ async fn read_audit(State(app): State<App>, query: Query) -> RouteResult<Json<Au
     }
     wanted.cursor = after.as_deref().map(cursor).transpose()?;
     wanted.before = before.as_deref().map(cursor).transpose()?;
-    let page = look(&app, wanted).await?;
+    let page = session.host().audit(wanted).await?;
+    let page = page.ok_or_else(|| Problem::new(Code::NotFound, "this host keeps no audit log"))?;
     Ok(Json(AuditPage {
         entries: page.entries,
         next: page.next.to_string(),
         previous: page.previous.map(|point| point.to_string()),
         more: page.more,
     }))
-}
-
-/// Reads the log where that may block.
-///
-/// # Errors
-/// There is no log, or it cannot be read.
-pub(crate) async fn look(app: &App, query: AuditQuery) -> RouteResult<audit::AuditEntries> {
-    let Some(log) = app.options.security.audit.clone() else {
-        let detail = "this host keeps no audit log";
-        return Err(Problem::new(Code::NotFound, detail));
-    };
-    let read = content::off_the_loop(move || audit::read(log.directory(), &query)).await?;
-    read.map_err(|error| {
-        tracing::error!("the audit log cannot be read: {error}");
-        Problem::internal()
-    })
 }
 
 fn cursor(text: &str) -> RouteResult<audit::Cursor> {

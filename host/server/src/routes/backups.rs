@@ -2,24 +2,24 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::State;
 use axum::http::StatusCode;
 use oncue_api_types::{Backup, Backups};
+use oncue_service::{Operation, Session};
 use oncue_store::backup::Summary;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::content::off_the_loop;
 use crate::extract::{BackupPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::integer;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_backups, begin_backup))
-        .routes(routes!(read_backup, end_backup))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListBackups, routes!(list_backups))
+        .api(Operation::BeginBackup, routes!(begin_backup))
+        .api(Operation::ReadBackup, routes!(read_backup))
+        .api(Operation::EndBackup, routes!(end_backup))
 }
 
 fn describe(summary: Summary, idle: u64) -> Backup {
@@ -38,9 +38,9 @@ fn describe(summary: Summary, idle: u64) -> Backup {
     get, path = "/v1/backups", tag = "host",
     responses((status = 200, description = "The backups", body = Backups), Common)
 )]
-async fn list_backups(State(app): State<App>, query: Query) -> RouteResult<Json<Backups>> {
+async fn list_backups(session: Session, query: Query) -> RouteResult<Json<Backups>> {
     query.nothing()?;
-    let held = app.handle.backups().into_iter();
+    let held = session.backups().list().await?.into_iter();
     let backups = held
         .map(|(summary, idle)| describe(summary, idle))
         .collect();
@@ -55,12 +55,9 @@ async fn list_backups(State(app): State<App>, query: Query) -> RouteResult<Json<
         (status = 201, description = "The backup", body = Backup), Common, Conflict, Unprocessable
     )
 )]
-async fn begin_backup(
-    State(app): State<App>,
-    query: Query,
-) -> RouteResult<(StatusCode, Json<Backup>)> {
+async fn begin_backup(session: Session, query: Query) -> RouteResult<(StatusCode, Json<Backup>)> {
     query.nothing()?;
-    let summary = off_the_loop(move || app.handle.begin_backup()).await??;
+    let summary = session.backups().begin().await?;
     Ok((StatusCode::CREATED, Json(describe(summary, 0))))
 }
 
@@ -78,7 +75,7 @@ async fn begin_backup(
     )
 )]
 async fn read_backup(
-    State(app): State<App>,
+    session: Session,
     BackupPath(id): BackupPath,
     query: Query,
 ) -> RouteResult<Bytes> {
@@ -87,7 +84,7 @@ async fn read_backup(
         offset = integer(value, 0, u64::MAX)?;
         Ok(())
     })?;
-    Ok(off_the_loop(move || app.handle.read_backup(&id, offset)).await??)
+    Ok(session.backups().read(id, offset).await?)
 }
 
 /// Ends a backup, so that the space of what was removed since it began can be used again.
@@ -97,11 +94,11 @@ async fn read_backup(
     responses((status = 204, description = "It has ended"), Common, Absent)
 )]
 async fn end_backup(
-    State(app): State<App>,
+    session: Session,
     BackupPath(id): BackupPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    off_the_loop(move || app.handle.end_backup(&id)).await??;
+    session.backups().end(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

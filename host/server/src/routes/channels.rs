@@ -1,46 +1,38 @@
 //! Channels to other queue managers: define, watch, stop, start, reset, ping.
 
-use axum::extract::State;
+use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::{Extension, Json};
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelPatch, Fault, Raw};
-use oncue_core::names::ManagerName;
-use oncue_manager::contract::channel::{ChannelsView, PingView, ResetChoice};
+use oncue_manager::contract::channel::ResetChoice;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::queues::defined;
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::asked::AuditDetail;
-use crate::auth::{Who, sight};
-use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{ChannelPath, Fields, NoBody, Query, SenderPath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
+use crate::reply::{RouteResult, defined, json};
+use crate::routing::Routes;
 use crate::wire::fields::text;
 use crate::wire::schema::ChannelAttributesSchema;
 use crate::wire::schema::channels::{
     ChannelSchema, ChannelsSchema, PingSchema, ResetSchema, SenderSchema,
 };
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_channels))
-        .routes(routes!(
-            define_channel,
-            show_channel,
-            alter_channel,
-            delete_channel
-        ))
-        .routes(routes!(stop_channel))
-        .routes(routes!(start_channel))
-        .routes(routes!(reset_channel))
-        .routes(routes!(ping_channel))
-        .routes(routes!(release_sender))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListChannels, routes!(list_channels))
+        .api(Operation::DefineChannel, routes!(define_channel))
+        .api(Operation::ShowChannel, routes!(show_channel))
+        .api(Operation::AlterChannel, routes!(alter_channel))
+        .api(Operation::DeleteChannel, routes!(delete_channel))
+        .api(Operation::StopChannel, routes!(stop_channel))
+        .api(Operation::StartChannel, routes!(start_channel))
+        .api(Operation::ResetChannel, routes!(reset_channel))
+        .api(Operation::PingChannel, routes!(ping_channel))
+        .api(Operation::ReleaseSender, routes!(release_sender))
 }
 
 fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
@@ -48,20 +40,14 @@ fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// Both directions. Their ages are read from the store.
-pub(crate) async fn all(app: &App) -> RouteResult<ChannelsView> {
-    let handle = app.handle.clone();
-    Ok(off_the_loop(move || handle.channels()).await??)
-}
-
 /// The channels of this queue manager, and the managers that send to it; up to 1 000 of each.
 #[utoipa::path(
     get, path = "/v1/channels", tag = "channels",
     responses((status = 200, description = "Both, by name", body = ChannelsSchema), Common)
 )]
-async fn list_channels(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn list_channels(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&all(&app).await?)
+    json(&session.channels().list().await?)
 }
 
 /// Makes a channel with its transmission queue, or lays attributes over one that is there.
@@ -77,7 +63,7 @@ async fn list_channels(State(app): State<App>, query: Query) -> RouteResult<Json
     )
 )]
 async fn define_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
     fields: Fields,
@@ -85,7 +71,7 @@ async fn define_channel(
     query.nothing()?;
     let location = format!("/v1/channels/{name}");
     let patch = fields.parse(patch).await?;
-    let (view, made) = app.handle.define_channel(name, patch).await?;
+    let (view, made) = session.channels().define(&name, patch).await?;
     defined(json(&view)?, made, &location)
 }
 
@@ -96,12 +82,12 @@ async fn define_channel(
     responses((status = 200, description = "The channel", body = ChannelSchema), Common, Absent)
 )]
 async fn show_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&off_the_loop(move || app.handle.channel(&name)).await??)
+    json(&session.channels().show(name).await?)
 }
 
 /// Alters a channel; null gives an attribute its default.
@@ -115,14 +101,14 @@ async fn show_channel(
     )
 )]
 async fn alter_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
     let patch = fields.parse(patch).await?;
-    json(&app.handle.alter_channel(name, patch).await?)
+    json(&session.channels().alter(&name, patch).await?)
 }
 
 /// Deletes a channel and its transmission queue, which must be empty.
@@ -132,12 +118,12 @@ async fn alter_channel(
     responses((status = 204, description = "Deleted"), Common, Absent, Conflict)
 )]
 async fn delete_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    app.handle.delete_channel(name).await?;
+    session.channels().delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -148,16 +134,12 @@ async fn delete_channel(
     responses((status = 200, description = "The channel now", body = ChannelSchema), Common, Absent)
 )]
 async fn stop_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
-    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&sight::channel(
-        &identity,
-        app.handle.stop_channel(name).await?,
-    ))
+    json(&session.channels().stop(&name).await?)
 }
 
 /// Has a stopped or retrying channel try now. It stops again if the two ends still disagree.
@@ -167,16 +149,12 @@ async fn stop_channel(
     responses((status = 200, description = "The channel now", body = ChannelSchema), Common, Absent)
 )]
 async fn start_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
-    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&sight::channel(
-        &identity,
-        app.handle.start_channel(name).await?,
-    ))
+    json(&session.channels().start(&name).await?)
 }
 
 /// Has a stopped channel go on from where the receiver stands. Read its `detail` first: that says
@@ -195,12 +173,11 @@ async fn start_channel(
     )
 )]
 async fn reset_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
-    Who(identity): Who,
     query: Query,
     _body: NoBody,
-) -> RouteResult<(Extension<AuditDetail>, Json<Value>)> {
+) -> RouteResult<Json<Value>> {
     let mut choice = None;
     query.read(&["choice"], |_, value| {
         choice = match text(value)? {
@@ -214,13 +191,7 @@ async fn reset_channel(
         let fault = Fault::new("choice", "must be \"resend\" or \"set-aside\"");
         return Err(Problem::with_faults(Code::InvalidParameter, vec![fault]));
     };
-    let mut view = app.handle.reset_channel(name, choice).await?;
-    view.channel = sight::channel(&identity, view.channel);
-    let audit_detail = match choice {
-        ResetChoice::SetAside => AuditDetail::messages(view.set_aside),
-        ResetChoice::Resend => AuditDetail::default(),
-    };
-    Ok((Extension(audit_detail), json(&view)?))
+    json(&session.channels().reset(&name, choice).await?)
 }
 
 /// Tries address, certificate, token, name and numbers. It sends no message. Numbers that disagree
@@ -234,20 +205,12 @@ async fn reset_channel(
     )
 )]
 async fn ping_channel(
-    State(app): State<App>,
+    session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&ping(&app, name).await?)
-}
-
-/// A ping may wait long, and must not hold up a stop or a handover.
-pub(crate) async fn ping(app: &App, name: ManagerName) -> RouteResult<PingView> {
-    tokio::select! {
-        view = app.handle.ping_channel(name) => Ok(view?),
-        () = app.stopped() => Err(Problem::new(Code::Draining, "this host is stopping; ask again")),
-    }
+    json(&session.channels().ping(&name).await?)
 }
 
 /// Frees a sending manager's name from the token that it is bound to. Its numbers stay.
@@ -260,10 +223,10 @@ pub(crate) async fn ping(app: &App, name: ManagerName) -> RouteResult<PingView> 
     )
 )]
 async fn release_sender(
-    State(app): State<App>,
+    session: Session,
     SenderPath(name): SenderPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.release_sender(&name).await?)
+    json(&session.channels().release_sender(&name).await?)
 }

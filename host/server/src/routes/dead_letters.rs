@@ -1,26 +1,21 @@
 //! Dead letters: what there is, back to where it came from, away for good.
 
-use axum::extract::State;
 use axum::{Extension, Json};
-use oncue_access::identity::Right;
 use oncue_api_types::{Discarded, Redriven};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
 use oncue_manager::api::{DeadLetterFilter, MAX_REDRIVE};
+use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::asked::AuditDetail;
-use crate::auth::{Who, sight};
-use crate::bulk::ClientHandle;
-use crate::content;
+use crate::bulk::Client;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, shown, text};
 use crate::wire::put;
 use crate::wire::schema::DeadLettersSchema;
@@ -28,11 +23,11 @@ use crate::wire::schema::DeadLettersSchema;
 /// Most messages of one filter's list.
 const MAX_IDS: usize = 10_000;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(show_dead_letters))
-        .routes(routes!(redrive_messages))
-        .routes(routes!(discard_messages))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ShowDeadLetters, routes!(show_dead_letters))
+        .api(Operation::RedriveMessages, routes!(redrive_messages))
+        .api(Operation::DiscardMessages, routes!(discard_messages))
 }
 
 /// The dead letters by groups: where they came from, why, and who failed on them. At most 10 000
@@ -43,21 +38,13 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         description = "A dead-letter or backout queue; `oncue.dead-letter` if left out")),
     responses((status = 200, description = "The groups", body = DeadLettersSchema), Common, Absent)
 )]
-async fn show_dead_letters(
-    State(app): State<App>,
-    Who(identity): Who,
-    query: Query,
-) -> RouteResult<Json<Value>> {
+async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut queue = QueueName::dead_letter();
     query.read(&["queue"], |_, value| {
         queue = put::queue_name(value)?;
         Ok(())
     })?;
-    let handle = app.handle.clone();
-    let mut view = content::off_the_loop(move || handle.dead_letters(&queue)).await??;
-    sight::dead_letters(&identity, &mut view);
-    view.backout_queues = app.handle.backout_queues();
-    json(&view)
+    json(&session.dead_letters().summary(queue).await?)
 }
 
 /// Which dead letters are meant; all of them without a condition.
@@ -100,15 +87,18 @@ pub(super) struct FilterSchema {
     )
 )]
 async fn redrive_messages(
-    ClientHandle(handle): ClientHandle,
+    session: Session,
+    client: Option<Extension<Client>>,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
     fields: Fields,
-) -> RouteResult<(Extension<AuditDetail>, Json<Redriven>)> {
+) -> RouteResult<Json<Redriven>> {
     let filter = filter(&fields, query).await?;
-    check_filter(&who, &queue, &filter)?;
-    let done = handle.redrive(&queue, &filter).await?;
+    let client = client.map(|Extension(client)| client.0);
+    let done = session
+        .dead_letters()
+        .redrive(&queue, &filter, client)
+        .await?;
     let redriven = Redriven {
         redriven: done.done,
         stayed: done.stayed,
@@ -117,7 +107,7 @@ async fn redrive_messages(
         compiling: done.compiling,
         quarantined: done.quarantined,
     };
-    Ok((Extension(AuditDetail::messages(done.done)), Json(redriven)))
+    Ok(Json(redriven))
 }
 
 /// Removes dead letters for good. Messages that have no dead-letter record are left alone.
@@ -131,28 +121,18 @@ async fn redrive_messages(
     )
 )]
 async fn discard_messages(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
     fields: Fields,
-) -> RouteResult<(Extension<AuditDetail>, Json<Discarded>)> {
+) -> RouteResult<Json<Discarded>> {
     let filter = filter(&fields, query).await?;
-    check_filter(&who, &queue, &filter)?;
-    let done = app.handle.discard(&queue, &filter).await?;
+    let done = session.dead_letters().discard(&queue, &filter).await?;
     let discarded = Discarded {
         discarded: done.done,
         stayed: done.stayed,
     };
-    Ok((Extension(AuditDetail::messages(done.done)), Json(discarded)))
-}
-
-/// Requires `browse` for a filter on the handler's error text, which the counts would reveal.
-fn check_filter(who: &Who, queue: &QueueName, filter: &DeadLetterFilter) -> RouteResult<()> {
-    if filter.detail.is_some() || filter.cause.is_some() {
-        return who.must(Right::Browse, queue);
-    }
-    Ok(())
+    Ok(Json(discarded))
 }
 
 async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> {

@@ -3,36 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use axum::extract::State;
-use oncue_access::audit::Entry;
-use oncue_access::identity::{Identity, Right};
 use oncue_api_types::Changes;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{ManagerName, ProcessName, QueueName};
-use oncue_manager::contract::definition_set::{
-    Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS,
-};
+use oncue_manager::contract::definition_set::{DefinitionSet, MAX_DEFINITIONS};
+use oncue_service::{Operation, Session};
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{Fields, Query};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::{MAX_PATH, cut, shown};
 use crate::wire::schema::{
     ChannelAttributesSchema, ProcessAttributesSchema, QueueAttributesSchema,
 };
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(apply_definitions))
-        .routes(routes!(look_at_definitions))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ApplyDefinitions, routes!(apply_definitions))
+        .api(Operation::LookAtDefinitions, routes!(look_at_definitions))
 }
 
 /// The operator's values that definitions shall have, by name: exactly these.
@@ -62,16 +56,13 @@ pub(super) struct DefinitionsSchema {
     )
 )]
 async fn apply_definitions(
-    State(app): State<App>,
-    who: Who,
+    session: Session,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Json<Changes>> {
     query.nothing()?;
     let set = fields.parse(|raw| definitions(&raw)).await?;
-    let agreed = looked_at(&app, &who, set.clone()).await?;
-    let changes = app.handle.apply_definitions(set, agreed).await?;
-    note(&app, &who.0, &changes);
+    let changes = session.definitions().apply(set).await?;
     Ok(Json(Changes { changes }))
 }
 
@@ -85,59 +76,14 @@ async fn apply_definitions(
     )
 )]
 async fn look_at_definitions(
-    State(app): State<App>,
-    who: Who,
+    session: Session,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Json<Changes>> {
     query.nothing()?;
     let set = fields.parse(|raw| definitions(&raw)).await?;
-    let changes = looked_at(&app, &who, set).await?;
+    let changes = session.definitions().preview(set).await?;
     Ok(Json(Changes { changes }))
-}
-
-/// Looks what would change, and holds the identity to the rights that it takes. What is done later
-/// is what was looked at, so that nothing slips in between.
-pub(crate) async fn looked_at(
-    app: &App,
-    who: &Who,
-    set: DefinitionSet,
-) -> RouteResult<Vec<DefinitionChange>> {
-    for (queue, _) in &set.queues {
-        who.must(Right::Define, queue)?;
-    }
-    if !set.processes.is_empty() {
-        who.must_everywhere(Right::Bind)?;
-    }
-    if !set.channels.is_empty() {
-        who.must_everywhere(Right::Admin)?;
-    }
-    let changes = app.handle.look_at_definitions(set).await?;
-    for change in changes
-        .iter()
-        .filter(|change| change.what == Defined::Queue)
-    {
-        if let Some(attribute) = change.attribute {
-            let value = change.to.as_ref().unwrap_or(&Raw::Null);
-            who.must_set(&QueueName::new(&change.name)?, attribute, value)?;
-        }
-    }
-    Ok(changes)
-}
-
-/// Writes each definition that changed into the audit log, beside the entry of the request.
-fn note(app: &App, identity: &Identity, changes: &[DefinitionChange]) {
-    let Some(audit) = &app.options.security.audit else {
-        return;
-    };
-    let changed: BTreeSet<(&str, &str)> = changes
-        .iter()
-        .map(|change| (change.what.as_str(), change.name.as_str()))
-        .collect();
-    for (what, name) in changed {
-        let action = format!("{what}-define");
-        audit.note(&Entry::new(&action, name, "done").by(Some(&identity.name), None));
-    }
 }
 
 /// Reads all definitions, and names all their faults at once.

@@ -1,23 +1,18 @@
 //! The host's look at its own process and machine.
 
 use axum::Json;
-use axum::extract::State;
-use oncue_core::code::Code;
+use oncue_service::{Finding, Operation, Session, Standing};
 use serde::Serialize;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::content;
-use crate::doctor::{Doctor, Finding, Standing};
-use crate::error::Problem;
 use crate::extract::Query;
 use crate::openapi::{Absent, Common};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(ask_doctor))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::AskDoctor, routes!(ask_doctor))
 }
 
 /// What the host found.
@@ -37,22 +32,15 @@ pub(crate) struct Findings {
     get, path = "/v1/doctor", tag = "host",
     responses((status = 200, description = "What was found", body = Findings), Common, Absent)
 )]
-async fn ask_doctor(State(app): State<App>, query: Query) -> RouteResult<Json<Findings>> {
+async fn ask_doctor(session: Session, query: Query) -> RouteResult<Json<Findings>> {
     query.nothing()?;
-    findings(app.options.doctor.as_ref()).await
+    Ok(findings(session.host().diagnose().await?))
 }
 
-pub(crate) async fn findings(doctor: Option<&Doctor>) -> RouteResult<Json<Findings>> {
-    let Some(doctor) = doctor else {
-        let detail = "this host does not look at its own machine";
-        return Err(Problem::new(Code::NotFound, detail));
-    };
-    let _turn = doctor.turn().await;
-    let looks = doctor.clone();
-    let checks = content::off_the_loop(move || looks.look()).await?;
+pub(crate) fn findings(checks: Vec<Finding>) -> Json<Findings> {
     let worst = checks.iter().map(|check| check.state).max();
-    Ok(Json(Findings {
+    Json(Findings {
         worst: worst.unwrap_or(Standing::Ok),
         checks,
-    }))
+    })
 }

@@ -1,35 +1,27 @@
 //! What happens, as server-sent events.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
-use axum::extract::State;
 use axum::response::Response;
 use axum::response::sse::Event;
-use oncue_access::WaitingCaller;
-use oncue_access::identity::{Identity, Right};
-use oncue_access::quota::Holder;
-use oncue_core::names::QueueName;
-use oncue_manager::contract::status::HostEvent;
+use oncue_service::operations::Events;
+use oncue_service::{Operation, Session};
 use serde_json::{Value, json};
-use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::auth::Who;
 use crate::extract::Query;
 use crate::openapi::Common;
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::stream;
 
 /// Events that wait for one slow client, beside the manager's own backlog.
 const WAITING_EVENTS: usize = 64;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(watch_events))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::WatchEvents, routes!(watch_events))
 }
 
 /// What happens from now on, as server-sent events: the event's name is its kind, its data JSON.
@@ -44,38 +36,27 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         Common
     )
 )]
-async fn watch_events(
-    State(app): State<App>,
-    Who(identity): Who,
-    waiting_caller: WaitingCaller,
-    query: Query,
-) -> RouteResult<Response> {
+async fn watch_events(session: Session, query: Query) -> RouteResult<Response> {
     query.nothing()?;
-    let place = app.waiting.take_one(Holder::of(&identity))?;
+    let (events, waiter) = session.host().events()?;
     let (sender, receiver) = mpsc::channel(WAITING_EVENTS);
-    let events = app.handle.events();
+
     tokio::spawn(async move {
-        let _place = place;
         tokio::select! {
-            () = pass_on(events, &identity, &sender) => {}
-            () = waiting_caller.lost() => {}
-            // The client has gone, or the server stops: the stream ends.
+            () = pass_on(events, &sender) => {}
+            _ = waiter.interrupted() => {}
+
             () = sender.closed() => {}
-            () = app.stopped() => {}
+
         }
     });
     Ok(stream::events(receiver))
 }
 
 /// Passes events on until the manager ends or the client is gone.
-async fn pass_on(
-    mut events: Receiver<HostEvent>,
-    identity: &Arc<Identity>,
-    sender: &mpsc::Sender<Result<Event, Infallible>>,
-) {
+async fn pass_on(mut events: Events, sender: &mpsc::Sender<Result<Event, Infallible>>) {
     loop {
-        let event = match events.recv().await {
-            Ok(event) if !is_for(identity, &event) => continue,
+        let event = match events.next().await {
             Ok(event) => serde_json::to_value(&event)
                 .ok()
                 .and_then(|value| written(&value)),
@@ -92,24 +73,6 @@ async fn pass_on(
         if sender.send(Ok(event)).await.is_err() {
             return;
         }
-    }
-}
-
-/// Whether an identity may know of an event.
-pub(crate) fn is_for(identity: &Identity, event: &HostEvent) -> bool {
-    if identity.may(Right::Observe) {
-        return true;
-    }
-    match event {
-        HostEvent::TaskStarted { queue, .. }
-        | HostEvent::TaskEnded { queue, .. }
-        | HostEvent::Held { queue, .. }
-        | HostEvent::Parked { queue, .. } => identity.sees(queue),
-        HostEvent::Defined { what, name, .. } => {
-            *what == "queue" && QueueName::new(name).is_ok_and(|queue| identity.sees(&queue))
-        }
-        HostEvent::Alarm { queue, .. } => queue.as_ref().is_some_and(|queue| identity.sees(queue)),
-        HostEvent::Plugin { .. } | HostEvent::Store { .. } => false,
     }
 }
 

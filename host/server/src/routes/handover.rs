@@ -5,20 +5,19 @@ use std::sync::Arc;
 use axum::{Extension, Json};
 use oncue_api_types::Handover;
 use oncue_core::code::Code;
-use utoipa_axum::router::OpenApiRouter;
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::asked::AuditDetail;
 use crate::error::Problem;
 use crate::extract::{NoBody, Query};
 use crate::front::Front;
 use crate::openapi::{Common, Conflict, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::text;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(hand_over))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::HandOver, routes!(hand_over))
 }
 
 /// Makes another host the owner of a shared store. Running tasks end first, within the shutdown
@@ -34,10 +33,11 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     )
 )]
 async fn hand_over(
+    session: Session,
     front: Option<Extension<Arc<Front>>>,
     query: Query,
     _: NoBody,
-) -> RouteResult<(Extension<AuditDetail>, Json<Handover>)> {
+) -> RouteResult<Json<Handover>> {
     let mut to = None;
     query.read(&["to"], |_, value| {
         to = Some(text(value)?.to_owned());
@@ -47,10 +47,7 @@ async fn hand_over(
         let detail = "this host shares its store with no other; start hosts with --store";
         return Err(Problem::new(Code::NoSuccessor, detail));
     };
-    let (from, to) = front.hand_over(to.as_deref()).await?;
-    let detail = AuditDetail {
-        object: Some(to.clone()),
-        ..AuditDetail::default()
-    };
-    Ok((Extension(detail), Json(Handover { from, to })))
+    let work = async { Ok(front.hand_over(to.as_deref()).await?) };
+    let (from, to) = session.host().hand_over(work).await?;
+    Ok(Json(Handover { from, to }))
 }

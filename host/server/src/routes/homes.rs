@@ -1,30 +1,27 @@
 //! A queue's home, and its move to another.
 
 use axum::Json;
-use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
 use oncue_api_types::HomeView;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::names::ManagerName;
 use oncue_manager::contract::home::MoveOrder;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::asked::AuditDetail;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, text};
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(show_home))
-        .routes(routes!(move_queue))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ShowHome, routes!(show_home))
+        .api(Operation::MoveQueue, routes!(move_queue))
 }
 
 /// Where a queue is to live.
@@ -50,12 +47,12 @@ pub(super) struct OrderSchema {
     responses((status = 200, description = "Its home", body = HomeView), Common, Absent)
 )]
 async fn show_home(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.home(&queue)?)
+    json(&session.queues().home(&queue).await?)
 }
 
 /// Begins to move a queue with its messages from this manager to another. Repeating it is harmless.
@@ -69,11 +66,11 @@ async fn show_home(
     )
 )]
 async fn move_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
-) -> RouteResult<Response> {
+) -> RouteResult<Json<Value>> {
     let read = fields.read(
         query,
         &["to", "leave-state", "reuse-state", "force"],
@@ -97,26 +94,11 @@ async fn move_queue(
         );
         Problem::with_faults(Code::InvalidJson, vec![fault])
     })?;
-    let detail = audit_detail(&queue, &to);
-    let view = app
-        .handle
-        .move_queue(
-            queue,
-            MoveOrder {
-                to,
-                leave_state,
-                reuse_state,
-                force,
-            },
-        )
-        .await?;
-    Ok(detail.with(json(&view)?.into_response()))
-}
-
-/// The audit log says where the queue went.
-pub(crate) fn audit_detail(queue: &QueueName, to: &ManagerName) -> AuditDetail {
-    AuditDetail {
-        object: Some(format!("{queue}@{to}")),
-        ..AuditDetail::default()
-    }
+    let order = MoveOrder {
+        to,
+        leave_state,
+        reuse_state,
+        force,
+    };
+    json(&session.queues().move_home(&queue, order).await?)
 }

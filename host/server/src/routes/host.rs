@@ -1,46 +1,46 @@
 //! The host: pause and resume, status, ledger, health, the OpenAPI document.
 
-use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use oncue_core::code::Code;
-use oncue_manager::contract::status::store_word;
+use oncue_service::{Operation, Session};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
-use utoipa::openapi::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
+use utoipa::openapi::{OpenApi, Paths};
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
 use crate::app::App;
-use crate::error::Problem;
 use crate::extract::Query;
 use crate::openapi::Common;
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, text};
 use crate::wire::schema::{AlarmsSchema, LedgerSchema, StatusSchema};
 
 /// The document's path, which the document names too.
 const DOCUMENT_PATH: &str = "/openapi.json";
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    let mut routes = OpenApiRouter::default()
-        .routes(routes!(pause_host))
-        .routes(routes!(resume_host))
-        .routes(routes!(show_status))
-        .routes(routes!(show_ledger))
-        .routes(routes!(show_alarms))
-        .routes(routes!(livez))
-        .routes(routes!(readyz));
+pub(super) fn routes() -> Routes {
+    let mut routes = Routes::default()
+        .api(Operation::PauseHost, routes!(pause_host))
+        .api(Operation::ResumeHost, routes!(resume_host))
+        .api(Operation::ShowStatus, routes!(show_status))
+        .api(Operation::ShowLedger, routes!(show_ledger))
+        .api(Operation::ShowAlarms, routes!(show_alarms))
+        .api(Operation::Livez, routes!(livez))
+        .api(Operation::Readyz, routes!(readyz));
     // Only described here: the route needs the finished document.
-    routes.get_openapi_mut().paths.add_path_operation(
+    let mut paths = Paths::new();
+    paths.add_path_operation(
         DOCUMENT_PATH,
         <__path_openapi_json as utoipa::Path>::methods(),
         <__path_openapi_json as utoipa::Path>::operation(),
     );
+    routes.declare(Operation::ReadDocument, &paths);
+    routes.api.get_openapi_mut().paths.merge(paths);
     routes
 }
 
@@ -73,10 +73,9 @@ async fn openapi_json(query: Query, Written(written): Written) -> RouteResult<Re
     post, path = "/v1/pause", tag = "host",
     responses((status = 200, description = "Paused", body = StatusSchema), Common)
 )]
-async fn pause_host(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn pause_host(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_host(true).await?;
-    json(&app.handle.status().await?)
+    json(&session.host().pause(true).await?)
 }
 
 /// Lets the host start tasks again.
@@ -84,10 +83,9 @@ async fn pause_host(State(app): State<App>, query: Query) -> RouteResult<Json<Va
     post, path = "/v1/resume", tag = "host",
     responses((status = 200, description = "Resumed", body = StatusSchema), Common)
 )]
-async fn resume_host(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn resume_host(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_host(false).await?;
-    json(&app.handle.status().await?)
+    json(&session.host().pause(false).await?)
 }
 
 /// The host in numbers.
@@ -95,10 +93,10 @@ async fn resume_host(State(app): State<App>, query: Query) -> RouteResult<Json<V
     get, path = "/v1/status", tag = "host",
     responses((status = 200, description = "The host in numbers", body = StatusSchema), Common)
 )]
-async fn show_status(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn show_status(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    crate::failures::recount(&app, None).await;
-    json(&app.handle.status().await?)
+
+    json(&session.host().status().await?)
 }
 
 /// What the host may run, and what it runs.
@@ -106,9 +104,9 @@ async fn show_status(State(app): State<App>, query: Query) -> RouteResult<Json<V
     get, path = "/v1/ledger", tag = "host",
     responses((status = 200, description = "The ledger", body = LedgerSchema), Common)
 )]
-async fn show_ledger(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn show_ledger(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.ledger().await?)
+    json(&session.host().ledger().await?)
 }
 
 /// What a person should know of, the newest first.
@@ -116,9 +114,9 @@ async fn show_ledger(State(app): State<App>, query: Query) -> RouteResult<Json<V
     get, path = "/v1/alarms", tag = "host",
     responses((status = 200, description = "Alarms raised now", body = AlarmsSchema), Common)
 )]
-async fn show_alarms(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn show_alarms(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.alarms().await?)
+    json(&session.host().alarms().await?)
 }
 
 /// How the host is.
@@ -188,19 +186,14 @@ impl Readiness {
     ),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]
-async fn readyz(State(app): State<App>, query: Query) -> RouteResult<(StatusCode, Json<Health>)> {
+async fn readyz(session: Session, query: Query) -> RouteResult<(StatusCode, Json<Health>)> {
     let verbose = Readiness::read(&query)?.verbose;
-    app.handle
-        .is_ready()
-        .map_err(|why| Problem::new(not_ready(&app), why))?;
-    if let Some(why) = app.options.security.access.why_closed() {
-        return Err(Problem::new(Code::Unhealthy, why));
-    }
-    let checks = if verbose {
-        Some(checks(&app).await?)
-    } else {
-        None
+    session.health().ready()?;
+    let checks = match verbose {
+        true => Some(session.health().readiness().await?),
+        false => None,
     };
+    let checks = checks.map(|all| all.map(|(name, value)| Check { name, value }).into());
     Ok((
         StatusCode::OK,
         Json(Health {
@@ -208,34 +201,4 @@ async fn readyz(State(app): State<App>, query: Query) -> RouteResult<(StatusCode
             checks,
         }),
     ))
-}
-
-/// The code of a host that is not ready.
-fn not_ready(app: &App) -> Code {
-    match store_word(app.handle.store_status().stopped) {
-        "ok" => Code::Draining,
-        "full" => Code::StoreFull,
-        _ => Code::StoreStopped,
-    }
-}
-
-async fn checks(app: &App) -> RouteResult<Vec<Check>> {
-    // Asking the manager shows that its loop answers.
-    let status = app.handle.status().await?;
-    let store = app.handle.store_status();
-    let free = store.disk_free.map(oncue_core::quantity::format_bytes);
-    Ok(vec![
-        Check {
-            name: "manager",
-            value: status.phase.to_owned(),
-        },
-        Check {
-            name: "store",
-            value: status.store.to_owned(),
-        },
-        Check {
-            name: "disk-free",
-            value: free.unwrap_or_else(|| "no disk".to_owned()),
-        },
-    ])
 }

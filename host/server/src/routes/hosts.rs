@@ -1,19 +1,18 @@
 //! The hosts of the store, and its changes of owner.
 
 use axum::Json;
-use axum::extract::State;
 use oncue_api_types::HostsView;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
 use crate::extract::Query;
 use crate::openapi::Common;
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(list_hosts))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::ListHosts, routes!(list_hosts))
 }
 
 /// The owner of the store, its followers, and the last take-overs. Every host answers it itself.
@@ -21,10 +20,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     get, path = "/v1/hosts", tag = "host",
     responses((status = 200, description = "The hosts", body = HostsView), Common)
 )]
-async fn list_hosts(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn list_hosts(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    match app.handle.member() {
-        Some(member) => json(&crate::hosts::view(member).await),
-        None => json(&app.handle.hosts()),
-    }
+    json(&session.host().hosts(true).await?)
 }

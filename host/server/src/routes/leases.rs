@@ -1,12 +1,9 @@
 //! Gets by outside consumers: under leases, which they settle.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
-use oncue_access::WaitingCaller;
+use axum::response::{IntoResponse as _, Response};
 use oncue_access::identity::Right;
-use oncue_access::quota::Holder;
 use oncue_api_types::Extended;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
@@ -14,31 +11,30 @@ use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
 use oncue_core::trace::{PARENT, TraceContext};
-use oncue_manager::api::{DEFAULT_LEASE, GetRequest, Handle, MAX_GET, MAX_LEASE, MIN_LEASE};
+use oncue_manager::api::{DEFAULT_LEASE, GetRequest, MAX_GET, MAX_LEASE, MIN_LEASE};
 use oncue_manager::contract::port::MAX_WAIT;
 use oncue_manager::contract::status::Leased;
+use oncue_service::{Operation, Session};
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::auth::Who;
 use crate::content;
 use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
 use crate::json_answer::{JsonAnswer, MAX_JSON_BODIES, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::{integer, millis, shown, text};
 use crate::wire::message::{MessageContext, MessageJson};
 
 const GET_PARAMETERS: [&str; 5] = ["wait", "max", "lease", "id", "correlation-id"];
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(get_messages))
-        .routes(routes!(ack_lease))
-        .routes(routes!(nack_lease))
-        .routes(routes!(extend_lease))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::GetMessages, routes!(get_messages))
+        .api(Operation::AckLease, routes!(ack_lease))
+        .api(Operation::NackLease, routes!(nack_lease))
+        .api(Operation::ExtendLease, routes!(extend_lease))
 }
 
 /// Gets messages under leases: each comes back when its lease ends unsettled, and that counts as a
@@ -76,10 +72,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     )
 )]
 async fn get_messages(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    Who(identity): Who,
-    waiting_caller: WaitingCaller,
     query: Query,
     headers: HeaderMap,
     _: NoBody,
@@ -89,57 +83,34 @@ async fn get_messages(
         |field| GET_PARAMETERS.contains(&field) || field == "group",
         "a get takes wait, max, lease, id and correlation-id in the query",
     )?;
-    let mut request = read_get(queue.clone(), &query)?;
-    let holder = Holder::of(&identity);
+    let request = read_get(queue.clone(), &query)?;
     let is_forwarded = crate::homes::is_forwarded(&headers);
     // A body that the list leaves out can only be fetched by browsing.
-    let may_browse = identity.may_on(Right::Browse, &queue) && !is_forwarded;
+    let may_browse = session.identity().may_on(Right::Browse, &queue) && !is_forwarded;
     let max_bytes = if may_browse {
         u64::MAX
     } else {
         MAX_JSON_BODIES
     };
     let is_list = request.max > 1;
-    let handle = app.handle.called_from(caller(&headers));
-    let waiting = (request.wait > 0).then(|| app.waiting.take_one(holder));
-    let waiting = waiting.transpose();
-    if waiting.is_err() {
-        // Only the waiting is refused: a message that is there is handed out.
-        request.wait = 0;
-    }
-    let mut leased = tokio::select! {
-        // First, so that messages that are already leased are not dropped for a stop.
-        biased;
-        leased = handle.get_within(request, max_bytes) => leased?,
-        () = app.stopped() => Vec::new(),
-        () = waiting_caller.lost() => return Err(WaitingCaller::error().into()),
-    };
-    if leased.is_empty() {
-        waiting?;
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
-    for one in &mut leased {
-        crate::homes::name_reply_for(&app, &headers, &mut one.message.header);
+    let mut got = session
+        .leases()
+        .get(request, max_bytes, caller(&headers))
+        .await?;
+    for one in &mut got.leased {
+        crate::homes::name_reply_for(&session, &headers, &mut one.message.header);
     }
     // So that any manager can pass its ack on.
-    let names_queue =
-        is_forwarded || (app.handle.has_homes() && app.handle.queue_with_home(&queue).is_some());
-    let mut unanswered = Unanswered {
-        handle: &handle,
-        leased: &leased,
-    };
-    let response = match leased.as_slice() {
+    let names_queue = is_forwarded || got.has_home;
+    let response = match got.leased.as_slice() {
+        [] => StatusCode::NO_CONTENT.into_response(),
         [one] if !is_list => {
             let place = place(&queue, one, names_queue);
-            content::one(&app, holder, &one.message, place, &headers).await?
+            content::one(&session, &one.message, place, &headers).await?
         }
-        several => {
-            list(&queue, several, names_queue)
-                .respond(&app, holder)
-                .await?
-        }
+        several => list(&queue, several, names_queue).respond(&session).await?,
     };
-    unanswered.leased = &[];
+    got.delivered();
     Ok(response)
 }
 
@@ -150,19 +121,6 @@ fn list(queue: &QueueName, leased: &[Leased], names_queue: bool) -> JsonAnswer {
             .iter()
             .map(|one| (&one.message, place(queue, one, names_queue))),
     )
-}
-
-/// Leases that are released if their answer fails, or the client leaves while it is made.
-struct Unanswered<'a> {
-    handle: &'a Handle,
-    leased: &'a [Leased],
-}
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        self.handle
-            .release_leases(self.leased.iter().map(|one| one.token).collect());
-    }
 }
 
 /// One message or a list of them.
@@ -265,14 +223,13 @@ fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     responses((status = 204, description = "The message is gone"), Common, Absent, Conflict)
 )]
 async fn ack_lease(
-    State(app): State<App>,
+    session: Session,
     TokenPath(token): TokenPath,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    let handle = app.handle.called_from(caller(&headers));
-    handle.ack(token).await?;
+    session.leases().ack(token, caller(&headers)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -301,7 +258,7 @@ pub(super) struct NackSchema {
     responses((status = 204, description = "Given back"), Common, Absent, Conflict, WithBody)
 )]
 async fn nack_lease(
-    State(app): State<App>,
+    session: Session,
     TokenPath(token): TokenPath,
     query: Query,
     headers: HeaderMap,
@@ -319,8 +276,10 @@ async fn nack_lease(
         },
     );
     let (reason, delay) = read.await?;
-    let handle = app.handle.called_from(caller(&headers));
-    handle.nack(token, reason, delay).await?;
+    session
+        .leases()
+        .nack(token, reason, delay, caller(&headers))
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -345,7 +304,7 @@ pub(super) struct ExtendSchema {
     )
 )]
 async fn extend_lease(
-    State(app): State<App>,
+    session: Session,
     TokenPath(token): TokenPath,
     query: Query,
     fields: Fields,
@@ -359,6 +318,6 @@ async fn extend_lease(
         },
     );
     let wanted = wanted.await?.unwrap_or(DEFAULT_LEASE);
-    let until = app.handle.extend(token, wanted).await?;
+    let until = session.leases().extend(token, wanted).await?;
     Ok(Json(Extended { until: until.0 }))
 }

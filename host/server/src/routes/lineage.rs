@@ -1,26 +1,22 @@
 //! A message by its id alone: where it is, and its way from queue to queue.
 
 use axum::Json;
-use axum::extract::State;
-use oncue_access::quota::Holder;
 use oncue_api_types::{EventJson, LineageJson, RelativeJson};
 use oncue_core::lineage::Event;
 use oncue_manager::api::Relative;
-use utoipa_axum::router::OpenApiRouter;
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::auth::Who;
 use crate::extract::{IdPath, Query};
 use crate::openapi::{Absent, Common};
-use crate::parsing::on_a_thread;
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::message::{MessageJson, listed, state_words};
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(find_message))
-        .routes(routes!(show_lineage))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::FindMessage, routes!(find_message))
+        .api(Operation::ShowLineage, routes!(show_lineage))
 }
 
 /// Finds a message on whichever queue it is. Of its body only a preview is given.
@@ -30,19 +26,13 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     responses((status = 200, description = "The message", body = MessageJson), Common, Absent)
 )]
 async fn find_message(
-    State(app): State<App>,
+    session: Session,
     IdPath(id): IdPath,
-    who: Who,
     query: Query,
 ) -> RouteResult<Json<MessageJson>> {
     query.nothing()?;
-    let (handle, visible) = (app.handle.clone(), who.browsable());
-    let find = move || {
-        let (queue, found) = handle.find(id, &visible)?;
-        let preview = handle.preview(&found.message);
-        Ok(Json(listed(&queue, &found, preview)))
-    };
-    on_a_thread(&app, Holder::of(&who.0), find).await?
+    let (queue, found, preview) = session.messages().find(id).await?;
+    Ok(Json(listed(&queue, &found, preview)))
 }
 
 fn event_json(event: Event) -> EventJson {
@@ -77,15 +67,12 @@ fn relative_json(relative: Relative) -> RelativeJson {
     responses((status = 200, description = "The lineage", body = LineageJson), Common, Absent)
 )]
 async fn show_lineage(
-    State(app): State<App>,
+    session: Session,
     IdPath(id): IdPath,
-    who: Who,
     query: Query,
 ) -> RouteResult<Json<LineageJson>> {
     query.nothing()?;
-    let (handle, visible) = (app.handle.clone(), who.browsable());
-    let read = move || handle.lineage(id, &visible);
-    let lineage = on_a_thread(&app, Holder::of(&who.0), read).await??;
+    let lineage = session.messages().lineage(id).await?;
     Ok(Json(LineageJson {
         messages: lineage.messages.into_iter().map(relative_json).collect(),
         truncated: lineage.truncated,

@@ -1,11 +1,10 @@
 //! Messages: put, browse, show, remove, release.
 
 use axum::Json;
-use axum::extract::{FromRequestParts as _, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use oncue_access::quota::Holder;
 pub(crate) use oncue_api_types::PageJson;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
@@ -14,15 +13,15 @@ use oncue_core::search::SearchText;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{Repeatable, Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
-use utoipa_axum::router::OpenApiRouter;
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
 use crate::app::App;
-use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, is_type};
 use crate::wire::fields::{boolean, integer, text};
 use crate::wire::message::{MessageContext, MessageJson, listed};
@@ -36,11 +35,13 @@ pub(super) const DEFAULT_PAGE: usize = 100;
 /// Most messages of one page.
 const MAX_PAGE: u64 = 1_000;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(put_message, browse_messages))
-        .routes(routes!(show_message, remove_message))
-        .routes(routes!(release_message))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::PutMessage, routes!(put_message))
+        .api(Operation::BrowseMessages, routes!(browse_messages))
+        .api(Operation::ShowMessage, routes!(show_message))
+        .api(Operation::RemoveMessage, routes!(remove_message))
+        .api(Operation::ReleaseMessage, routes!(release_message))
 }
 
 /// Puts a message: the body is the body, the headers are its fields. Answered when it is durable. A
@@ -92,12 +93,13 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 )]
 async fn put_message(
     State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
     request: Request,
 ) -> RouteResult<Response> {
     query.nothing()?;
-    put_to(&app, &queue, request).await
+    put_to(&app, &session, &queue, request).await
 }
 
 /// The queue of a put that needs nothing of the router: no query, and a name without escapes. The
@@ -113,22 +115,29 @@ pub(crate) fn queue_of_plain_put(request: &Request) -> Option<QueueName> {
 /// Puts the message of a request that has passed the guard.
 pub(crate) async fn put_to(
     app: &App,
+    session: &Session,
     queue: &QueueName,
     request: Request,
 ) -> RouteResult<Response> {
-    let (mut parts, body) = request.into_parts();
-    let putter = Who::from_request_parts(&mut parts, app).await?.putter();
-    let mut payload = Payload::read(app, &parts, body).await?;
-    if app.handle.has_homes()
-        && let Some(answer) = Box::pin(crate::homes::put(app, queue, &parts, &payload.bytes)).await
+    let (parts, body) = request.into_parts();
+    let mut payload = Payload::read(app, session.holder(), &parts, body).await?;
+    if app.service.has_homes()
+        && let Some(answer) = Box::pin(crate::homes::put(
+            app,
+            session,
+            queue,
+            &parts,
+            &payload.bytes,
+        ))
+        .await?
     {
-        return answer;
+        return Ok(answer);
     }
     let (options, body) = if is_structured(&parts.headers)? {
         let (headers, bytes) = (parts.headers.clone(), payload.bytes.clone());
         let read = move || read_put(&headers, bytes, true);
         // Boxed, so that the future of a plain put stays small.
-        Box::pin(parsing::run(app, &payload, read)).await??
+        Box::pin(parsing::run(session.limits(), &payload, read)).await??
     } else {
         read_put(&parts.headers, std::mem::take(&mut payload.bytes), false)?
     };
@@ -140,10 +149,7 @@ pub(crate) async fn put_to(
         body,
         options,
     }];
-    let answers = match repeatable {
-        Some(request) => Box::pin(app.handle.put_repeatable(puts, putter, request)).await?,
-        None => app.handle.put(puts, putter).await?,
-    };
+    let answers = session.messages().put_here(puts, repeatable).await?;
     let [answer] = answers.as_slice() else {
         tracing::error!("one put was answered {} times", answers.len());
         return Err(Problem::internal());
@@ -255,9 +261,8 @@ fn put_code(faults: &[Fault]) -> Code {
     responses((status = 200, description = "A page", body = PageJson), Common, Absent)
 )]
 async fn browse_messages(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    Who(identity): Who,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
@@ -280,35 +285,25 @@ async fn browse_messages(
         Ok(())
     })?;
     let reads_bodies = preview || search.text.is_some();
-    let shared = app.clone();
-    // Reading and encoding on the few threads for large bodies bounds the pages in the making.
-    let read = move || {
-        let page = if reads_bodies {
-            shared.handle.search(&queue, &search)?
-        } else {
-            let page =
-                shared
-                    .handle
-                    .browse(&queue, search.cursor, search.max, search.ready_only)?;
-            SearchPage {
-                scanned: page.messages.len(),
-                messages: page.messages.into_iter().map(|one| (one, None)).collect(),
-                next: page.next,
-            }
-        };
+    let (reader, name) = (session.clone(), queue.clone());
+    let encode = move |page: SearchPage| {
+        let contents = reader.messages().contents();
         let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
-            crate::homes::name_reply_for(&shared, &headers, &mut browsed.message.header);
-            let error = shared.handle.last_error(&browsed.message, browsed.state);
-            listed(&queue, &browsed, preview).with_last_error(error)
+            crate::homes::name_reply_for(&reader, &headers, &mut browsed.message.header);
+            let error = contents.last_error(&browsed.message, browsed.state);
+            listed(&name, &browsed, preview).with_last_error(error)
         });
         let page = PageJson {
             messages: messages.collect(),
             scanned: reads_bodies.then_some(page.scanned),
             next: page.next,
         };
-        Ok(Json(page).into_response())
+        Json(page).into_response()
     };
-    parsing::on_a_thread(&app, Holder::of(&identity), read).await?
+    Ok(session
+        .messages()
+        .browse(&queue, search, reads_bodies, encode)
+        .await?)
 }
 
 /// One message, which stays where it is. The body is the body, its fields are headers; with
@@ -331,31 +326,22 @@ async fn browse_messages(
     )
 )]
 async fn show_message(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
-    Who(identity): Who,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
     query.nothing()?;
-    let (handle, name) = (app.handle.clone(), queue.clone());
-    let mut browsed = content::off_the_loop(move || handle.message(&name, id)).await??;
-    crate::homes::name_reply_for(&app, &headers, &mut browsed.message.header);
+    let mut browsed = session.messages().show(&queue, id).await?;
+    crate::homes::name_reply_for(&session, &headers, &mut browsed.message.header);
     let place = MessageContext {
         queue: &queue,
         state: Some(browsed.state),
         lease: None,
         names_queue: false,
     };
-    content::one(
-        &app,
-        Holder::of(&identity),
-        &browsed.message,
-        place,
-        &headers,
-    )
-    .await
+    content::one(&session, &browsed.message, place, &headers).await
 }
 
 /// Removes a message for good. Refused while a task or a consumer has it.
@@ -368,13 +354,13 @@ async fn show_message(
     responses((status = 204, description = "Removed"), Common, Absent, Conflict)
 )]
 async fn remove_message(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    app.handle.remove(&queue, id).await?;
+    session.messages().remove(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -388,12 +374,12 @@ async fn remove_message(
     responses((status = 204, description = "Released"), Common, Absent, Conflict)
 )]
 async fn release_message(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    app.handle.release(&queue, id).await?;
+    session.messages().release(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

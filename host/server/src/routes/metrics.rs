@@ -1,22 +1,21 @@
 //! Numbers for a monitoring system: the whole host, or some queues one by one.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use oncue_core::definition::{Pattern, Raw, nearest};
 use oncue_manager::contract::numbers::{MAX_QUEUES, QueuesWanted};
+use oncue_service::{Operation, Session};
 use prometheus_client::collector::Collector;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::content::{self, accepts};
+use crate::content::accepts;
 use crate::error::Problem;
 use crate::exposition::machine::Machine;
 use crate::exposition::{Family, Format, HostPage, Membership, QueuesPage};
 use crate::extract::Query;
 use crate::openapi::Common;
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, shown, text};
 
 /// Queues of one page when nothing else is asked for.
@@ -28,10 +27,10 @@ const MAX_PATTERNS: usize = 100;
 /// The media type of OpenMetrics, which a scraper names when it knows it.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(metrics))
-        .routes(routes!(metrics_detailed))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::Metrics, routes!(metrics))
+        .api(Operation::MetricsDetailed, routes!(metrics_detailed))
 }
 
 /// The host in numbers, for Prometheus: sums over all queues. As large with ten thousand queues as
@@ -46,28 +45,18 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         Common
     )
 )]
-async fn metrics(
-    State(app): State<App>,
-    query: Query,
-    headers: HeaderMap,
-) -> RouteResult<Response> {
+async fn metrics(session: Session, query: Query, headers: HeaderMap) -> RouteResult<Response> {
     query.nothing()?;
-    let mut view = app.handle.metrics().await?;
-    let alarms = app.handle.alarm_counts();
-    let handle = app.handle.clone();
-    let page = content::off_the_loop(move || {
-        handle.oldest_ages(&mut view);
-        let machine = Machine::read();
-        HostPage {
+    let page = session
+        .host()
+        .metrics(|view, channels, alarms, member| HostPage {
             view,
-            channels: handle.channels().ok(),
+            channels,
             alarms,
-            membership: Membership::of(handle.member().map(AsRef::as_ref)),
-            machine,
-        }
-    })
-    .await?;
-    write(&headers, page)
+            membership: Membership::of(member),
+            machine: Machine::read(),
+        });
+    write(&headers, page.await?)
 }
 
 /// Queues in numbers, one by one. `queue` names them by patterns between commas, `family` the parts
@@ -95,7 +84,7 @@ async fn metrics(
     )
 )]
 async fn metrics_detailed(
-    State(app): State<App>,
+    session: Session,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
@@ -113,16 +102,9 @@ async fn metrics_detailed(
         }
         Ok(())
     })?;
-    let mut view = app.handle.queue_metrics(wanted).await?;
-    let handle = app.handle.clone();
-    let page = content::off_the_loop(move || {
-        if families.contains(&Family::Age) {
-            handle.ages_of(&mut view);
-        }
-        QueuesPage { view, families }
-    })
-    .await?;
-    write(&headers, page)
+    let ages = families.contains(&Family::Age);
+    let view = session.host().queue_metrics(wanted, ages).await?;
+    write(&headers, QueuesPage { view, families })
 }
 
 fn patterns(raw: &Raw) -> Result<Vec<Pattern>, String> {

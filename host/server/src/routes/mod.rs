@@ -1,27 +1,26 @@
 //! The routes, one file for each resource.
 
-use axum::{Json, Router};
-use oncue_manager::api::Handle;
-use serde::Serialize;
-use serde_json::Value;
+use std::sync::Arc;
+
+use oncue_service::Backend;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 
-use crate::app::{App, ServerOptions};
-use crate::auth::login;
-use crate::error::Problem;
-use crate::guard::{self, Api};
+use crate::app::App;
+use crate::guard::Api;
+use crate::options::ServerOptions;
+use crate::routing::{Routes, Site};
 
-pub(crate) mod audit;
+mod audit;
 mod backups;
-pub(crate) mod channels;
+mod channels;
 mod dead_letters;
-pub(crate) mod definitions;
+mod definitions;
 pub(crate) mod doctor;
-pub(crate) mod events;
+mod events;
 mod handover;
-pub(crate) mod health;
-pub(crate) mod homes;
+mod health;
+mod homes;
 mod host;
 mod hosts;
 mod leases;
@@ -31,12 +30,12 @@ pub(crate) mod metrics;
 mod plugins;
 mod processes;
 mod queues;
-pub(crate) mod repairs;
+mod repairs;
 pub(crate) mod schedules;
 mod search;
 mod targets;
-pub(crate) mod tasks;
-pub(crate) mod transfers;
+mod tasks;
+mod transfers;
 mod triggering;
 mod units;
 mod work;
@@ -44,84 +43,73 @@ mod workers;
 
 pub(crate) use host::Readiness;
 
-/// What a route answers with when all is well.
-pub(crate) type RouteResult<T> = Result<T, Problem>;
-
 /// Every route with its description. A new resource is a new file and a line here.
-fn all() -> OpenApiRouter<App> {
-    OpenApiRouter::with_openapi(crate::openapi::base())
-        .merge(queues::routes())
-        .merge(homes::routes())
-        .merge(definitions::routes())
-        .merge(schedules::routes())
-        .merge(messages::routes())
-        .merge(dead_letters::routes())
-        .merge(lineage::routes())
-        .merge(search::routes())
-        .merge(repairs::routes())
-        .merge(units::routes())
-        .merge(channels::routes())
-        .merge(transfers::routes())
-        .merge(leases::routes())
-        .merge(processes::routes())
-        .merge(plugins::routes())
-        .merge(triggering::routes())
-        .merge(targets::routes())
-        .merge(hosts::routes())
-        .merge(workers::routes())
-        .merge(tasks::routes())
-        .merge(host::routes())
-        .merge(metrics::routes())
-        .merge(health::routes())
-        .merge(doctor::routes())
-        .merge(handover::routes())
-        .merge(work::routes())
-        .merge(backups::routes())
-        .merge(events::routes())
-        .merge(audit::routes())
+fn all() -> Routes {
+    let api = OpenApiRouter::with_openapi(crate::openapi::base());
+    Routes {
+        api,
+        ..Routes::default()
+    }
+    .merge(queues::routes())
+    .merge(homes::routes())
+    .merge(definitions::routes())
+    .merge(schedules::routes())
+    .merge(messages::routes())
+    .merge(dead_letters::routes())
+    .merge(lineage::routes())
+    .merge(search::routes())
+    .merge(repairs::routes())
+    .merge(units::routes())
+    .merge(channels::routes())
+    .merge(transfers::routes())
+    .merge(leases::routes())
+    .merge(processes::routes())
+    .merge(plugins::routes())
+    .merge(triggering::routes())
+    .merge(targets::routes())
+    .merge(hosts::routes())
+    .merge(workers::routes())
+    .merge(tasks::routes())
+    .merge(host::routes())
+    .merge(metrics::routes())
+    .merge(health::routes())
+    .merge(doctor::routes())
+    .merge(handover::routes())
+    .merge(work::routes())
+    .merge(backups::routes())
+    .merge(events::routes())
+    .merge(audit::routes())
 }
 
 /// The OpenAPI document.
 #[must_use]
 pub fn openapi() -> OpenApi {
-    crate::openapi::finish(all().into_openapi())
+    let routes = all();
+    crate::openapi::finish(routes.api.into_openapi(), &routes.declared.into())
 }
 
 /// Everything under `/v1` and the host's own paths, over a queue manager, with all bounds.
-pub fn api(handle: Handle, options: ServerOptions) -> Api {
-    api_of(App::new(handle, options))
+pub fn api(backend: impl Into<Backend>, options: ServerOptions) -> Api {
+    api_of(App::new(backend.into(), options))
 }
 
 /// The same over what the listener shares with it.
 pub(crate) fn api_of(app: App) -> Api {
-    layered(router(), app)
+    let site = site(&app.options);
+    Api::new(app, site)
 }
 
-/// All routes, over no queue manager yet.
-pub(crate) fn router() -> Router<App> {
-    let (router, document) = all().split_for_parts();
-    let document = crate::openapi::finish(document);
-    let own = host::document_route(&document)
-        .merge(login::routes())
-        .merge(crate::console::routes());
-    router.merge(own)
-}
-
-/// Puts what stands before every route around them.
-pub(crate) fn layered(router: Router<App>, app: App) -> Api {
-    let routes = router
-        .method_not_allowed_fallback(guard::method_not_allowed)
-        .fallback(guard::not_found)
-        .with_state(app.clone());
-    Api::new(app, routes)
-}
-
-/// A view as JSON. A view that cannot be serialised is a fault of ours.
-pub(crate) fn json<T: Serialize>(view: &T) -> RouteResult<Json<Value>> {
-    serde_json::to_value(view).map(Json).map_err(|error| {
-        tracing::error!("a view could not be written as JSON: {error}");
-        Problem::internal()
-    })
+/// Returns all routes, the console's included, over no queue manager yet.
+pub(crate) fn site(options: &ServerOptions) -> Site<App> {
+    let pages = options.pages.as_ref().map(|pages| pages.routes());
+    let routes = all().merge(pages.unwrap_or_default());
+    let endpoints = Arc::new(routes.declared.into());
+    let (router, document) = routes.api.split_for_parts();
+    let document = host::document_route(&crate::openapi::finish(document, &endpoints));
+    Site {
+        router: router.merge(document).merge(routes.pages),
+        endpoints,
+    }
 }
 
 #[cfg(test)]

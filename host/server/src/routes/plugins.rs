@@ -1,35 +1,30 @@
 //! Plugins: list, show, promote, roll back.
 
 use axum::Json;
-use axum::extract::State;
-use oncue_access::WaitingCaller;
-use oncue_access::quota::Holder;
 use oncue_api_types::{Promoted, RolledBack};
 use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
 use oncue_manager::api::MAX_LOAD_WAIT;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::auth::{Who, sight};
 use crate::extract::{PluginPath, Query};
-use crate::failures::recount;
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::fields::{millis, text};
 use crate::wire::page::{Paging, PluginsPage, cut};
 use crate::wire::schema::PluginSchema;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_plugins))
-        .routes(routes!(show_plugin))
-        .routes(routes!(roll_back_plugin))
-        .routes(routes!(promote_plugin))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListPlugins, routes!(list_plugins))
+        .api(Operation::ShowPlugin, routes!(show_plugin))
+        .api(Operation::RollBackPlugin, routes!(roll_back_plugin))
+        .api(Operation::PromotePlugin, routes!(promote_plugin))
 }
 
 /// What a cursor of the list belongs to.
@@ -46,12 +41,7 @@ const LIST: [&str; 1] = ["plugins"];
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
 )]
-async fn list_plugins(
-    State(app): State<App>,
-    who: Who,
-    caller: WaitingCaller,
-    query: Query,
-) -> RouteResult<Json<Value>> {
+async fn list_plugins(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut page = Paging::default();
     let mut wait = None;
     query.read(&["cursor", "max", "wait"], |name, value| match name {
@@ -60,17 +50,14 @@ async fn list_plugins(
     })?;
     let after = page.after(&LIST, |name| PluginName::new(name).ok())?;
     if let Some(wait) = wait {
-        until_loaded(&app, &who, &caller, None, wait).await?;
+        session.plugins().until_loaded(None, wait).await?;
     }
-    recount(&app, None).await;
-    let mut plugins = app.handle.plugins_after(after, page.max + 1).await?;
+    let (mut plugins, ignored) = session.plugins().list(after, page.max + 1).await?;
     let next = cut(&mut plugins, page.max, &LIST, |last| last.name.to_string());
-    for plugin in &mut plugins {
-        sight::reveal_cause(&who.0, plugin.failures.as_mut());
-    }
+
     json(&PluginsPage {
         plugins,
-        ignored: app.handle.ignored_files(),
+        ignored,
         next,
     })
 }
@@ -86,21 +73,16 @@ async fn list_plugins(
     responses((status = 200, description = "The plugin", body = PluginSchema), Common, Absent)
 )]
 async fn show_plugin(
-    State(app): State<App>,
+    session: Session,
     PluginPath(plugin): PluginPath,
-    who: Who,
-    caller: WaitingCaller,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     let mut wait = None;
     query.read(&["wait"], |_, value| read_wait(value, &mut wait))?;
     if let Some(wait) = wait {
-        until_loaded(&app, &who, &caller, Some(&plugin), wait).await?;
+        session.plugins().until_loaded(Some(&plugin), wait).await?;
     }
-    recount(&app, None).await;
-    let mut view = app.handle.plugin(plugin).await?;
-    sight::reveal_cause(&who.0, view.failures.as_mut());
-    json(&view)
+    json(&session.plugins().show(plugin).await?)
 }
 
 /// Serves the version before the present one, until the plugin's file changes. During a rollout it
@@ -114,12 +96,12 @@ async fn show_plugin(
     )
 )]
 async fn roll_back_plugin(
-    State(app): State<App>,
+    session: Session,
     PluginPath(plugin): PluginPath,
     query: Query,
 ) -> RouteResult<Json<RolledBack>> {
     query.nothing()?;
-    let digest = app.handle.rollback(plugin).await?;
+    let digest = session.plugins().roll_back(&plugin, None).await?;
     Ok(Json(RolledBack { digest }))
 }
 
@@ -137,7 +119,7 @@ async fn roll_back_plugin(
     )
 )]
 async fn promote_plugin(
-    State(app): State<App>,
+    session: Session,
     PluginPath(plugin): PluginPath,
     query: Query,
 ) -> RouteResult<Json<Promoted>> {
@@ -146,33 +128,8 @@ async fn promote_plugin(
         expected = text(value)?.to_owned();
         Ok(())
     })?;
-    let digest = app.handle.promote(plugin, expected).await?;
+    let digest = session.plugins().promote(&plugin, expected).await?;
     Ok(Json(Promoted { digest }))
-}
-
-/// Waits in one of the places for waiting requests. Without one, only the waiting is refused.
-async fn until_loaded(
-    app: &App,
-    Who(identity): &Who,
-    caller: &WaitingCaller,
-    plugin: Option<&PluginName>,
-    wait: Millis,
-) -> RouteResult<()> {
-    let _place = match app.waiting.take_one(Holder::of(identity)) {
-        Ok(place) => place,
-        Err(full) => {
-            return app
-                .handle
-                .plugins_loaded(plugin, 0)
-                .await
-                .or(Err(full.into()));
-        }
-    };
-    tokio::select! {
-        biased;
-        loaded = app.handle.plugins_loaded(plugin, wait) => Ok(loaded?),
-        () = caller.lost() => Err(WaitingCaller::error().into()),
-    }
 }
 
 fn read_wait(value: &Raw, wait: &mut Option<Millis>) -> Result<(), String> {

@@ -1,37 +1,32 @@
 //! Process definitions: list, define, show, alter, delete, pause, resume.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessPatch, Raw};
 use oncue_core::names::ProcessName;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::queues::defined;
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Fields, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
+use crate::reply::{RouteResult, defined, json};
+use crate::routing::Routes;
 use crate::wire::page::{Paging, ProcessesPage, cut};
 use crate::wire::schema::{ProcessAttributesSchema, ProcessSchema};
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_processes))
-        .routes(routes!(
-            define_process,
-            show_process,
-            alter_process,
-            delete_process
-        ))
-        .routes(routes!(pause_process))
-        .routes(routes!(resume_process))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListProcesses, routes!(list_processes))
+        .api(Operation::DefineProcess, routes!(define_process))
+        .api(Operation::ShowProcess, routes!(show_process))
+        .api(Operation::AlterProcess, routes!(alter_process))
+        .api(Operation::DeleteProcess, routes!(delete_process))
+        .api(Operation::PauseProcess, routes!(pause_process))
+        .api(Operation::ResumeProcess, routes!(resume_process))
 }
 
 fn patch(raw: Raw) -> RouteResult<ProcessPatch> {
@@ -51,11 +46,11 @@ const LIST: [&str; 1] = ["processes"];
     ),
     responses((status = 200, description = "A page", body = ProcessesPage), Common)
 )]
-async fn list_processes(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn list_processes(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut page = Paging::default();
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
     let after = page.after(&LIST, |name| ProcessName::new(name).ok())?;
-    let mut processes = app.handle.processes_after(after, page.max + 1).await?;
+    let mut processes = session.processes().list(after, page.max + 1).await?;
     let next = cut(&mut processes, page.max, &LIST, |last| {
         last.name.to_string()
     });
@@ -76,16 +71,16 @@ async fn list_processes(State(app): State<App>, query: Query) -> RouteResult<Jso
     )
 )]
 async fn define_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/processes/{process}");
-    let (view, made) = app
-        .handle
-        .define_process(process, fields.parse(patch).await?)
+    let (view, made) = session
+        .processes()
+        .define(&process, fields.parse(patch).await?)
         .await?;
     defined(json(&view)?, made, &location)
 }
@@ -97,12 +92,12 @@ async fn define_process(
     responses((status = 200, description = "The definition", body = ProcessSchema), Common, Absent)
 )]
 async fn show_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.process(process).await?)
+    json(&session.processes().show(process).await?)
 }
 
 /// Alters a process definition: attributes that are given replace an operator's earlier values,
@@ -119,15 +114,16 @@ async fn show_process(
     )
 )]
 async fn alter_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(
-        &app.handle
-            .alter_process(process, fields.parse(patch).await?)
+        &session
+            .processes()
+            .alter(&process, fields.parse(patch).await?)
             .await?,
     )
 }
@@ -139,12 +135,12 @@ async fn alter_process(
     responses((status = 204, description = "Deleted"), Common, Absent, Conflict)
 )]
 async fn delete_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
     query.nothing()?;
-    app.handle.delete_process(process).await?;
+    session.processes().delete(&process).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -156,17 +152,12 @@ async fn delete_process(
     responses((status = 200, description = "Paused", body = ProcessSchema), Common, Absent)
 )]
 async fn pause_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
-    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_process(process.clone(), true).await?;
-    json(&sight::process(
-        &identity,
-        app.handle.process(process).await?,
-    ))
+    json(&session.processes().pause(&process, true).await?)
 }
 
 /// Lets a paused process start tasks again.
@@ -176,15 +167,10 @@ async fn pause_process(
     responses((status = 200, description = "Resumed", body = ProcessSchema), Common, Absent)
 )]
 async fn resume_process(
-    State(app): State<App>,
+    session: Session,
     ProcessPath(process): ProcessPath,
-    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_process(process.clone(), false).await?;
-    json(&sight::process(
-        &identity,
-        app.handle.process(process).await?,
-    ))
+    json(&session.processes().pause(&process, false).await?)
 }

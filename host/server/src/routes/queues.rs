@@ -1,27 +1,23 @@
 //! Queues: list, define, show, alter, delete, clear.
 
-use axum::extract::State;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::Response;
 use oncue_api_types::Cleared;
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
-use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort, VisibleQueues};
+use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort};
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::asked::AuditDetail;
-use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Fields, NoBody, Query, QueuePath};
-use crate::failures::recount;
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
+use crate::reply::{RouteResult, defined, json};
+use crate::routing::Routes;
 use crate::wire::fields::{boolean, text, word};
 use crate::wire::page::{Paging, QueuesPage};
 use crate::wire::schema::{QueueAttributesSchema, QueueSchema};
@@ -30,25 +26,18 @@ use crate::wire::schema::{QueueAttributesSchema, QueueSchema};
 const ASCENDING: &str = "ascending";
 const DESCENDING: &str = "descending";
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_queues))
-        .routes(routes!(define_queue, show_queue, alter_queue, delete_queue))
-        .routes(routes!(clear_queue))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListQueues, routes!(list_queues))
+        .api(Operation::DefineQueue, routes!(define_queue))
+        .api(Operation::ShowQueue, routes!(show_queue))
+        .api(Operation::AlterQueue, routes!(alter_queue))
+        .api(Operation::DeleteQueue, routes!(delete_queue))
+        .api(Operation::ClearQueue, routes!(clear_queue))
 }
 
 fn patch(raw: Raw) -> RouteResult<QueuePatch> {
     QueuePatch::parse(&raw).map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
-}
-
-/// Asks for the rights that the attributes of a patch need.
-fn check_rights(who: &Who, queue: &QueueName, patch: &QueuePatch) -> RouteResult<()> {
-    let Raw::Table(attributes) = patch.to_raw() else {
-        return Err(Problem::internal());
-    };
-    attributes
-        .iter()
-        .try_for_each(|(name, value)| who.must_set(queue, name, value))
 }
 
 /// What the list was asked for.
@@ -135,17 +124,10 @@ fn read_place(text: &str) -> Option<QueuePlace> {
     ),
     responses((status = 200, description = "A page", body = QueuesPage), Common)
 )]
-async fn list_queues(
-    State(app): State<App>,
-    Who(identity): Who,
-    query: Query,
-) -> RouteResult<Json<Value>> {
+async fn list_queues(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let asked = ListRequest::read(&query)?;
     let list = asked.list();
-    recount(&app, None).await;
-    let reader = std::sync::Arc::clone(&identity);
-    let found = app.handle.queue_page(QueueFilter {
-        seen: VisibleQueues::by(move |queue| identity.sees(queue)),
+    let filter = QueueFilter {
         search: asked.search.clone(),
         non_empty: asked.hides_empty,
         keeps_troubled: true,
@@ -154,11 +136,8 @@ async fn list_queues(
         after: asked.page.after(&list, read_place)?,
         max: Some(asked.page.max),
         ..QueueFilter::default()
-    });
-    let mut found = found.await?;
-    for queue in &mut found.queues {
-        sight::reveal_cause(&reader, queue.failures.as_mut());
-    }
+    };
+    let found = session.queues().list(filter).await?;
     json(&QueuesPage {
         queues: found.queues,
         matching: found.matching,
@@ -183,28 +162,16 @@ async fn list_queues(
     )
 )]
 async fn define_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/queues/{queue}");
     let patch = fields.parse(patch).await?;
-    check_rights(&who, &queue, &patch)?;
-    let (view, made) = app.handle.define_queue(queue, patch).await?;
+    let (view, made) = session.definitions().define_queue(&queue, patch).await?;
     defined(json(&view)?, made, &location)
-}
-
-/// The answer to a definition: `201` and where it is when it is new.
-pub(super) fn defined(view: Json<Value>, made: bool, location: &str) -> RouteResult<Response> {
-    if !made {
-        return Ok(view.into_response());
-    }
-    // Names have no character that a path or a header could not bear.
-    let location = HeaderValue::try_from(location).map_err(|_bad| Problem::internal())?;
-    Ok((StatusCode::CREATED, [(header::LOCATION, location)], view).into_response())
 }
 
 /// One queue.
@@ -214,16 +181,12 @@ pub(super) fn defined(view: Json<Value>, made: bool, location: &str) -> RouteRes
     responses((status = 200, description = "The queue", body = QueueSchema), Common, Absent)
 )]
 async fn show_queue(
-    State(app): State<App>,
-    who: Who,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    recount(&app, Some(&queue)).await;
-    let mut view = app.handle.queue(queue).await?;
-    sight::reveal_cause(&who.0, view.failures.as_mut());
-    json(&view)
+    json(&session.queues().show(&queue).await?)
 }
 
 /// Alters a queue: attributes that are given replace an operator's earlier values, null takes one
@@ -238,16 +201,14 @@ async fn show_queue(
     )
 )]
 async fn alter_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
     let patch = fields.parse(patch).await?;
-    check_rights(&who, &queue, &patch)?;
-    json(&app.handle.alter_queue(queue, patch).await?)
+    json(&session.definitions().alter_queue(&queue, patch).await?)
 }
 
 /// Deletes a queue. Refused while it holds messages, unless forced.
@@ -260,30 +221,17 @@ async fn alter_queue(
     responses((status = 204, description = "Deleted"), Common, Absent, Conflict)
 )]
 async fn delete_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
-) -> RouteResult<(Extension<AuditDetail>, StatusCode)> {
+) -> RouteResult<StatusCode> {
     let mut force = false;
     query.read(&["force"], |_, value| {
         force = boolean(value)?;
         Ok(())
     })?;
-    // Deleting resets every attribute, and these two affect more than this queue.
-    if let Ok(view) = app.handle.queue(queue.clone()).await {
-        if view.attributes.target.is_set() {
-            who.must_set(&queue, "target", &Raw::Null)?;
-        }
-        if view.attributes.home.is_some() {
-            who.must_set(&queue, "home", &Raw::Null)?;
-        }
-    }
-    let removed = app.handle.delete_queue(queue, force).await?;
-    Ok((
-        Extension(AuditDetail::messages(removed)),
-        StatusCode::NO_CONTENT,
-    ))
+    session.definitions().delete_queue(&queue, force).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Removes all messages of a queue, but for those in a task's or a consumer's hand and those
@@ -294,13 +242,12 @@ async fn delete_queue(
     responses((status = 200, description = "Done", body = Cleared), Common, Absent, WithBody)
 )]
 async fn clear_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
     _: NoBody,
-) -> RouteResult<(Extension<AuditDetail>, Json<Cleared>)> {
+) -> RouteResult<Json<Cleared>> {
     query.nothing()?;
-    let cleared = app.handle.clear(&queue).await?;
-    let audit_detail = Extension(AuditDetail::messages(cleared));
-    Ok((audit_detail, Json(Cleared { cleared })))
+    let cleared = session.queues().clear(&queue).await?;
+    Ok(Json(Cleared { cleared }))
 }

@@ -1,22 +1,19 @@
 //! Schedules, with their next runs.
 
 use axum::Json;
-use axum::extract::State;
 use oncue_api_types::ManualRun;
 pub(crate) use oncue_api_types::{QueueSchedule, ScheduledRun, SchedulesPage};
 use oncue_core::names::QueueName;
 use oncue_core::schedule::{Schedule, on_clocks_of};
 use oncue_core::time::Timestamp;
-use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView, VisibleQueues};
-use utoipa_axum::router::OpenApiRouter;
+use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView};
+use oncue_service::{Operation, Session, off_the_loop};
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
-use crate::auth::Who;
-use crate::content::off_the_loop;
 use crate::extract::{Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::page::{Paging, cut};
 
 /// Runs that are listed of each schedule.
@@ -25,14 +22,14 @@ const RUNS: usize = 3;
 /// What a cursor of the list belongs to.
 const LIST: [&str; 1] = ["schedules"];
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_schedules))
-        .routes(routes!(run_schedule))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListSchedules, routes!(list_schedules))
+        .api(Operation::RunSchedule, routes!(run_schedule))
 }
 
 /// A schedule's runs from the `first` on.
-pub(crate) fn runs(schedule: &Schedule, first: Option<Timestamp>) -> Vec<ScheduledRun> {
+pub fn runs(schedule: &Schedule, first: Option<Timestamp>) -> Vec<ScheduledRun> {
     let timetable = schedule.timetable();
     let times = std::iter::successors(first, |time| timetable.next(*time));
     let run = |time: Timestamp| ScheduledRun {
@@ -67,16 +64,10 @@ fn schedule_of(view: QueueView) -> Option<QueueSchedule> {
     })
 }
 
-/// A page of the schedules of those queues.
-pub(crate) async fn page_of(
-    app: &App,
-    seen: VisibleQueues,
-    page: &Paging,
-) -> RouteResult<SchedulesPage> {
+/// Returns a page of the schedules of the queues that the caller may see.
+pub async fn page_of(session: &Session, page: &Paging) -> RouteResult<SchedulesPage> {
     let after = page.after(&LIST, |name| QueueName::new(name).ok())?;
-    crate::failures::recount(app, None).await;
-    let found = app.handle.queue_page(QueueFilter {
-        seen,
+    let found = session.queues().list(QueueFilter {
         scheduled: true,
         after: after.map(|name| QueuePlace { key: 0, name }),
         max: Some(page.max + 1),
@@ -87,7 +78,7 @@ pub(crate) async fn page_of(
     let schedules = off_the_loop(|| queues.into_iter().filter_map(schedule_of).collect()).await?;
     Ok(SchedulesPage {
         schedules,
-        now: app.handle.now().0,
+        now: session.now().0,
         next,
     })
 }
@@ -101,15 +92,10 @@ pub(crate) async fn page_of(
     ),
     responses((status = 200, description = "A page", body = SchedulesPage), Common)
 )]
-async fn list_schedules(
-    State(app): State<App>,
-    Who(identity): Who,
-    query: Query,
-) -> RouteResult<Json<SchedulesPage>> {
+async fn list_schedules(session: Session, query: Query) -> RouteResult<Json<SchedulesPage>> {
     let mut page = Paging::default();
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
-    let seen = VisibleQueues::by(move |queue| identity.sees(queue));
-    page_of(&app, seen, &page).await.map(Json)
+    page_of(&session, &page).await.map(Json)
 }
 
 /// Puts the schedule's message now, whatever `overlap` says. The next scheduled time stays.
@@ -122,11 +108,11 @@ async fn list_schedules(
     )
 )]
 async fn run_schedule(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<ManualRun>> {
     query.nothing()?;
-    let id = app.handle.run_schedule(queue).await?.to_string();
+    let id = session.queues().run_schedule(&queue).await?.to_string();
     Ok(Json(ManualRun { id }))
 }

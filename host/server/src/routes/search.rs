@@ -1,26 +1,23 @@
 //! Searches the messages of all queues that the caller may browse.
 
 use axum::Json;
-use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use oncue_access::quota::Holder;
+use oncue_core::names::QueueName;
 use oncue_core::search::SearchText;
-use oncue_manager::api::{MAX_PAGE, Search};
-use utoipa_axum::router::OpenApiRouter;
+use oncue_manager::api::{MAX_PAGE, Search, SearchPage};
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
 use super::messages::{DEFAULT_PAGE, PageJson};
-use crate::app::App;
-use crate::auth::Who;
 use crate::extract::Query;
 use crate::openapi::Common;
-use crate::parsing::on_a_thread;
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::{integer, text};
 use crate::wire::message::listed;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(search_messages))
+pub(super) fn routes() -> Routes {
+    Routes::default().api(Operation::SearchMessages, routes!(search_messages))
 }
 
 /// Searches every queue of this queue manager that the caller may browse, in the order of their
@@ -39,7 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     ),
     responses((status = 200, description = "A page", body = PageJson), Common)
 )]
-async fn search_messages(State(app): State<App>, who: Who, query: Query) -> RouteResult<Response> {
+async fn search_messages(session: Session, query: Query) -> RouteResult<Response> {
     let mut search = Search {
         text: None,
         cursor: None,
@@ -54,9 +51,7 @@ async fn search_messages(State(app): State<App>, who: Who, query: Query) -> Rout
         }
         Ok(())
     })?;
-    let (handle, visible) = (app.handle.clone(), who.browsable());
-    let read = move || {
-        let (page, queues) = handle.search_all(&visible, &search)?;
+    let encode = |page: SearchPage, queues: Vec<QueueName>| {
         let found = page.messages.into_iter().zip(&queues);
         let messages = found.map(|((browsed, preview), queue)| listed(queue, &browsed, preview));
         let page = PageJson {
@@ -64,7 +59,7 @@ async fn search_messages(State(app): State<App>, who: Who, query: Query) -> Rout
             scanned: Some(page.scanned),
             next: page.next,
         };
-        Ok(Json(page).into_response())
+        Json(page).into_response()
     };
-    on_a_thread(&app, Holder::of(&who.0), read).await?
+    Ok(session.messages().search(search, encode).await?)
 }

@@ -1,24 +1,22 @@
 //! Targets: list them, probe or close a circuit.
 
 use axum::Json;
-use axum::extract::State;
 use oncue_api_types::{TargetView, TargetsView};
 use oncue_manager::contract::target::CircuitAction;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::auth::Who;
 use crate::extract::{Query, TargetPath};
 use crate::openapi::{Absent, Common};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_targets))
-        .routes(routes!(probe_target))
-        .routes(routes!(close_target))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListTargets, routes!(list_targets))
+        .api(Operation::ProbeTarget, routes!(probe_target))
+        .api(Operation::CloseTarget, routes!(close_target))
 }
 
 /// The targets that queues name, with their limits and circuits.
@@ -26,9 +24,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     get, path = "/v1/targets", tag = "triggering",
     responses((status = 200, description = "The targets", body = TargetsView), Common)
 )]
-async fn list_targets(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn list_targets(session: Session, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.targets().await?)
+    json(&session.host().targets().await?)
 }
 
 /// Ends the pause of an open circuit: the next message that is due probes the target.
@@ -38,12 +36,17 @@ async fn list_targets(State(app): State<App>, query: Query) -> RouteResult<Json<
     responses((status = 200, description = "The target now", body = TargetView), Common, Absent)
 )]
 async fn probe_target(
-    State(app): State<App>,
-    who: Who,
-    target: TargetPath,
+    session: Session,
+    TargetPath(target): TargetPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
-    act(CircuitAction::Probe, app, who, target, query).await
+    query.nothing()?;
+    json(
+        &session
+            .host()
+            .circuit(&target, CircuitAction::Probe)
+            .await?,
+    )
 }
 
 /// Closes a circuit without a probe. It opens again if messages go on failing.
@@ -53,24 +56,15 @@ async fn probe_target(
     responses((status = 200, description = "The target now", body = TargetView), Common, Absent)
 )]
 async fn close_target(
-    State(app): State<App>,
-    who: Who,
-    target: TargetPath,
-    query: Query,
-) -> RouteResult<Json<Value>> {
-    act(CircuitAction::Close, app, who, target, query).await
-}
-
-/// Acts on a circuit, and answers its target with the queues that the caller may see.
-async fn act(
-    action: CircuitAction,
-    app: App,
-    Who(identity): Who,
+    session: Session,
     TargetPath(target): TargetPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let mut view = app.handle.circuit(target, action).await?;
-    view.queues.retain(|queue| identity.sees(queue));
-    json(&view)
+    json(
+        &session
+            .host()
+            .circuit(&target, CircuitAction::Close)
+            .await?,
+    )
 }

@@ -1,27 +1,18 @@
 //! Task records.
 
-use std::sync::Arc;
-
 use axum::Json;
-use axum::extract::State;
-use oncue_access::identity::Right;
-use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
-use oncue_manager::contract::recording::Call;
-use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::TaskId;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
-use crate::app::App;
-use crate::auth::{Who, sight};
-use crate::error::Problem;
 use crate::extract::{Query, TaskPath};
 use crate::openapi::{Absent, Common, Conflict};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::case::CaseJson;
 use crate::wire::fields::{boolean, integer, text, word};
 use crate::wire::put::queue_name;
@@ -31,12 +22,12 @@ use crate::wire::schema::TaskSchema;
 /// Records of one answer when nothing else is asked for.
 const DEFAULT_MAX: usize = 100;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_tasks))
-        .routes(routes!(show_task))
-        .routes(routes!(show_case))
-        .routes(routes!(show_recording))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListTasks, routes!(list_tasks))
+        .api(Operation::ShowTask, routes!(show_task))
+        .api(Operation::ShowCase, routes!(show_case))
+        .api(Operation::ShowRecording, routes!(show_recording))
 }
 
 /// Tasks of the queues that the identity may see, newest first: those that run, recent ones, and
@@ -53,14 +44,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     ),
     responses((status = 200, description = "Tasks, newest first", body = [TaskSchema]), Common)
 )]
-async fn list_tasks(
-    State(app): State<App>,
-    Who(identity): Who,
-    query: Query,
-) -> RouteResult<Json<Value>> {
-    let seeing = Arc::clone(&identity);
+async fn list_tasks(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut filter = TaskFilter {
-        seen: VisibleQueues::by(move |queue| seeing.sees(queue)),
         max: DEFAULT_MAX,
         ..TaskFilter::default()
     };
@@ -77,13 +62,7 @@ async fn list_tasks(
             Ok(())
         },
     )?;
-    json(&sight::tasks(&identity, app.handle.tasks(filter).await?))
-}
-
-/// The answer to whoever does not see the task's queue: as if there were no such task.
-pub(crate) fn unknown(task: TaskId) -> Problem {
-    let detail = format!("task {task} is not known, or of a queue that you do not see");
-    Problem::new(Code::UnknownTask, detail)
+    json(&session.tasks().list(filter).await?)
 }
 
 /// One task.
@@ -93,14 +72,12 @@ pub(crate) fn unknown(task: TaskId) -> Problem {
     responses((status = 200, description = "The task", body = TaskSchema), Common, Absent)
 )]
 async fn show_task(
-    State(app): State<App>,
+    session: Session,
     TaskPath(task): TaskPath,
-    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let record = app.handle.task(task).await?;
-    json(&sight::task(&identity, record).ok_or_else(|| unknown(task))?)
+    json(&session.tasks().show(task).await?)
 }
 
 /// A golden case of a failed task: what its handler had in hand, read and put. The last failures
@@ -118,19 +95,12 @@ async fn show_task(
     )
 )]
 async fn show_case(
-    State(app): State<App>,
+    session: Session,
     TaskPath(task): TaskPath,
-    who: Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     let message = wanted_message(&query)?;
-    let record = app.handle.task(task).await?;
-    if !who.0.sees(&record.queue) {
-        return Err(unknown(task));
-    }
-    who.must(Right::Browse, &record.queue)?;
-    let mut failure = app.handle.failed_unit(task, message).await?;
-    let withheld = sight::failed_unit(&who.0, &mut failure.unit);
+    let (failure, withheld) = session.tasks().case(task, message).await?;
     json(&CaseJson::new(&failure, withheld))
 }
 
@@ -160,19 +130,14 @@ fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
     )
 )]
 async fn show_recording(
-    State(app): State<App>,
+    session: Session,
     TaskPath(task): TaskPath,
-    who: Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
-    who.must_everywhere(Right::Observe)?;
-    let recording = app.handle.recording(task, wanted_message(&query)?).await?;
-    // A grant of all queues does not reach the manager's own.
-    who.must(Right::Browse, &recording.trigger.queue)?;
-    for entry in &recording.calls {
-        if let Call::Get { queue, .. } | Call::Browse { queue } = &entry.call {
-            who.must(Right::Browse, queue)?;
-        }
-    }
-    json(&recording)
+    json(
+        &session
+            .tasks()
+            .recording(task, wanted_message(&query)?)
+            .await?,
+    )
 }

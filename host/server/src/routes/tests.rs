@@ -28,7 +28,7 @@ pub(crate) fn app(options: ServerOptions) -> (App, QueueManager) {
     let store = Arc::new(MemoryStore::new(1, 1 << 20));
     let config = ManagerConfig::default();
     let manager = QueueManager::start(config, store, clock, Arc::new(NoTasks)).expect("a manager");
-    (App::new(manager.handle(), options), manager)
+    (App::new(manager.handle().into(), options), manager)
 }
 
 async fn panics() -> &'static str {
@@ -36,7 +36,14 @@ async fn panics() -> &'static str {
 }
 
 fn planted(app: &App) -> Api {
-    layered(Router::new().route("/panic", get(panics)), app.clone())
+    let router = axum::Router::new().route("/panic", get(panics));
+    Api::new(
+        app.clone(),
+        Site {
+            router,
+            ..site(&app.options)
+        },
+    )
 }
 
 async fn problem(response: Response<Body>) -> serde_json::Value {
@@ -83,7 +90,9 @@ async fn requests_past_the_bound_are_refused_but_health_answers() {
     });
     let router = api_of(app.clone());
     let place = app
-        .requests
+        .service
+        .limits()
+        .reads
         .take_one(Holder::default())
         .expect("the first place");
     let response = router
@@ -117,7 +126,7 @@ async fn bodies_past_their_memory_are_refused() {
         ..ServerOptions::default()
     };
     let (app, _manager) = app(options);
-    let mut share = app.bodies.share(Holder::default());
+    let mut share = app.service.limits().bodies.share(Holder::default());
     share
         .grow(3 << 10, 3 << 10, std::time::Duration::ZERO)
         .await
@@ -164,7 +173,7 @@ async fn what_waits_ends_when_the_server_stops() {
         .oneshot(request("/v1/events"))
         .await
         .expect("infallible");
-    let stops = async { app.stop() };
+    let stops = async { app.service.stop() };
     let (got, ()) = tokio::join!(waits, stops);
     assert_eq!(got.expect("infallible").status(), 204);
     let rest = to_bytes(events.into_body(), usize::MAX)
@@ -175,7 +184,7 @@ async fn what_waits_ends_when_the_server_stops() {
 
 #[tokio::test]
 async fn each_check_of_the_health_answers_for_itself() {
-    let (app, _manager) = app(ServerOptions::default());
+    let (app, manager) = app(ServerOptions::default());
     let router = api_of(app.clone());
     let ask = async |path: &str| {
         router
@@ -185,12 +194,16 @@ async fn each_check_of_the_health_answers_for_itself() {
             .expect("infallible")
     };
     assert_eq!(ask("/startupz").await.status(), 200);
-    for (_, check) in health::Check::ALL {
+    for (_, check) in oncue_service::operations::Check::ALL {
         let response = ask(&format!("/v1/health/checks/{check}")).await;
         assert_eq!(response.status(), 200, "{check}");
         assert_eq!(problem(response).await["status"], "ok", "{check}");
     }
-    app.handle.pause_host(true).await.expect("it is paused");
+    manager
+        .handle()
+        .pause_host(true)
+        .await
+        .expect("it is paused");
     let response = ask("/v1/health/checks/triggers").await;
     assert_eq!(response.status(), 503);
     assert_eq!(problem(response).await["code"], "unhealthy");
@@ -198,7 +211,8 @@ async fn each_check_of_the_health_answers_for_itself() {
     let name = oncue_core::names::QueueName::dead_letter();
     let closed = [("put".to_owned(), "disabled".to_owned())];
     let patch = oncue_core::definition::QueuePatch::parse_flags(&closed).expect("a patch");
-    app.handle
+    manager
+        .handle()
         .alter_queue(name, patch)
         .await
         .expect("it is altered");

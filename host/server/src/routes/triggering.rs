@@ -5,28 +5,27 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_manager::contract::status::VisibleQueues;
+use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{RouteResult, json};
 use crate::app::App;
-use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::homes;
 use crate::openapi::{Absent, Common, Conflict, WithBody};
+use crate::reply::{RouteResult, json};
+use crate::routing::Routes;
 use crate::wire::fields::boolean;
 use crate::wire::schema::{ExplanationSchema, QueueSchema};
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(explain_queue))
-        .routes(routes!(trigger_queue))
-        .routes(routes!(pause_queue))
-        .routes(routes!(resume_queue))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ExplainQueue, routes!(explain_queue))
+        .api(Operation::TriggerQueue, routes!(trigger_queue))
+        .api(Operation::PauseQueue, routes!(pause_queue))
+        .api(Operation::ResumeQueue, routes!(resume_queue))
 }
 
 /// Whether the trigger is on.
@@ -51,26 +50,24 @@ pub(super) struct TriggerSchema {
 )]
 async fn explain_queue(
     State(app): State<App>,
-    Who(identity): Who,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
     parts: Parts,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let channel = queue.manager().and_then(|to| app.handle.channel(&to).ok());
-    let way_out = channel.map(|channel| channel.transmission_queue);
-    let queue = way_out.filter(|it| identity.sees(it)).unwrap_or(queue);
-    let only = homes::is_forwarded(&parts.headers).then(|| queue.clone());
-    let reader = std::sync::Arc::clone(&identity);
-    let seen = VisibleQueues::by(move |other| {
-        identity.sees(other) && only.as_ref().is_none_or(|only| only == other)
-    });
-    let mut explanation = app.handle.explain_to(queue, seen).await?;
-    explanation.cause = explanation
-        .cause
-        .filter(|_| homes::wants_cause(&parts.headers));
-    let explanation = crate::auth::sight::explanation(&reader, explanation);
-    homes::explain(&app, &reader, explanation, &parts).await
+    let (is_forwarded, with_cause) = (
+        homes::is_forwarded(&parts.headers),
+        homes::wants_cause(&parts.headers),
+    );
+    match session
+        .queues()
+        .explain(&queue, is_forwarded, with_cause)
+        .await?
+    {
+        (own, None) => json(&own),
+        (own, Some(home)) => homes::explain(&app, &session, own, &home, &parts).await,
+    }
 }
 
 /// Turns a queue's trigger on or off. On also re-arms a trigger that is off by depth.
@@ -84,7 +81,7 @@ async fn explain_queue(
     )
 )]
 async fn trigger_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
@@ -97,7 +94,7 @@ async fn trigger_queue(
         let fault = Fault::new("on", "is missing; use true or false");
         Problem::with_faults(Code::InvalidJson, vec![fault])
     })?;
-    json(&app.handle.trigger(queue, on).await?)
+    json(&session.queues().trigger(&queue, on).await?)
 }
 
 /// Pauses a queue: no task starts for it; running ones end at their next boundary.
@@ -107,13 +104,12 @@ async fn trigger_queue(
     responses((status = 200, description = "Paused", body = QueueSchema), Common, Absent)
 )]
 async fn pause_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_queue(queue.clone(), true).await?;
-    json(&app.handle.queue(queue).await?)
+    json(&session.queues().pause(&queue, true).await?)
 }
 
 /// Lets a paused queue start tasks again.
@@ -123,11 +119,10 @@ async fn pause_queue(
     responses((status = 200, description = "Resumed", body = QueueSchema), Common, Absent)
 )]
 async fn resume_queue(
-    State(app): State<App>,
+    session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    app.handle.pause_queue(queue.clone(), false).await?;
-    json(&app.handle.queue(queue).await?)
+    json(&session.queues().pause(&queue, false).await?)
 }

@@ -1,46 +1,27 @@
 //! What workers call: the exchange, and the components of their tasks.
 
-use std::sync::Arc;
-
+use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::IntoResponse;
-use axum::{Extension, Json};
-use oncue_access::WaitingCaller;
-use oncue_access::identity::{Identity, Right};
-use oncue_access::quota::Holder;
-use oncue_core::code::Code;
 use oncue_manager::contract::link::MEDIA_TYPE;
-use oncue_manager::contract::task::ComponentVersion;
-use oncue_manager::contract::worker::WorkerRights;
-use utoipa_axum::router::OpenApiRouter;
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
 use crate::app::App;
-use crate::auth::Who;
-use crate::content::off_the_loop;
-use crate::error::Problem;
 use crate::extract::{DigestPath, Query};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
-use crate::security::Peer;
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 use crate::wire::fields::integer;
-use crate::workers::{AuditedEntrance, PIECE_BYTES, Supplies};
+use crate::workers::PIECE_BYTES;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(exchange))
-        .routes(routes!(read_component))
-        .routes(routes!(read_signatures))
-}
-
-fn rights(identity: &Identity) -> WorkerRights {
-    WorkerRights {
-        identity: identity.name.clone(),
-        queues: identity.queues(Right::Work),
-        secrets: identity.grants.secrets.clone(),
-    }
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::Exchange, routes!(exchange))
+        .api(Operation::ReadComponent, routes!(read_component))
+        .api(Operation::ReadSignatures, routes!(read_signatures))
 }
 
 /// Takes a worker's results and gives it work; waits a moment if there is none. Both bodies are
@@ -54,9 +35,7 @@ fn rights(identity: &Identity) -> WorkerRights {
 )]
 async fn exchange(
     State(app): State<App>,
-    Who(mut who): Who,
-    mut caller: WaitingCaller,
-    peer: Option<Extension<Peer>>,
+    session: Session,
     query: Query,
     request: Request,
 ) -> RouteResult<impl IntoResponse> {
@@ -64,42 +43,11 @@ async fn exchange(
     let (parts, body) = request.into_parts();
     let mut body = body.into_data_stream();
     let body = app
-        .workers
-        .bodies
-        .read(Holder::of(&who), &parts, &mut body)
+        .exchanges
+        .read(session.holder(), &parts, &mut body)
         .await?;
-    app.workers.serving.call_once(|| {
-        let handle = app.handle.clone();
-        tokio::spawn(async move { handle.serve_workers().await });
-    });
-    let address = peer.map(|Extension(peer)| peer.0.ip());
-    let answer = loop {
-        let entrance = Arc::new(AuditedEntrance::new(&app, Arc::clone(&who), address));
-        let exchange = app
-            .handle
-            .exchange_by(Some(entrance), rights(&who), body.bytes.clone());
-        tokio::select! {
-            biased;
-            () = caller.lost() => {}
-            answer = exchange => break answer?,
-            () = app.stopped() => return Err(Problem::new(Code::Draining, "this host is stopping")),
-        }
-        // An exchange may be repeated, so a token that was only altered costs no task.
-        who = caller.renew().ok_or_else(WaitingCaller::error)?;
-    };
+    let answer = session.workers().exchange(&body.bytes).await?;
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE)], answer))
-}
-
-fn supplies(app: &App) -> RouteResult<Supplies> {
-    let none = || Problem::new(Code::UnknownPlugin, "there is no plugins directory");
-    app.options.supplies.clone().ok_or_else(none)
-}
-
-/// Does not tell a version that is not there from one that is another's.
-async fn version(app: &App, who: &Identity, digest: String) -> RouteResult<ComponentVersion> {
-    let found = app.handle.worker_component(rights(who), digest).await?;
-    let detail = "no task that this token may run has a component of that digest";
-    found.ok_or_else(|| Problem::new(Code::UnknownPlugin, detail))
 }
 
 /// A piece of a plugin's file, as it was dropped. Append pieces until one is empty.
@@ -115,8 +63,7 @@ async fn version(app: &App, who: &Identity, digest: String) -> RouteResult<Compo
     )
 )]
 async fn read_component(
-    State(app): State<App>,
-    Who(who): Who,
+    session: Session,
     DigestPath(digest): DigestPath,
     query: Query,
 ) -> RouteResult<Bytes> {
@@ -125,12 +72,10 @@ async fn read_component(
         offset = integer(value, 0, u64::MAX)?;
         Ok(())
     })?;
-    let (version, read) = (version(&app, &who, digest).await?, supplies(&app)?.piece);
-    let piece = off_the_loop(move || read(&version, offset, PIECE_BYTES as u64)).await?;
-    piece.map(Bytes::from).map_err(|error| {
-        let detail = format!("the host cannot read its copy ({error}); drop the plugin again");
-        Problem::new(Code::UnknownPlugin, detail)
-    })
+    let piece = session
+        .workers()
+        .component(digest, offset, PIECE_BYTES as u64);
+    Ok(piece.await?.into())
 }
 
 /// The minisign signatures that the host has for a plugin's file.
@@ -140,15 +85,10 @@ async fn read_component(
     responses((status = 200, description = "Their texts", body = Vec<String>), Common, Absent)
 )]
 async fn read_signatures(
-    State(app): State<App>,
-    Who(who): Who,
+    session: Session,
     DigestPath(digest): DigestPath,
     query: Query,
 ) -> RouteResult<Json<Vec<String>>> {
     query.nothing()?;
-    let (version, read) = (
-        version(&app, &who, digest).await?,
-        supplies(&app)?.signatures,
-    );
-    off_the_loop(move || Json(read(&version))).await
+    Ok(Json(session.workers().signatures(digest).await?))
 }

@@ -1,21 +1,21 @@
 //! Workers as operators see them: the list, and taking a machine out.
 
 use axum::Json;
-use axum::extract::State;
 use oncue_api_types::Drain;
 use oncue_manager::contract::worker::WorkersView;
-use utoipa_axum::router::OpenApiRouter;
+use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::RouteResult;
-use crate::app::App;
 use crate::extract::{MachinePath, NoBody, Query};
 use crate::openapi::{Absent, Common, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default()
-        .routes(routes!(list_workers))
-        .routes(routes!(drain_machine, undo_drain))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ListWorkers, routes!(list_workers))
+        .api(Operation::DrainMachine, routes!(drain_machine))
+        .api(Operation::UndoDrain, routes!(undo_drain))
 }
 
 /// The host and its workers: their room, their versions, and what they run.
@@ -23,9 +23,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     get, path = "/v1/workers", tag = "host",
     responses((status = 200, description = "The machines", body = WorkersView), Common)
 )]
-async fn list_workers(State(app): State<App>, query: Query) -> RouteResult<Json<WorkersView>> {
+async fn list_workers(session: Session, query: Query) -> RouteResult<Json<WorkersView>> {
     query.nothing()?;
-    Ok(Json(app.handle.workers().await?))
+    Ok(Json(session.workers().list().await?))
 }
 
 /// Takes a machine out, also over restarts. Its tasks end at their next boundary; the owner of a
@@ -37,13 +37,13 @@ async fn list_workers(State(app): State<App>, query: Query) -> RouteResult<Json<
     responses((status = 200, description = "It has begun", body = Drain), Common, Absent, WithBody)
 )]
 async fn drain_machine(
-    State(app): State<App>,
+    session: Session,
     MachinePath(machine): MachinePath,
     query: Query,
     _: NoBody,
 ) -> RouteResult<Json<Drain>> {
     query.nothing()?;
-    set_drain(&app, machine, true).await
+    set_drain(&session, machine, true).await
 }
 
 /// Takes a machine back in.
@@ -53,15 +53,15 @@ async fn drain_machine(
     responses((status = 200, description = "It is not drained", body = Drain), Common, Absent)
 )]
 async fn undo_drain(
-    State(app): State<App>,
+    session: Session,
     MachinePath(machine): MachinePath,
     query: Query,
 ) -> RouteResult<Json<Drain>> {
     query.nothing()?;
-    set_drain(&app, machine, false).await
+    set_drain(&session, machine, false).await
 }
 
-async fn set_drain(app: &App, machine: String, drain: bool) -> RouteResult<Json<Drain>> {
-    app.handle.drain_machine(machine.clone(), drain).await?;
+async fn set_drain(session: &Session, machine: String, drain: bool) -> RouteResult<Json<Drain>> {
+    session.workers().drain(&machine, drain).await?;
     Ok(Json(Drain { machine, drain }))
 }

@@ -242,7 +242,7 @@ pub(crate) fn is_json(content_type: &str) -> bool {
 }
 
 /// A media type without its parameters, in lower case.
-pub(crate) fn essence(content_type: &str) -> String {
+pub fn essence(content_type: &str) -> String {
     content_type
         .split(';')
         .next()

@@ -14,18 +14,18 @@ use serde_json::{Map, Value};
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
 
 /// A lifetime with no end, as a putter's `never` is kept.
-pub(crate) const NO_END: Timestamp = Timestamp(u64::MAX);
+pub const NO_END: Timestamp = Timestamp(u64::MAX);
 
 /// What stands around a message: where it is, and what is known of it there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MessageContext<'a> {
-    pub(crate) queue: &'a QueueName,
+pub struct MessageContext<'a> {
+    pub queue: &'a QueueName,
     /// Whether it may be taken. Not said of a message that was just got.
-    pub(crate) state: Option<MessageState>,
+    pub state: Option<MessageState>,
     /// The lease under which it was got.
-    pub(crate) lease: Option<(LeaseToken, Timestamp)>,
+    pub lease: Option<(LeaseToken, Timestamp)>,
     /// Its lease names the queue, by which another manager finds the home.
-    pub(crate) names_queue: bool,
+    pub names_queue: bool,
 }
 
 impl MessageContext<'_> {
@@ -39,7 +39,7 @@ impl MessageContext<'_> {
 }
 
 /// The state's word and its end.
-pub(crate) fn state_words(state: MessageState) -> (&'static str, Option<u64>) {
+pub fn state_words(state: MessageState) -> (&'static str, Option<u64>) {
     match state {
         MessageState::Ready => ("ready", None),
         MessageState::InUnit => ("in-unit", None),

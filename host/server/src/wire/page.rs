@@ -16,7 +16,7 @@ const MAX: u64 = 1_000;
 
 /// The part of a list that is asked for.
 #[derive(Debug)]
-pub(crate) struct Paging {
+pub struct Paging {
     cursor: Option<String>,
     /// At most so many entries.
     pub(crate) max: usize,
@@ -33,7 +33,7 @@ impl Default for Paging {
 
 impl Paging {
     /// A page of the usual size, from that cursor on.
-    pub(crate) fn at(cursor: Option<&str>) -> Self {
+    pub fn at(cursor: Option<&str>) -> Self {
         Self {
             cursor: cursor.map(str::to_owned),
             ..Self::default()

@@ -21,19 +21,30 @@ pub(super) fn add(map: &mut HeaderMap, properties: &[(String, String)]) {
     let is_standard = |name: &str| is_trace(name) || event_attribute(name, is_event).is_some();
     let standard = properties.iter().filter(|(name, _)| is_standard(name));
     let others = properties.iter().filter(|(name, _)| !is_standard(name));
-    let mut packed = String::new();
-    for (name, value) in standard.chain(others) {
+    let mut packed = Vec::new();
+    for property @ (name, value) in standard.chain(others) {
         if map.len() < MAX_HEADERS
             && let Some((name, value)) = own_header(name, value, is_event)
         {
             map.append(name, value);
         } else {
-            let [name, value] = [name, value].map(|it| utf8_percent_encode(it, text::QUERY_VALUE));
-            let pair = format!("&{name}={value}");
-            packed.push_str(&pair);
+            packed.push(property);
         }
     }
-    if let Some(packed) = packed.strip_prefix('&') {
+    add_packed(map, packed);
+}
+
+/// Adds one header that carries all of these properties, in their order.
+pub(super) fn add_packed<'a>(
+    map: &mut HeaderMap,
+    properties: impl IntoIterator<Item = &'a (String, String)>,
+) {
+    let pairs = properties.into_iter().map(|(name, value)| {
+        let [name, value] = [name, value].map(|it| utf8_percent_encode(it, text::QUERY_VALUE));
+        format!("{name}={value}")
+    });
+    let packed = pairs.collect::<Vec<_>>().join("&");
+    if !packed.is_empty() {
         let value = HeaderValue::try_from(packed).expect("percent-encoded text is visible ASCII");
         map.insert(header::PROPERTIES, value);
     }

@@ -38,7 +38,7 @@ const NEVER: Millis = Millis::MAX;
 ///
 /// # Errors
 /// The fact and the cure, without the field's name.
-pub(crate) fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), String> {
+pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), String> {
     match field {
         "correlation-id" => options.correlation_id = Some(text(raw)?.to_owned()),
         "reply-to" => options.reply_to = Some(queue_name(raw)?),
@@ -177,6 +177,48 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
     }
     cloud_event::from_headers(headers, &mut options, &mut faults);
     faults.finish(options)
+}
+
+/// Writes a put's options as the headers that [`from_headers`] reads.
+pub(crate) fn to_headers(options: &PutOptions) -> HeaderMap {
+    let time = |time: Millis| match time {
+        NEVER => "never".to_owned(),
+        time => format!("{time}ms"),
+    };
+    let word = |persistent| {
+        if persistent {
+            PERSISTENT
+        } else {
+            NON_PERSISTENT
+        }
+        .to_owned()
+    };
+    let fields = [
+        ("oncue-correlation-id", options.correlation_id.clone()),
+        (
+            "oncue-reply-to",
+            options.reply_to.as_ref().map(ToString::to_string),
+        ),
+        ("oncue-group", options.group.clone()),
+        (
+            "oncue-group-sequence",
+            options.group_sequence.map(|it| it.to_string()),
+        ),
+        ("oncue-priority", options.priority.map(|it| it.to_string())),
+        ("oncue-persistence", options.persistent.map(word)),
+        ("oncue-expiry", options.expiry.map(time)),
+        ("oncue-delay", options.delay.map(time)),
+        ("idempotency-key", options.idempotency_key.clone()),
+        ("content-type", options.content_type.clone()),
+    ];
+    let mut headers = HeaderMap::new();
+    for (name, value) in fields {
+        if let Some(value) = value {
+            headers.insert(name, super::text::encode(&value));
+        }
+    }
+    property_headers::add_packed(&mut headers, &options.properties);
+    headers
 }
 
 /// The field that a header stands for. Notes a header of ours that stands for none.

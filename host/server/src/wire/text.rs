@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 pub(crate) use oncue_core::escape::{decode, encode_name};
 
 /// What is escaped in the value of a query parameter: all but RFC 3986's unreserved characters.
-pub(crate) const QUERY_VALUE: &AsciiSet = &NON_ALPHANUMERIC
+pub const QUERY_VALUE: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')

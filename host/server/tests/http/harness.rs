@@ -65,6 +65,14 @@ impl TaskHost for ScriptedHost {
     }
 }
 
+/// Adds the console to a server's options, as a host does.
+pub(crate) fn with_console(options: ServerOptions) -> ServerOptions {
+    ServerOptions {
+        pages: Some(oncue_console::pages()),
+        ..options
+    }
+}
+
 /// A server in memory.
 pub(crate) struct Server {
     pub(crate) handle: Handle,
@@ -150,7 +158,7 @@ impl Server {
         drop(manager.take_plugin_commands());
         let handle = manager.handle();
         Self {
-            router: api(handle.clone(), options),
+            router: api(handle.clone(), with_console(options)),
             handle,
             clock,
             document: Document::new(),

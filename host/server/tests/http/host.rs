@@ -1,6 +1,7 @@
 //! The host, triggering, plugins, and what stands before every route.
 
-use oncue_server::{Doctor, Finding, ServerOptions, Standing};
+use oncue_server::ServerOptions;
+use oncue_service::{Doctor, Finding, Standing};
 use serde_json::json;
 
 use crate::harness::Server;

@@ -30,6 +30,7 @@ pub(crate) async fn listen(options: ServerOptions) -> Listening {
     let shutdown = async move {
         let _ = stopped.await;
     };
+    let options = crate::harness::with_console(options);
     let served = tokio::spawn(serve(listener, server.handle.clone(), options, shutdown));
     Listening {
         address,

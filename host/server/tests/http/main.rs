@@ -32,6 +32,7 @@ mod machines;
 mod messages;
 mod origins;
 mod pages;
+mod parity;
 mod pressure;
 mod property_headers;
 mod repairs;

@@ -11,7 +11,8 @@ use oncue_manager::ManagerConfig;
 use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::worker::{MAX_WORKERS, Offer};
-use oncue_server::{ServerOptions, Supplies};
+use oncue_server::ServerOptions;
+use oncue_service::Supplies;
 
 use crate::guarded::{Guarded, patterns};
 use crate::harness::Answered;

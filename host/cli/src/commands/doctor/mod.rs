@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn what_a_host_found_is_read_as_it_was_told() {
         let line = Line::fail("sync", "21ms", "a quicker disk");
-        let reported = serde_json::to_value(oncue_server::Finding::from(line)).expect("JSON");
+        let reported = serde_json::to_value(oncue_service::Finding::from(line)).expect("JSON");
         let read = told(&reported).expect("a line");
         assert_eq!(
             as_json(&read),

@@ -24,7 +24,11 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn start() -> Self {
         let host = Host::start(Arc::new(NoTasks));
-        let router = host.wait(async { api(host.handle.clone(), ServerOptions::default()) });
+        let options = ServerOptions {
+            pages: Some(oncue_console::pages()),
+            ..ServerOptions::default()
+        };
+        let router = host.wait(async { api(host.handle.clone(), options) });
         let mut server = Self {
             router,
             csrf: Vec::new(),

@@ -1,0 +1,120 @@
+//! Channels to other queue managers, and the managers that send to this one.
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+use oncue_manager::contract::channel::{ChannelView, ChannelsView, SenderView};
+use oncue_server::web::{ChannelPath, Problem};
+use oncue_service::Operation;
+
+use super::form::{Form, back};
+use super::format;
+use super::frame::Frame;
+use super::page::{PageResult, page};
+use super::params::Params;
+use super::viewer::Viewer;
+
+const PATH: &str = "/channels";
+
+type Named = Result<ChannelPath, Problem>;
+
+#[derive(Template)]
+#[template(path = "channels.html")]
+struct ChannelsPage {
+    frame: Frame,
+    view: ChannelsView,
+    operates: bool,
+}
+
+impl ChannelsPage {
+    fn tone(channel: &ChannelView) -> &'static str {
+        match channel.state {
+            "running" => "live",
+            "retrying" => "warn",
+            "stopped" => "bad",
+            _ => "calm",
+        }
+    }
+
+    /// The last step of each action's path, and its button.
+    fn actions(channel: &ChannelView) -> [(&'static str, &'static str); 2] {
+        match channel.state {
+            "stopped" => [("ping", "Ping"), ("start", "Start")],
+            "retrying" => [("start", "Try now"), ("stop", "Stop")],
+            _ => [("ping", "Ping"), ("stop", "Stop")],
+        }
+    }
+
+    fn figures(channel: &ChannelView) -> [(&'static str, String); 3] {
+        let in_doubt = channel.in_doubt.map(|batch| batch.messages);
+        [
+            ("Lag", channel.lag.map(format::duration).unwrap_or_default()),
+            ("In doubt", in_doubt.map(format::number).unwrap_or_default()),
+            ("Last batch", format::number(channel.last_batch)),
+        ]
+    }
+
+    fn received(sender: &SenderView) -> String {
+        format::moment(sender.last_received)
+    }
+}
+
+pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
+    let mut view = viewer.channels().list().await?;
+    view.channels.sort_by_key(|it| it.detail.is_none());
+    page(&ChannelsPage {
+        frame: Frame::new(&viewer, PATH, &params).await?,
+        view,
+        operates: viewer.may(Right::Operate),
+    })
+}
+
+/// A link to another manager's queue leads to the channel.
+pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response> {
+    let manager = queue
+        .manager()
+        .filter(|_| viewer.may_open(Operation::ListChannels))?;
+    Some(Redirect::to(&format!("{PATH}#c-{manager}")).into_response())
+}
+
+/// The name of the channel whose transmission queue this is.
+pub(super) async fn emptying(
+    viewer: &Viewer,
+    queue: &QueueName,
+) -> Result<Option<String>, Problem> {
+    if !viewer.may_open(Operation::ListChannels) {
+        return Ok(None);
+    }
+    let mut channels = viewer.channels().list().await?.channels.into_iter();
+    let found = channels.find(|it| it.transmission_queue == *queue);
+    Ok(found.map(|it| it.name.to_string()))
+}
+
+pub(super) async fn stop(viewer: Viewer, name: Named, _form: Form) -> PageResult {
+    let done = viewer.channels().stop(&name?.0).await;
+    let said = done.map(|it| format!("Channel \"{}\" is stopped; its messages wait.", it.name));
+    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+}
+
+pub(super) async fn start(viewer: Viewer, name: Named, _form: Form) -> PageResult {
+    let done = viewer.channels().start(&name?.0).await;
+    let said = done.map(|it| format!("Channel \"{}\" is started.", it.name));
+    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+}
+
+pub(super) async fn ping(viewer: Viewer, name: Named, _form: Form) -> PageResult {
+    let said = viewer.channels().ping(&name?.0).await.and_then(|view| {
+        let answered = format!("\"{}\" answered in {} ms", view.name, view.round_trip);
+        match view.mismatch.as_ref().or(view.failing.first()) {
+            None => Ok(answered + "."),
+            Some(why) => Err(ApiError::new(
+                Code::ChannelFailed,
+                format!("{answered}, but {why}"),
+            )),
+        }
+    });
+    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+}

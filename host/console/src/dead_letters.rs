@@ -1,0 +1,429 @@
+//! Dead letters: by groups, one by one, back to where they came from, away for good, or out as a
+//! file.
+
+use askama::Template;
+use axum::Extension;
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use oncue_access::identity::Right;
+use oncue_core::cause::fingerprint;
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_manager::api::{Browsed, DeadLetterFilter, DeadLettersDone};
+use oncue_manager::contract::status::DeadLetterGroup;
+use oncue_server::web::{Client, JsonAnswer, MessageContext, Parts, Problem, Shape};
+use oncue_service::off_the_loop;
+use oncue_service::operations::DeadLetterReader;
+use tokio::sync::mpsc;
+
+use super::form::{Form, back, confirmed};
+use super::format;
+use super::frame::Frame;
+use super::message::{MessageRow, reason_of};
+use super::page::{PageError, PageResult, page};
+use super::params::{Params, address};
+use super::queues::ago;
+use super::viewer::Viewer;
+
+/// Where the page is.
+const PATH: &str = "/dead-letters";
+
+/// Dead letters of one page.
+const ROWS: usize = 25;
+
+/// Messages that one page or export looks at.
+const MAX_LOOKED_AT: usize = 10_000;
+
+/// Dead letters that are read at a time.
+const STEP: usize = 500;
+
+/// Lines of a file that wait for a slow client.
+const WAITING_LINES: usize = 2;
+
+/// Groups of one page, the largest.
+const GROUPS: usize = 20;
+
+#[derive(Debug)]
+struct GroupRow {
+    reason: &'static str,
+    queue: String,
+    process: String,
+    count: String,
+    oldest: String,
+    last: String,
+    detail: String,
+    address: String,
+    /// Of all that came from its queue.
+    origin: String,
+    is_chosen: bool,
+}
+
+/// Which dead letters are meant: the queue they are on, where they came from and why.
+#[derive(Clone, Debug)]
+struct DeadLetterQuery {
+    queue: QueueName,
+    from: Option<QueueName>,
+    reason: Option<String>,
+    cause: Option<u64>,
+    detail: Option<String>,
+}
+
+impl DeadLetterQuery {
+    fn of(params: &Params) -> Result<Self, PageError> {
+        let name = |text: &str| QueueName::new(text).map_err(Problem::from);
+        let queue = params.get("queue").map(name).transpose()?;
+        let text = |field| params.get(field).map(str::to_owned);
+        // Passing over one that cannot be read would widen what is discarded.
+        let cause = params
+            .get("cause")
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| {
+                Problem::new(
+                    Code::InvalidParameter,
+                    "the cause is unknown; choose a group again",
+                )
+            })?;
+        Ok(Self {
+            queue: queue.unwrap_or_else(QueueName::dead_letter),
+            from: params.get("from").map(name).transpose()?,
+            reason: text("reason"),
+            cause,
+            detail: text("detail"),
+        })
+    }
+
+    fn filter(&self) -> DeadLetterFilter {
+        DeadLetterFilter {
+            from: self.from.clone(),
+            reason: self.reason.clone(),
+            cause: self.cause,
+            detail: self.detail.clone(),
+            ..DeadLetterFilter::default()
+        }
+    }
+
+    fn is_all(&self) -> bool {
+        self.from.is_none()
+            && self.reason.is_none()
+            && self.cause.is_none()
+            && self.detail.is_none()
+    }
+
+    fn address(&self, path: &str, from: Option<&str>, reason: &str, cursor: &str) -> String {
+        let queue = if self.queue == QueueName::dead_letter() {
+            ""
+        } else {
+            self.queue.as_str()
+        };
+        let detail = self.detail.as_deref().unwrap_or_default();
+        let cause = self.cause.filter(|_| !reason.is_empty());
+        let cause = cause.map(|cause| cause.to_string()).unwrap_or_default();
+        let fields = [
+            ("queue", queue),
+            ("from", from.unwrap_or_default()),
+            ("reason", reason),
+            ("cause", &cause),
+            ("detail", detail),
+            ("cursor", cursor),
+        ];
+        address(path, &fields)
+    }
+
+    /// The address of what is asked for, at another path or further on.
+    fn here(&self, path: &str, cursor: &str) -> String {
+        let from = self.from.as_ref().map(QueueName::as_str);
+        self.address(
+            path,
+            from,
+            self.reason.as_deref().unwrap_or_default(),
+            cursor,
+        )
+    }
+
+    fn group(&self, group: &DeadLetterGroup, now: Timestamp) -> GroupRow {
+        let reason = group.outcome.unwrap_or(group.reason);
+        let of_cause = Self {
+            cause: group.cause,
+            ..self.clone()
+        };
+        GroupRow {
+            reason,
+            queue: group.queue.to_string(),
+            process: group.process.clone().unwrap_or_default(),
+            count: format::number(group.count),
+            oldest: ago(group.oldest, now),
+            last: ago(group.last, now),
+            detail: format::cause(&group.detail),
+            origin: self.address(PATH, Some(group.queue.as_str()), "", ""),
+            address: of_cause.address(PATH, Some(group.queue.as_str()), reason, ""),
+            is_chosen: self.from.as_ref() == Some(&group.queue)
+                && self.reason.as_deref() == Some(reason)
+                && self.cause.is_none_or(|cause| group.cause == Some(cause)),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "dead_letters.html")]
+struct DeadLettersPage {
+    frame: Frame,
+    /// Whoever looks may redrive and discard.
+    operates: bool,
+    queue: String,
+    from: String,
+    reason: String,
+    detail: String,
+    is_all: bool,
+    cause: Option<u64>,
+    /// A group that has grown since the redrive that led here.
+    again: Option<GroupRow>,
+    more_groups: usize,
+    groups: Vec<GroupRow>,
+    scanned: String,
+    more_unscanned: bool,
+    without_record: u64,
+    rows: Vec<MessageRow>,
+    next: Option<String>,
+    first: Option<String>,
+    export: String,
+    all: String,
+}
+
+/// The page of dead letters.
+pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
+    let asked = DeadLetterQuery::of(&params)?;
+    let reader = viewer.dead_letters().reader(&asked.queue).await?;
+    let cursor = params.get("cursor").map(str::to_owned);
+    let filter = asked.filter();
+    let from = cursor.clone();
+    let read = move || -> Result<_, PageError> {
+        let view = reader.by_cause()?;
+        let (rows, next) = find(&reader, &filter, from, ROWS)?;
+        Ok((view, rows, next))
+    };
+    let (mut view, rows, next) = off_the_loop(read).await??;
+    view.groups
+        .retain(|group| asked.from.as_ref().is_none_or(|from| group.queue == *from));
+    let redriven = params.number("redriven").map(Timestamp);
+    let again = redriven.and_then(|time| view.groups.iter().find(|group| group.last > time));
+    let now = viewer.now();
+    page(&DeadLettersPage {
+        frame: Frame::new(&viewer, PATH, &params).await?,
+        operates: viewer.may(Right::Operate),
+        queue: asked.queue.to_string(),
+        from: asked
+            .from
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        reason: asked.reason.clone().unwrap_or_default(),
+        detail: asked.detail.clone().unwrap_or_default(),
+        is_all: asked.is_all(),
+        cause: asked.cause,
+        again: again.map(|group| asked.group(group, now)),
+        more_groups: view.groups.len().saturating_sub(GROUPS),
+        groups: view
+            .groups
+            .iter()
+            .take(GROUPS)
+            .map(|group| asked.group(group, now))
+            .collect(),
+        scanned: format::number(view.scanned),
+        more_unscanned: view.more,
+        without_record: view.without_record,
+        rows: rows.iter().map(|row| MessageRow::of(row, now)).collect(),
+        next: next.map(|next| asked.here(PATH, &next)),
+        first: cursor.map(|_| asked.here(PATH, "")),
+        export: asked.here("/dead-letters/export", ""),
+        all: asked.address(PATH, None, "", ""),
+    })
+}
+
+/// Returns whether a message matches the filter.
+fn wants(filter: &DeadLetterFilter, browsed: &Browsed) -> bool {
+    let Some(record) = &browsed.message.dead_letter else {
+        return false;
+    };
+    let id = browsed.message.header.id;
+    (filter.ids.is_empty() || filter.ids.contains(&id))
+        && filter
+            .from
+            .as_ref()
+            .is_none_or(|from| record.queue == *from)
+        && filter
+            .cause
+            .is_none_or(|cause| fingerprint(&record.detail) == cause)
+        && filter
+            .reason
+            .as_ref()
+            .is_none_or(|word| reason_of(record) == word)
+        && filter
+            .detail
+            .as_ref()
+            .is_none_or(|text| record.detail.contains(text))
+}
+
+/// The next dead letters that are meant, and where to go on.
+fn find(
+    reader: &DeadLetterReader,
+    filter: &DeadLetterFilter,
+    mut cursor: Option<String>,
+    max: usize,
+) -> Result<(Vec<Browsed>, Option<String>), PageError> {
+    let mut found: Vec<Browsed> = Vec::new();
+    let mut looked_at = 0;
+    while looked_at < MAX_LOOKED_AT && found.len() < max {
+        // Never more than fit, so that the next page begins where this one ends.
+        let part = reader.page(cursor, STEP.min(max - found.len()))?;
+        looked_at += part.messages.len();
+        cursor = part.next;
+        found.extend(part.messages.into_iter().filter(|row| wants(filter, row)));
+        if cursor.is_none() {
+            break;
+        }
+    }
+    Ok((found, cursor))
+}
+
+/// What a form means: those that are ticked, or all that the page was asked for.
+fn meant(viewer: &Viewer, form: &Form) -> Result<(DeadLetterQuery, DeadLetterFilter), PageError> {
+    let asked = DeadLetterQuery::of(form)?;
+    viewer.name_object(asked.queue.as_str());
+    let mut filter = asked.filter();
+    if form.text("scope") == "picked" {
+        let ids: Result<Vec<MessageId>, _> = form.all("id").map(str::parse).collect();
+        filter.ids = ids.map_err(|error| Problem::new(Code::InvalidParameter, error))?;
+        if filter.ids.is_empty() {
+            let detail = "nothing was done: no dead letter is ticked";
+            return Err(Problem::new(Code::InvalidParameter, detail).into());
+        }
+    }
+    Ok((asked, filter))
+}
+
+/// Puts dead letters back where they came from.
+pub(super) async fn redrive(
+    viewer: Viewer,
+    client: Option<Extension<Client>>,
+    form: Form,
+) -> Response {
+    let after = page_after(&form);
+    let mark = if after.contains('?') { '&' } else { '?' };
+    let after = format!("{after}{mark}redriven={}", viewer.now().0);
+    let done = async {
+        let (asked, filter) = meant(&viewer, &form)?;
+        let client = client.map(|Extension(client)| client.0);
+        let done = viewer
+            .dead_letters()
+            .redrive(&asked.queue, &filter, client)
+            .await?;
+        Ok(said(done, "went back to where they came from"))
+    };
+    back(&viewer, &after, done.await)
+}
+
+/// Removes dead letters for good, once `discard` is typed.
+pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
+    let done = async {
+        let (asked, filter) = meant(&viewer, &form)?;
+        confirmed(&form, "discard")?;
+        let done = viewer.dead_letters().discard(&asked.queue, &filter).await?;
+        Ok(said(done, "are discarded for good"))
+    };
+    back(&viewer, &page_after(&form), done.await)
+}
+
+/// What became of those that were meant.
+fn said(done: DeadLettersDone, what: &str) -> String {
+    let stayed = match done.stayed {
+        0 => String::new(),
+        stayed => format!(
+            " {} stayed: the queue they came from is gone or being cleared, or somebody has them \
+             in hand.",
+            format::number(stayed)
+        ),
+    };
+    let compiling = done.compiling.iter().map(|plugin| {
+        format!(
+            " The next version of plugin \"{plugin}\" is still being compiled: until it is ready, \
+             the version before it gets them."
+        )
+    });
+    let quarantined = done.quarantined.iter().map(|plugin| {
+        format!(" The latest file of \"{plugin}\" was refused: the version before it gets them.")
+    });
+    let skipped = [(done.expired, "expired"), (done.resent, "already resent")];
+    let skipped = skipped.into_iter().filter(|(count, _)| *count > 0);
+    let skipped = skipped.map(|(count, why)| {
+        let count = format::number(count);
+        format!(" {count} skipped as {why}; to deliver one anyway, use \"Edit and send again\".")
+    });
+    let skipped: String = skipped.collect();
+    let plugins: String = compiling.chain(quarantined).collect();
+    let letters = format::of(done.done, "dead letter");
+    format!("{letters} {what}.{stayed}{skipped}{plugins}")
+}
+
+/// The page that the form was on, with its filter.
+fn page_after(form: &Form) -> String {
+    DeadLetterQuery::of(form).map_or_else(|_| PATH.to_owned(), |asked| asked.here(PATH, ""))
+}
+
+/// The dead letters that are meant as a file: one a line, in JSON, with their bodies.
+pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
+    let asked = DeadLetterQuery::of(&params)?;
+    let reader = viewer.dead_letters().reader(&asked.queue).await?;
+    let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(WAITING_LINES);
+    let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
+    tokio::spawn(async move {
+        if let Err(error) = write(&viewer, &reader, &asked, &sender).await {
+            // The file breaks off, which the browser tells.
+            let error = std::io::Error::other(error.text().to_owned());
+            let _ = sender.send(Err(error)).await;
+        }
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "application/jsonl".to_owned()),
+        (header::CONTENT_DISPOSITION, name),
+    ];
+    Ok((headers, Body::from_stream(Parts(receiver))).into_response())
+}
+
+async fn write(
+    viewer: &Viewer,
+    reader: &DeadLetterReader,
+    asked: &DeadLetterQuery,
+    sender: &mpsc::Sender<Result<Bytes, std::io::Error>>,
+) -> Result<(), PageError> {
+    let filter = asked.filter();
+    let mut cursor = None;
+    let mut looked_at = 0;
+    while looked_at < MAX_LOOKED_AT {
+        let (reader, from) = (reader.clone(), cursor);
+        let part = off_the_loop(move || reader.page(from, STEP)).await??;
+        looked_at += part.messages.len();
+        for row in part.messages.iter().filter(|row| wants(&filter, row)) {
+            let place = MessageContext {
+                queue: &asked.queue,
+                state: Some(row.state),
+                lease: None,
+                names_queue: false,
+            };
+            let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
+            let line = line.encode_counted(viewer).await?;
+            if sender.send(Ok(line)).await.is_err() {
+                return Ok(());
+            }
+        }
+        cursor = part.next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! A form whose changes are shown before they are made. "Apply" carries a digest of what was
+//! shown, and does nothing if the changes would be others by then.
+
+use askama::Template;
+use oncue_api_types::ScheduledRun;
+use oncue_core::code::Code;
+use oncue_server::web::Problem;
+use sha2::{Digest as _, Sha256};
+
+use super::control_characters::{mark_field, restore_field};
+use super::frame::Frame;
+use super::page::{PageError, PageResult, not_done, page};
+use super::params::Params;
+
+/// Bytes of a field that are read. No value may be as long, so one that is cut is refused.
+const MAX_FIELD: usize = 256 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    /// The value in force.
+    pub(super) was: String,
+    /// What was typed instead.
+    pub(super) typed: Option<String>,
+    pub(super) hint: String,
+    pub(super) placeholder: String,
+    pub(super) choices: Vec<&'static str>,
+    pub(super) has_lines: bool,
+    /// It is folded away while it is empty.
+    pub(super) is_rare: bool,
+    pub(super) is_fixed: bool,
+}
+
+/// Browsers send every end of a line as CR LF.
+fn lines(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+fn digest_of(text: &str) -> String {
+    let digest = Sha256::digest(text.as_bytes());
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Field {
+    /// A field with what the form has for it. One that comes back as it was shown takes the value
+    /// in force, so that a form does not undo what others changed while it was open.
+    pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
+        let sent = form.all(name).next();
+        let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
+        let shown = form
+            .get(&format!("was.{name}"))
+            .filter(|_| !form.is_on("new"));
+        let sent = sent.filter(|text| shown.is_none_or(|shown| digest_of(text) != shown));
+        let sent = sent.map(|text| restore_field(&text, &was));
+        Self {
+            name,
+            typed: sent.filter(|text| *text != lines(&was)),
+            has_lines: was.contains(['\n', '\r']),
+            was,
+            hint: hint.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn text(&self) -> &str {
+        self.typed.as_deref().unwrap_or(&self.was)
+    }
+
+    /// Returns the text as the form shows it.
+    fn shown(&self) -> String {
+        mark_field(self.text(), &self.was)
+    }
+
+    fn was_digest(&self) -> String {
+        digest_of(&lines(&mark_field(&self.was, &self.was)))
+    }
+
+    fn is_folded(&self) -> bool {
+        self.is_rare && self.was.is_empty() && self.typed.is_none()
+    }
+}
+
+/// One line of a dry run; a side without a value is empty.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) what: &'static str,
+    pub(super) from: String,
+    pub(super) to: String,
+}
+
+#[derive(Template)]
+#[template(path = "editor.html")]
+pub(super) struct Editor {
+    frame: Frame,
+    title: String,
+    /// Where "Apply" is sent; a preview goes to `preview` below it.
+    action: &'static str,
+    pub(super) intro: &'static str,
+    pub(super) hidden: Vec<(&'static str, String)>,
+    pub(super) fields: Vec<Field>,
+    /// Of a schedule that is previewed.
+    pub(super) runs: Vec<ScheduledRun>,
+    pub(super) changes: Option<Vec<Change>>,
+    faults: Vec<String>,
+    /// The dotted paths of the values that were refused.
+    faulty: Vec<String>,
+}
+
+impl Editor {
+    pub(super) fn new(frame: Frame, title: String, action: &'static str) -> Self {
+        Self {
+            frame: frame.still(),
+            title,
+            action,
+            intro: "",
+            hidden: Vec::new(),
+            fields: Vec::new(),
+            runs: Vec::new(),
+            changes: None,
+            faults: Vec::new(),
+            faulty: Vec::new(),
+        }
+    }
+
+    /// The text of a field, trimmed.
+    pub(super) fn text(&self, name: &str) -> &str {
+        let field = self.fields.iter().find(|field| field.name == name);
+        field.map_or("", |field| field.text().trim())
+    }
+
+    fn digest(&self) -> String {
+        digest_of(&format!("{:?} {:?}", self.text("name"), self.changes))
+    }
+
+    fn has_folded(&self) -> bool {
+        self.fields.iter().any(Field::is_folded)
+    }
+
+    fn is_faulty(&self, field: &Field) -> bool {
+        let mut paths = self.faulty.iter();
+        paths.any(|path| path == field.name || path.ends_with(&format!(".{}", field.name)))
+    }
+
+    /// Refuses unless the changes are those that the form's sender was shown.
+    pub(super) fn check_agreed(&self, form: &Params) -> Result<(), PageError> {
+        if form.text("agreed") == self.digest() {
+            return Ok(());
+        }
+        let detail = "the form or the definition changed after the preview; look at it again";
+        Err(Problem::new(Code::DefinitionsChanged, detail).into())
+    }
+
+    /// The form again, with what was typed and why nothing was done.
+    pub(super) fn refused(mut self, error: &PageError) -> PageResult {
+        let faults = error.problem().faults();
+        self.faulty = faults.iter().map(|fault| fault.path.join(".")).collect();
+        self.faults = match faults {
+            [] | [_] => vec![error.text().to_owned()],
+            _ => faults.iter().map(ToString::to_string).collect(),
+        };
+        let mut response = page(&self)?;
+        *response.status_mut() = error.status();
+        Ok(not_done(response, error))
+    }
+}

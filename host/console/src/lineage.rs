@@ -1,0 +1,137 @@
+//! A message's way from queue to queue, drawn as a tree, and the page that finds one by its id.
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use oncue_core::lineage::{Event, EventKind};
+use oncue_core::message::MessageId;
+use oncue_core::time::Timestamp;
+use oncue_manager::api::Relative;
+use oncue_server::web::{IdPath, Problem, state_words};
+
+use super::format;
+use super::frame::Frame;
+use super::message::tone_of;
+use super::page::{PageError, PageResult, page};
+use super::params::Params;
+use super::queues::ago;
+use super::viewer::Viewer;
+
+/// A lineage as nested lists, which the style sheet draws.
+pub(super) struct Drawing {
+    pub(super) nodes: Vec<Node>,
+    pub(super) truncated: bool,
+    pub(super) earlier_unknown: bool,
+}
+
+pub(super) struct Node {
+    pub(super) id: String,
+    pub(super) queue: String,
+    pub(super) is_asked: bool,
+    pub(super) put: String,
+    /// Its state, or how it ended.
+    pub(super) word: &'static str,
+    pub(super) tone: &'static str,
+    pub(super) now_on: Option<String>,
+    pub(super) detail: Option<String>,
+    /// What happened, and in which task.
+    pub(super) events: Vec<(String, Option<u64>)>,
+    pub(super) has_children: bool,
+    /// Lists that end after it.
+    pub(super) closes: usize,
+}
+
+impl Drawing {
+    /// The lineage of a message, as far as the caller may browse.
+    pub(super) async fn of(viewer: &Viewer, id: MessageId) -> Result<Self, PageError> {
+        let lineage = viewer.messages().lineage(id).await?;
+        let now = viewer.now();
+        let next_depths = lineage
+            .messages
+            .iter()
+            .skip(1)
+            .map(|next| next.depth)
+            .chain([0]);
+        let nodes = lineage.messages.iter().zip(next_depths);
+        Ok(Self {
+            nodes: nodes
+                .map(|(relative, next)| Node::of(relative, next, id, now))
+                .collect(),
+            truncated: lineage.truncated,
+            earlier_unknown: lineage.earlier_unknown,
+        })
+    }
+}
+
+impl Node {
+    fn of(relative: &Relative, next_depth: usize, asked: MessageId, now: Timestamp) -> Self {
+        let last = relative.events.last().map(|event| event.kind);
+        let (word, tone) = match (&relative.now, last) {
+            (Some(_), _) if relative.detail.is_some() => ("dead letter", "bad"),
+            (Some((_, state)), _) => {
+                let (word, _) = state_words(*state);
+                (word, tone_of(word))
+            }
+            (None, Some(end @ (EventKind::Handled | EventKind::Acknowledged))) => {
+                (end.as_str(), "good")
+            }
+            (None, Some(end)) if end.is_end() => (end.as_str(), "warn"),
+            (None, _) => ("end unknown", "calm"),
+        };
+        let line = |event: &Event| {
+            (
+                sentence(event, relative.put_time),
+                event.task.map(|task| task.0),
+            )
+        };
+        Self {
+            id: relative.id.to_string(),
+            queue: relative.queue.to_string(),
+            is_asked: relative.id == asked,
+            put: ago(relative.put_time, now),
+            word,
+            tone,
+            now_on: relative.now.as_ref().map(|(queue, _)| queue.to_string()),
+            detail: relative.detail.as_deref().map(format::cause),
+            events: relative.events.iter().map(line).collect(),
+            has_children: next_depth > relative.depth,
+            closes: relative.depth.saturating_sub(next_depth),
+        }
+    }
+}
+
+fn sentence(event: &Event, put_time: Timestamp) -> String {
+    let more = match (event.kind.reason(), event.count) {
+        (Some(reason), _) => format!(" ({reason})"),
+        (None, 1) => String::new(),
+        (None, count) => format!(" {count} times, last"),
+    };
+    let after = format::duration(event.time.since(put_time));
+    format!("{}{more} after {after}", event.kind.as_str())
+}
+
+#[derive(Template)]
+#[template(path = "message_gone.html")]
+struct GonePage {
+    frame: Frame,
+    id: String,
+    lineage: Drawing,
+}
+
+/// Leads to a message's page; of one that is gone it shows what is remembered.
+pub(super) async fn find(
+    viewer: Viewer,
+    id: Result<IdPath, Problem>,
+    params: Params,
+) -> PageResult {
+    let IdPath(id) = id?;
+    let lineage = Drawing::of(&viewer, id).await?;
+    let asked = lineage.nodes.iter().find(|node| node.is_asked);
+    if let Some(queue) = asked.and_then(|node| node.now_on.as_ref()) {
+        return Ok(Redirect::to(&format!("/queues/{queue}/messages/{id}")).into_response());
+    }
+    page(&GonePage {
+        frame: Frame::new(&viewer, "/queues", &params).await?,
+        id: id.to_string(),
+        lineage,
+    })
+}

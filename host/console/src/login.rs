@@ -1,0 +1,46 @@
+//! Where a person comes in: a form that takes a token. It is sent to [`super::session`].
+
+use askama::Template;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse as _;
+use oncue_server::web::App;
+
+use super::frame::Frame;
+use super::page::{PageResult, page};
+use super::params::Params;
+use super::session::form_token;
+use super::viewer::Viewer;
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct Login {
+    frame: Frame,
+    /// Shows that the form is this page's.
+    csrf: String,
+    /// Where to go then.
+    next: String,
+    /// What was wrong the last time.
+    fault: Option<&'static str>,
+}
+
+pub(super) async fn show(
+    State(server): State<App>,
+    headers: HeaderMap,
+    viewer: Viewer,
+    params: Params,
+) -> PageResult {
+    let fault = match params.text("failed") {
+        "" => None,
+        "rate-limited" => Some("Too many tokens were tried from here. Wait a moment."),
+        _ => Some("The token is not one of this host, was revoked, or has expired."),
+    };
+    let (csrf, cookie) = form_token(&headers, server.security().is_secure());
+    let form = page(&Login {
+        csrf,
+        frame: Frame::bare("login", &viewer),
+        next: params.get("next").unwrap_or("/").to_owned(),
+        fault,
+    })?;
+    Ok(([(header::SET_COOKIE, cookie)], form).into_response())
+}

@@ -1,0 +1,329 @@
+//! Plugins and process definitions: what the directory holds, what serves, what it may reach and
+//! take, and why a drop was refused.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use axum::response::Response;
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::definition::PROCESS_ATTRIBUTES;
+use oncue_core::names::{PluginName, ProcessName};
+use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::error::ApiError;
+use oncue_manager::contract::plugin::PluginView;
+use oncue_manager::contract::status::ProcessView;
+use oncue_server::web::{PluginPath, Problem, ProcessPath};
+use oncue_service::operations::versions_of;
+
+use super::failures::Failures;
+use super::form::{Form, back};
+use super::format;
+use super::frame::Frame;
+use super::page::{PageError, PageResult, page};
+use super::params::Params;
+use super::queue::{Attributes, attributes};
+use super::tasks::TaskListRow as TaskRow;
+use super::viewer::Viewer;
+
+/// Where the list is.
+const PATH: &str = "/plugins";
+
+/// Latest tasks on a plugin's page, of all its queues together.
+const TASKS: usize = 8;
+
+/// Queues of a plugin whose tasks are looked for.
+const MAX_QUEUES: usize = 8;
+
+/// Versions to which a rollback can go that are shown.
+const MAX_VERSIONS: usize = 8;
+
+/// A plugin or a process definition in the list.
+#[derive(Debug)]
+struct PluginRow {
+    name: String,
+    state: &'static str,
+    tone: &'static str,
+    reason: String,
+    digest: String,
+    style: &'static str,
+    queues: Vec<String>,
+    running: u32,
+    paused: bool,
+    memory: String,
+    fuel: String,
+    grants: String,
+    failures: Option<Failures>,
+    /// What the next version of a rollout waits for.
+    next_waits_for: Option<String>,
+}
+
+/// How much a plugin's state matters to a person.
+fn tone_of(state: &str) -> &'static str {
+    match state {
+        "ready" => "good",
+        "compiling" => "live",
+        "quarantined" => "bad",
+        _ => "warn",
+    }
+}
+
+impl PluginRow {
+    fn of(name: String, plugin: Option<&PluginView>, process: Option<&ProcessView>) -> Self {
+        let state = plugin.map(|plugin| plugin.state);
+        let state = state
+            .or(process.map(|process| process.component))
+            .unwrap_or("missing");
+        let reason = plugin.and_then(|plugin| plugin.reason.clone());
+        let digest = plugin.and_then(|plugin| plugin.digest.clone());
+        let digest = digest.or(process.and_then(|process| process.digest.clone()));
+        let attributes = process.map(|process| &process.attributes);
+        Self {
+            name,
+            state,
+            tone: tone_of(state),
+            reason: reason
+                .or(process.and_then(|process| process.component_reason.clone()))
+                .unwrap_or_default(),
+            digest: format::digest(&digest.unwrap_or_default()),
+            style: plugin
+                .and_then(|plugin| plugin.style)
+                .map_or("", |style| style.as_str()),
+            queues: process
+                .map(|process| process.queues.iter().map(ToString::to_string).collect())
+                .unwrap_or_default(),
+            running: process.map_or(0, |process| process.running),
+            paused: process.is_some_and(|process| process.paused),
+            memory: attributes
+                .map(|set| format::bytes(set.memory))
+                .unwrap_or_default(),
+            fuel: attributes
+                .map(|set| format::count(set.fuel))
+                .unwrap_or_default(),
+            grants: process.map(grants).unwrap_or_default(),
+            failures: None,
+            next_waits_for: plugin
+                .and_then(|plugin| plugin.rollout.as_ref())
+                .map(|rollout| rollout.waits_for.clone()),
+        }
+    }
+
+    fn with_failures(mut self, plugin: Option<&PluginView>, viewer: &Viewer) -> Self {
+        let failures = plugin.and_then(|plugin| plugin.failures.as_ref());
+        self.failures = failures.map(|it| Failures::of(it, viewer, viewer.now()));
+        if self.state == "ready" && failures.is_some_and(|it| it.failing) {
+            (self.state, self.tone) = ("failing", "bad");
+        }
+        self
+    }
+}
+
+/// What a handler may reach, in a line.
+fn grants(process: &ProcessView) -> String {
+    let grants = &process.attributes.grants;
+    let mut said = Vec::new();
+    let mut say = |what: &str, names: Vec<String>| {
+        if !names.is_empty() {
+            said.push(format!("{what} {}", names.join(", ")));
+        }
+    };
+    let patterns = |list: &[oncue_core::definition::Pattern]| {
+        list.iter().map(ToString::to_string).collect::<Vec<_>>()
+    };
+    say("put", patterns(&grants.put));
+    say("get", patterns(&grants.get));
+    say("browse", patterns(&grants.browse));
+    say(
+        "http",
+        grants.http.iter().map(ToString::to_string).collect(),
+    );
+    say("environment", grants.environment.keys().cloned().collect());
+    said.join("; ")
+}
+
+#[derive(Template)]
+#[template(path = "plugins.html")]
+struct PluginsPage {
+    frame: Frame,
+    plugins: Vec<PluginRow>,
+    others: Vec<PluginRow>,
+}
+
+/// The list of plugins, and the process definitions that stand without one.
+pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
+    let (plugins, _) = viewer.plugins().list(None, usize::MAX).await?;
+    let processes = viewer.processes().list(None, usize::MAX).await?;
+    let mut processes: BTreeMap<String, ProcessView> = processes
+        .into_iter()
+        .map(|process| (process.name.to_string(), process))
+        .collect();
+    let rows = plugins.iter().map(|plugin| {
+        let process = processes.remove(plugin.process.as_str());
+        PluginRow::of(plugin.name.to_string(), Some(plugin), process.as_ref())
+            .with_failures(Some(plugin), &viewer)
+    });
+    let mut plugins: Vec<_> = rows.collect();
+    plugins.sort_by_key(|row| {
+        (
+            row.state != "failing",
+            row.state == "ready",
+            row.next_waits_for.is_none(),
+            row.failures.is_none(),
+        )
+    });
+    let others = processes.into_iter();
+    page(&PluginsPage {
+        frame: Frame::new(&viewer, PATH, &params).await?,
+        plugins,
+        others: others
+            .map(|(name, process)| PluginRow::of(name, None, Some(&process)))
+            .collect(),
+    })
+}
+
+#[derive(Template)]
+#[template(path = "plugin.html")]
+struct PluginPage {
+    /// Whoever looks may pause and roll back.
+    operates: bool,
+    frame: Frame,
+    row: PluginRow,
+    is_plugin: bool,
+    rollout: Option<super::rollout::Panel>,
+    /// See [`versions_of`].
+    versions: String,
+    file: String,
+    digest: Option<String>,
+    previous: Vec<String>,
+    more_previous: usize,
+    facts: Vec<(String, String)>,
+    has_process: bool,
+    description: String,
+    warnings: Vec<String>,
+    attributes: Attributes,
+    tasks: Vec<TaskRow>,
+}
+
+/// The answer, unless it is that the object is not there.
+fn if_there<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, ApiError> {
+    match answer {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if error.code == absent => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// One plugin and its process definition; either may be missing.
+pub(super) async fn show(
+    viewer: Viewer,
+    plugin: Result<PluginPath, Problem>,
+    params: Params,
+) -> PageResult {
+    let PluginPath(name) = plugin?;
+    let asked = viewer.plugins().show(name.clone()).await;
+    let plugin = if_there(asked.clone(), Code::UnknownPlugin)?;
+    let process = viewer.processes().show(ProcessName::from(&name)).await;
+    let process = if_there(process, Code::UnknownProcess)?;
+    if process.is_none() {
+        // Neither is there: the plugin is what was asked for.
+        asked?;
+    }
+    let now = viewer.now();
+    let tasks = tasks_of(&viewer, process.as_ref()).await?;
+    let tasks = tasks.iter().map(|task| TaskRow::of(task, now)).collect();
+    let (plugin, process) = (plugin.as_ref(), process.as_ref());
+    let previous = plugin
+        .map(|plugin| plugin.previous.as_slice())
+        .unwrap_or_default();
+    page(&PluginPage {
+        row: PluginRow::of(name.to_string(), plugin, process).with_failures(plugin, &viewer),
+        is_plugin: plugin.is_some(),
+        rollout: plugin.and_then(super::rollout::Panel::of),
+        versions: plugin.map(versions_of).unwrap_or_default(),
+        file: plugin.map(|plugin| plugin.file.clone()).unwrap_or_default(),
+        digest: plugin.and_then(|plugin| plugin.digest.clone()),
+        more_previous: previous.len().saturating_sub(MAX_VERSIONS),
+        previous: previous.iter().take(MAX_VERSIONS).cloned().collect(),
+        facts: plugin
+            .map(|plugin| plugin.facts.clone())
+            .unwrap_or_default(),
+        has_process: process.is_some(),
+        description: process
+            .map(|set| set.attributes.description.clone())
+            .unwrap_or_default(),
+        warnings: process
+            .map(|process| process.warnings.clone())
+            .unwrap_or_default(),
+        attributes: process
+            .map(|set| attributes(&set.attributes, PROCESS_ATTRIBUTES, &set.origins))
+            .unwrap_or_default(),
+        tasks,
+        operates: viewer.may(Right::Operate),
+        frame: Frame::new(&viewer, PATH, &params).await?,
+    })
+}
+
+/// The latest tasks of the queues that a process serves.
+async fn tasks_of(
+    viewer: &Viewer,
+    process: Option<&ProcessView>,
+) -> Result<Vec<oncue_manager::contract::task_record::TaskRecord>, ApiError> {
+    let mut found = Vec::new();
+    let queues = process
+        .map(|process| process.queues.as_slice())
+        .unwrap_or_default();
+    for queue in queues.iter().take(MAX_QUEUES) {
+        let filter = TaskFilter {
+            queue: Some(queue.clone()),
+            max: TASKS,
+            ..TaskFilter::default()
+        };
+        found.extend(viewer.tasks().list(filter).await?);
+    }
+    found.sort_by_key(|record| std::cmp::Reverse(record.id));
+    found.truncate(TASKS);
+    Ok(found)
+}
+
+/// Takes back the version that the page showed.
+pub(super) async fn roll_back(
+    viewer: Viewer,
+    plugin: Result<PluginPath, Problem>,
+    form: Form,
+) -> Result<Response, PageError> {
+    let PluginPath(plugin): PluginPath = plugin?;
+    let shown = form.text("versions").to_owned();
+    let done = viewer.plugins().roll_back(&plugin, Some(&shown)).await;
+    let done = done.map(|digest| {
+        let digest = format::digest(&digest);
+        format!("Version {digest} of \"{plugin}\" serves until the plugin's file changes.")
+    });
+    Ok(back(&viewer, &page_of(&plugin), done.map_err(Into::into)))
+}
+
+fn page_of(plugin: &PluginName) -> String {
+    format!("{PATH}/{plugin}")
+}
+
+/// Pauses or resumes the process definition.
+pub(super) async fn pause(
+    viewer: Viewer,
+    process: Result<ProcessPath, Problem>,
+    form: Form,
+) -> Result<Response, PageError> {
+    let ProcessPath(process) = process?;
+    let paused = form.text("paused") == "true";
+    let done = viewer.processes().pause(&process, paused).await;
+    let done = done.map(|_| {
+        if paused {
+            format!("Process \"{process}\" is paused: no task starts for its queues.")
+        } else {
+            format!("Process \"{process}\" is resumed.")
+        }
+    });
+    Ok(back(
+        &viewer,
+        &format!("{PATH}/{process}"),
+        done.map_err(Into::into),
+    ))
+}

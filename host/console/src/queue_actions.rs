@@ -1,0 +1,175 @@
+//! What can be done to a queue from its page.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequest, FromRequestParts as _, Request};
+use axum::response::Response;
+use oncue_core::code::Code;
+use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_manager::contract::home::MoveOrder;
+use oncue_server::web::{App, IdPath, Payload, Problem, QueuePath};
+
+use super::form::{Form, back, confirmed, return_path};
+use super::format;
+use super::page::PageError;
+use super::viewer::Viewer;
+
+/// A form that was sent to do something to the queue in its path.
+pub(super) struct OnQueue {
+    pub(super) viewer: Viewer,
+    pub(super) queue: QueueName,
+    pub(super) form: Arc<Form>,
+    /// Keeps the form charged to the memory for bodies.
+    pub(super) payload: Payload,
+}
+
+impl FromRequest<App> for OnQueue {
+    type Rejection = PageError;
+
+    async fn from_request(request: Request, server: &App) -> Result<Self, PageError> {
+        let (mut parts, body) = request.into_parts();
+        let QueuePath(queue) = QueuePath::from_request_parts(&mut parts, server).await?;
+        let viewer = Viewer::from_request_parts(&mut parts, server).await?;
+        let (form, payload) = Form::read(Request::from_parts(parts, body), server).await?;
+        Ok(Self {
+            viewer,
+            queue,
+            form: Arc::new(form),
+            payload,
+        })
+    }
+}
+
+impl OnQueue {
+    /// Whether the form asks for the one state and not for the other.
+    fn asks_for(&self, state: &str) -> bool {
+        self.form.text(state) == "true"
+    }
+
+    /// Back to the queue's page.
+    pub(super) fn back<E: Into<PageError>>(&self, done: Result<String, E>) -> Response {
+        let path = format!("/queues/{}", self.queue);
+        back(&self.viewer, &path, done.map_err(Into::into))
+    }
+}
+
+/// Turns the trigger on or off.
+pub(super) async fn trigger(it: OnQueue) -> Response {
+    let queue = &it.queue;
+    let on = it.asks_for("on");
+    let done = it.viewer.queues().trigger(queue, on).await;
+    let word = if on { "on" } else { "off" };
+    it.back(done.map(|_| format!("The trigger of \"{queue}\" is {word}.")))
+}
+
+/// Pauses or resumes the queue.
+pub(super) async fn pause(it: OnQueue) -> Response {
+    let queue = &it.queue;
+    let paused = it.asks_for("paused");
+    let done = it.viewer.queues().pause(queue, paused).await;
+    it.back(done.map(|_| {
+        if paused {
+            format!("Queue \"{queue}\" is paused: no task starts for it.")
+        } else {
+            format!("Queue \"{queue}\" is resumed.")
+        }
+    }))
+}
+
+/// Enables or disables get or put.
+pub(super) async fn enable(it: OnQueue) -> Response {
+    let done = alter(&it.viewer, &it.queue, &it.form).await;
+    it.back(done)
+}
+
+async fn alter(viewer: &Viewer, queue: &QueueName, form: &Form) -> Result<String, PageError> {
+    let named = ["get", "put"]
+        .into_iter()
+        .find_map(|what| Some((what, form.get(what)?)));
+    let Some((what, on)) = named else {
+        let detail = "nothing was done: the form names neither get nor put";
+        return Err(Problem::new(Code::InvalidParameter, detail).into());
+    };
+    let word = if on == "true" { "enabled" } else { "disabled" };
+    let raw = Raw::Table(vec![(what.to_owned(), Raw::Text(word.to_owned()))]);
+    let patch = QueuePatch::parse(&raw)
+        .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))?;
+    viewer.definitions().alter_queue(queue, patch).await?;
+    Ok(format!("{what} is {word} for \"{queue}\"."))
+}
+
+/// Begins a move to another home, or cancels one.
+pub(super) async fn move_home(it: OnQueue) -> Response {
+    let to = match ManagerName::new(it.form.text("to")) {
+        Ok(to) => to,
+        Err(error) => return it.back(Err(Problem::from(error))),
+    };
+
+    let order = MoveOrder {
+        to,
+        leave_state: it.asks_for("leave-state"),
+        reuse_state: it.asks_for("reuse-state"),
+        force: false,
+    };
+    let done = it.viewer.queues().move_home(&it.queue, order).await;
+    it.back(done.map(|view| format!("Queue \"{}\": {}.", view.queue, view.sentence)))
+}
+
+/// Removes all messages, once the queue's name is typed.
+pub(super) async fn clear(it: OnQueue) -> Response {
+    let queue = &it.queue;
+    let done = match confirmed(&it.form, queue.as_str()) {
+        Ok(()) => it
+            .viewer
+            .queues()
+            .clear(queue)
+            .await
+            .map_err(PageError::from),
+        Err(error) => Err(error),
+    };
+
+    let said = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
+    it.back(done.map(said))
+}
+
+/// Frees a parked message, or one that waits.
+pub(super) async fn release(
+    id: Result<IdPath, Problem>,
+    it: OnQueue,
+) -> Result<Response, PageError> {
+    let IdPath(id) = id?;
+    let done = it.viewer.messages().release(&it.queue, id).await;
+    let done = done.map(|()| format!("Message {id} is released: it may be taken at once."));
+    let list = format!("/queues/{}/messages", it.queue);
+    let path = return_path(&it.form, &list);
+    Ok(back(&it.viewer, path, done.map_err(Into::into)))
+}
+
+/// Removes a message for good, once `remove` is typed.
+pub(super) async fn remove(
+    id: Result<IdPath, Problem>,
+    it: OnQueue,
+) -> Result<Response, PageError> {
+    let IdPath(id) = id?;
+    let list = format!("/queues/{}/messages", it.queue);
+    if let Err(error) = confirmed(&it.form, "remove") {
+        return Ok(back(&it.viewer, &format!("{list}/{id}"), Err(error)));
+    }
+    let done = it.viewer.messages().remove(&it.queue, id).await;
+    let done = done.map(|()| format!("Message {id} is removed."));
+    Ok(back(&it.viewer, &list, done.map_err(Into::into)))
+}
+
+/// Pauses or resumes the host.
+pub(super) async fn pause_host(viewer: Viewer, form: Form) -> Response {
+    let paused = form.text("paused") == "true";
+    let done = viewer.host().pause(paused).await;
+    let word = if paused {
+        "paused: no task starts."
+    } else {
+        "resumed."
+    };
+    let done = done.map(|_| format!("The host is {word}"));
+    back(&viewer, return_path(&form, "/"), done.map_err(Into::into))
+}

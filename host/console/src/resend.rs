@@ -1,0 +1,209 @@
+//! The form that edits a copy of a message and sends it.
+
+use askama::Template;
+use bytes::Bytes;
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::message::{Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::PutAnswer;
+use oncue_manager::api::{Edit, resend_target};
+use oncue_server::web::{IdPath, Problem, QueuePath, parse};
+use oncue_service::off_the_loop;
+
+use super::control_characters::{mark_field, restore_field};
+use super::form::{Form, back};
+use super::frame::Frame;
+use super::page::{PageError, PageResult, not_done, page};
+use super::params::Params;
+use super::queue_actions::OnQueue;
+use super::viewer::Viewer;
+
+/// Longest body that is edited in the page, in bytes.
+const MAX_EDITED: u64 = 256 << 10;
+
+/// The answer to a form that is sent a second time, changed or not.
+const SENT_BEFORE: &str = "This form sends one copy only, and has done so. For another, open \
+                           \"Edit and send again\" anew";
+
+#[derive(Template)]
+#[template(path = "resend.html")]
+struct ResendPage {
+    frame: Frame,
+    queue: String,
+    id: String,
+    error: Option<String>,
+    /// Makes a second click on the button harmless.
+    key: String,
+    to: String,
+    content_type: String,
+    properties: String,
+    /// `None` when a text area cannot hold it.
+    body: Option<String>,
+    had_file: bool,
+    /// Whether the viewer may remove the original.
+    may_remove: bool,
+    remove: bool,
+}
+
+/// A message, and its body if that can be edited as text.
+async fn original(
+    viewer: &Viewer,
+    queue: &QueueName,
+    id: MessageId,
+) -> Result<(Message, Option<String>), PageError> {
+    let message = viewer.messages().show(queue, id).await?.message;
+    let contents = viewer.messages().contents();
+    let read = move || {
+        if message.body.len() > MAX_EDITED {
+            return Ok((message, None));
+        }
+        let text = String::from_utf8(contents.body(&message.body)?.to_vec()).ok();
+        // A text that already contains one of its own marks would not come back unchanged.
+        let survives = |text: &str| restore_field(&mark_field(text, text), text) == text;
+        Ok((
+            message,
+            text.filter(|text| !text.contains('\0') && survives(text)),
+        ))
+    };
+    off_the_loop(read).await?
+}
+
+pub(super) async fn show(
+    viewer: Viewer,
+    queue: Result<QueuePath, Problem>,
+    id: Result<IdPath, Problem>,
+    params: Params,
+) -> PageResult {
+    let (QueuePath(queue), IdPath(id)) = (queue?, id?);
+    let (message, body) = original(&viewer, &queue, id).await?;
+    let content_type = message.header.content_type.as_deref().unwrap_or_default();
+    page(&ResendPage {
+        frame: Frame::new(&viewer, "/queues", &params).await?.still(),
+        queue: queue.to_string(),
+        id: id.to_string(),
+        error: None,
+        key: format!("resend-{:032x}", fastrand::u128(..)),
+        to: resend_target(&queue, &message).to_string(),
+        content_type: mark_field(content_type, content_type),
+        properties: String::new(),
+        body: body.map(|body| mark_field(&body, &body)),
+        had_file: false,
+        may_remove: viewer.may_on(Right::Operate, &queue),
+        remove: false,
+    })
+}
+
+/// Sends the copy. A refusal shows the form again, with what was typed.
+pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
+    let IdPath(id) = id?;
+    let OnQueue {
+        viewer,
+        queue,
+        form,
+        ..
+    } = &it;
+    let error = match send_form(&it, id).await {
+        Ok((to, copy)) if form.get("remove").is_some() => {
+            let said = format!(
+                "The copy {} was put to \"{}\", and the original was removed.",
+                copy.id, to
+            );
+            return Ok(back(viewer, &format!("/queues/{queue}"), Ok(said)));
+        }
+        Ok((to, copy)) => {
+            let put = format!("The copy {} was put to \"{}\"", copy.id, to);
+            let said = if copy.repeated {
+                format!("Nothing was sent now. {put} earlier. {SENT_BEFORE}.")
+            } else {
+                format!("{put}. This is the original.")
+            };
+            return Ok(back(
+                viewer,
+                &format!("/queues/{queue}/messages/{id}"),
+                Ok(said),
+            ));
+        }
+        Err(error) => error,
+    };
+    let frame = Frame::new(viewer, "/queues", &Params::default()).await?;
+    let again = ResendPage {
+        frame: frame.still(),
+        queue: queue.to_string(),
+        id: id.to_string(),
+        error: Some(error.text().to_owned()),
+        key: form.text("key").to_owned(),
+        to: form.text("to").to_owned(),
+        content_type: form.text("content-type").to_owned(),
+        properties: form.text("properties").to_owned(),
+        body: form.all("body").next().map(str::to_owned),
+        had_file: form.file.is_some(),
+        may_remove: viewer.may_on(Right::Operate, queue),
+        remove: form.get("remove").is_some(),
+    };
+    let mut response = parse(viewer.limits(), &it.payload, move || page(&again)).await??;
+    *response.status_mut() = error.status();
+    Ok(not_done(response, &error))
+}
+
+async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer), PageError> {
+    let (message, text) = original(&it.viewer, &it.queue, id).await?;
+    let form = it.form.clone();
+    let content_type = message.header.content_type.unwrap_or_default();
+    let read = move || edit_of(&form, &text.unwrap_or_default(), &content_type);
+    let edit = parse(it.viewer.limits(), &it.payload, read).await??;
+    match it.viewer.messages().resend(&it.queue, id, edit).await {
+        Err(problem) if problem.code == Code::DuplicateKey => {
+            Err(Problem::new(Code::DuplicateKey, SENT_BEFORE).into())
+        }
+        sent => Ok(sent?),
+    }
+}
+
+fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Problem> {
+    let mut edit = Edit {
+        to: form
+            .get("to")
+            .map(|to| QueueName::new(to.trim()))
+            .transpose()?,
+        body: match &form.file {
+            Some(file) => Some(file.bytes.clone()),
+            None => form
+                .all("body")
+                .next()
+                .and_then(|typed| changed_body(&restore_field(typed, original), original)),
+        },
+        remove: form.get("remove").is_some(),
+        ..Edit::default()
+    };
+    edit.options.content_type = form
+        .get("content-type")
+        .map(|typed| restore_field(typed, content_type));
+    edit.options.idempotency_key = form.get("key").map(str::to_owned);
+    for (number, line) in (1..).zip(form.text("properties").lines()) {
+        match line
+            .split_once('=')
+            .map(|(name, value)| (name.trim(), value.trim()))
+        {
+            Some((name, "")) => edit.unset.push(name.to_owned()),
+            Some((name, value)) => edit.options.properties.push((name.into(), value.into())),
+            None if line.trim().is_empty() => {}
+            None => {
+                let detail = format!("line {number} of the properties is not NAME=VALUE");
+                return Err(Problem::new(Code::InvalidMessage, detail));
+            }
+        }
+    }
+    Ok(edit)
+}
+
+/// What was typed, unless it is the original. Browsers send every line end as CR LF; the copy gets
+/// the original's kind.
+fn changed_body(typed: &str, original: &str) -> Option<Bytes> {
+    let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
+    let line_end = ["\r\n", "\r"]
+        .into_iter()
+        .find(|end| original.contains(end));
+    let typed = unify(typed);
+    (typed != unify(original)).then(|| typed.replace('\n', line_end.unwrap_or("\n")).into())
+}

@@ -1,0 +1,67 @@
+//! The panel on a plugin's page that shows both versions of a rollout, and its button to promote.
+
+use axum::response::Response;
+use oncue_manager::contract::plugin::PluginView;
+use oncue_manager::contract::rollout::{RolloutView, VersionView};
+use oncue_server::web::{PluginPath, Problem};
+
+use super::form::{Form, back};
+use super::format;
+use super::page::PageError;
+use super::viewer::Viewer;
+
+/// What `rollout.html` shows.
+pub(super) struct Panel {
+    pub(super) view: RolloutView,
+    /// A label, and the values of the current and the next version.
+    pub(super) rows: Vec<(&'static str, String, String)>,
+}
+
+impl Panel {
+    pub(super) fn of(plugin: &PluginView) -> Option<Self> {
+        let view = plugin.rollout.clone()?;
+        let row = |label, show: fn(&VersionView) -> String| {
+            (label, show(&view.current), show(&view.next))
+        };
+        let rows = vec![
+            row("Version", |it| format::digest(&it.digest)),
+            row("Share", |it| format!("{} %", it.share)),
+            row("Handled", |it| format::count(it.handled)),
+            row("Failed", |it| {
+                let percent = 100.0 * per_call(it, it.failed);
+                format!("{} ({percent:.1} %)", format::count(it.failed))
+            }),
+            row("Time per call", |it| {
+                format!("{:.2} ms", per_call(it, it.micros) / 1e3)
+            }),
+            row("Fuel per call", |it| {
+                format::count(per_call(it, it.fuel) as u64)
+            }),
+        ];
+        Some(Self { view, rows })
+    }
+}
+
+fn per_call(version: &VersionView, sum: u64) -> f64 {
+    sum as f64 / (version.handled + version.failed).max(1) as f64
+}
+
+/// Promotes the version that the page showed, and no other.
+pub(super) async fn promote(
+    viewer: Viewer,
+    plugin: Result<PluginPath, Problem>,
+    form: Form,
+) -> Result<Response, PageError> {
+    let PluginPath(plugin) = plugin?;
+    let shown = form.text("digest").to_owned();
+    let done = viewer.plugins().promote(&plugin, shown).await;
+    let done = done.map(|digest| {
+        let digest = format::digest(&digest);
+        format!("Version {digest} of \"{plugin}\" gets all messages.")
+    });
+    Ok(back(
+        &viewer,
+        &format!("/plugins/{plugin}"),
+        done.map_err(Into::into),
+    ))
+}

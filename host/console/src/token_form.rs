@@ -1,0 +1,201 @@
+//! Makes a token or alters one, after a dry run.
+
+use oncue_access::identity::{Grants, Identity, Right, Role};
+use oncue_access::tokens;
+use oncue_access::tokens::{NewToken, Token};
+use oncue_core::code::Code;
+use oncue_core::definition::Fault;
+use oncue_core::quantity::parse_millis_or_never;
+use oncue_manager::{Clock as _, SystemClock};
+use oncue_server::web::Problem;
+
+use super::editor::{Change, Editor, Field};
+use super::form::{Form, back};
+use super::frame::Frame;
+use super::page::{PageError, PageResult, page};
+use super::params::Params;
+use super::tokens::{PATH, end_of, joined, listed};
+use super::viewer::Viewer;
+
+const GRANTS: [(Right, &str); 8] = [
+    (Right::Put, "Queues it may put to."),
+    (Right::Get, "Queues it may get from."),
+    (Right::Browse, "Queues whose messages it may read."),
+    (Right::Define, "Queues it may define, alter and delete."),
+    (Right::Operate, "Queues it may pause, clear and redrive."),
+    (Right::Bind, "Queues it may bind a process to."),
+    (Right::Work, "Queues whose tasks it may run as a worker."),
+    (Right::Transfer, "Queues it may deliver to over a channel."),
+];
+
+const ROLES: &str = "An application has only its grants. An observer sees the host, but no \
+                     message. An operator also browses, defines and operates every queue.";
+
+/// A form, and the token that it names as it is now.
+struct Draft {
+    editor: Editor,
+
+    known: Option<Token>,
+    is_new: bool,
+}
+
+fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
+    let field = |name, hint, read: &dyn Fn(&Token) -> String| {
+        Field::new(name, known.map(read).unwrap_or_default(), hint, form)
+    };
+    let name = "Stands in the audit log and on each message that it puts.";
+    let mut fields = vec![
+        Field {
+            is_fixed: known.is_some(),
+            ..field("name", name, &|it| it.identity.name.clone())
+        },
+        Field {
+            choices: [Role::Application, Role::Observer, Role::Operator]
+                .map(Role::as_str)
+                .to_vec(),
+            ..field("role", ROLES, &|it| it.identity.role.to_string())
+        },
+        field("expires", "From now, such as 90d; never if empty.", &end_of),
+    ];
+    fields.extend(GRANTS.map(|(right, hint)| {
+        field(right.as_str(), hint, &|it| {
+            joined(it.identity.grants.of(right))
+        })
+    }));
+    fields
+}
+
+impl Draft {
+    async fn of(viewer: &Viewer, form: &Params) -> Result<Self, PageError> {
+        let name = form.text("name").trim();
+        viewer.name_object(name);
+        let known = viewer.tokens().find(name)?;
+        let is_new = known.is_none() || form.is_on("new");
+        let title = if is_new {
+            "New token".to_owned()
+        } else {
+            format!("Alter token {name}")
+        };
+        let mut editor = Editor::new(
+            Frame::new(viewer, PATH, form).await?,
+            title,
+            "/tokens/define",
+        );
+        editor.intro = "Grants are names or patterns between commas, such as: orders, audit.* \
+                        (secrets are granted only with \"oncue token create\").";
+        editor
+            .hidden
+            .extend(is_new.then(|| ("new", "1".to_owned())));
+        editor.fields = fields(known.as_ref().filter(|_| !is_new), form);
+        Ok(Self {
+            editor,
+            known,
+            is_new,
+        })
+    }
+
+    /// The token as it shall be, or all faults of the form.
+    fn wanted(&self) -> Result<NewToken, Vec<Fault>> {
+        let mut faults = Vec::new();
+        let name = self.editor.text("name").to_owned();
+        if self.is_new {
+            let taken = self.known.as_ref().map(|_| "is taken; choose another");
+            let fault = taken.or(tokens::check_new_name(&name).err());
+            faults.extend(fault.map(|fact| Fault::new("name", fact)));
+        }
+        let role = self.editor.text("role").parse::<Role>();
+        let role = role.map_err(|fact| faults.push(Fault::new("role", fact)));
+        let created = SystemClock.now().0;
+        let expires = match (self.editor.text("expires"), &self.known) {
+            ("", _) => Ok(None),
+            (text, Some(known)) if text == end_of(known) => Ok(known.expires),
+            (text, _) => parse_millis_or_never(text)
+                .map(|life| life.map(|life| created.saturating_add(life).min(i64::MAX as u64))),
+        };
+        let expires = expires.map_err(|error| faults.push(Fault::new("expires", error.fact())));
+        let [put, get, browse, define, operate, bind, work, transfer] = GRANTS.map(|(right, _)| {
+            let texts = self.editor.text(right.as_str()).split([',', ' ']);
+            let texts: Vec<_> = texts
+                .filter(|it| !it.is_empty())
+                .map(str::to_owned)
+                .collect();
+            let read = tokens::patterns(right.as_str(), &texts);
+            read.map_err(|fault| faults.push(fault)).unwrap_or_default()
+        });
+        // Only `oncue token` grants secrets, or an administrator's token would be a key to all.
+        let secrets = self.known.as_ref().map(|it| &it.identity.grants.secrets);
+        let grants = Grants {
+            put,
+            get,
+            browse,
+            define,
+            operate,
+            bind,
+            work,
+            transfer,
+            secrets: secrets.cloned().unwrap_or_default(),
+            sends_as: (self.known.as_ref()).and_then(|it| it.identity.grants.sends_as.clone()),
+        };
+        match (role, expires) {
+            (Ok(role), Ok(expires)) if faults.is_empty() => Ok(NewToken {
+                identity: Identity { name, role, grants },
+                created,
+                expires,
+            }),
+            _ => Err(faults),
+        }
+    }
+
+    /// The dry run; the form shows what it found.
+    fn look(&mut self, viewer: &Viewer) -> Result<NewToken, PageError> {
+        let wanted = self
+            .wanted()
+            .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))?;
+        viewer
+            .tokens()
+            .check(self.known.as_ref(), &wanted.identity)?;
+        let changes = self.editor.fields.iter().filter_map(|field| {
+            Some(Change {
+                what: field.name,
+                from: field.was.clone(),
+                to: field.typed.clone()?,
+            })
+        });
+        self.editor.changes = Some(changes.collect());
+        Ok(wanted)
+    }
+
+    /// Answers with the secret of a token that is new.
+    async fn apply(&mut self, viewer: &Viewer, form: &Params) -> Result<Option<String>, PageError> {
+        let wanted = self.look(viewer)?;
+        self.editor.check_agreed(form)?;
+        Ok(viewer.tokens().define(self.known.clone(), wanted).await?)
+    }
+}
+
+pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
+    page(&Draft::of(&viewer, &params).await?.editor)
+}
+
+pub(super) async fn preview(viewer: Viewer, form: Form) -> PageResult {
+    let mut draft = Draft::of(&viewer, &form).await?;
+    match draft.look(&viewer) {
+        Ok(_) => page(&draft.editor),
+        Err(error) => draft.editor.refused(&error),
+    }
+}
+
+pub(super) async fn apply(viewer: Viewer, form: Form) -> PageResult {
+    let mut draft = Draft::of(&viewer, &form).await?;
+    // Before the token is made: nothing may fail between that and showing it.
+    let frame = Frame::new(&viewer, PATH, &form).await?;
+    match draft.apply(&viewer, &form).await {
+        Ok(None) => Ok(back(
+            &viewer,
+            PATH,
+            Ok("The token is altered; its secret stays.".to_owned()),
+        )),
+        Ok(secret) => listed(&viewer, frame, secret),
+        Err(error) => draft.editor.refused(&error),
+    }
+}

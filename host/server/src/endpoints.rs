@@ -1,0 +1,152 @@
+//! Which operation a request asks for. This is the only place that derives it from the method and
+//! the URL, and its table is filled by the same calls that fill the router.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use axum::extract::Query;
+use axum::http::{Method, Uri};
+use oncue_access::audit::MAX_OBJECT;
+use oncue_core::quantity::parse_millis;
+use oncue_manager::contract::port::MAX_WAIT;
+use oncue_service::{Effect, Operation};
+use percent_encoding::percent_decode_str;
+
+/// What a request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(crate) operation: Operation,
+    /// Whether a browser asks, and is answered with a page.
+    pub(crate) is_page: bool,
+    /// The positions of the path segments that name the object and the message.
+    segments: [Option<u8>; 2],
+}
+
+impl Endpoint {
+    /// The put, for requests that bypass the router.
+    pub(crate) const PUT: Self = Self {
+        operation: Operation::PutMessage,
+        is_page: false,
+        segments: [Some(3), None],
+    };
+
+    /// Returns the names of the object and the message in a request's path, decoded.
+    pub(crate) fn names(self, path: &str) -> [Option<Cow<'_, str>>; 2] {
+        self.segments.map(|position| {
+            let segment = path.split('/').nth(position?.into())?;
+            Some(percent_decode_str(segment).decode_utf8_lossy())
+        })
+    }
+
+    /// Returns the method and path for the audit log, without the token of a lease.
+    pub(crate) fn describe(self, method: &Method, path: &str) -> String {
+        if self.operation.effect() == Effect::Settle {
+            let verb = path.rsplit('/').next().unwrap_or_default();
+            return format!("{method} /v1/leases/{{token}}/{verb}");
+        }
+        let mut text = [method.as_str(), " ", path].concat();
+        text.truncate(text.floor_char_boundary(MAX_OBJECT));
+        text
+    }
+}
+
+/// The endpoints by path template and method.
+#[derive(Default)]
+pub(crate) struct Declared(BTreeMap<String, Vec<(Method, Endpoint)>>);
+
+impl Declared {
+    pub(crate) fn add(
+        &mut self,
+        method: Method,
+        template: &str,
+        operation: Operation,
+        is_page: bool,
+    ) {
+        let mut named = (0..=u8::MAX)
+            .zip(template.split('/'))
+            .filter(|(_, it)| it.starts_with('{'));
+        let segments = [(); 2].map(|()| named.next().map(|(position, _)| position));
+        let methods = self.0.entry(template.to_owned()).or_default();
+        methods.push((
+            method,
+            Endpoint {
+                operation,
+                is_page,
+                segments,
+            },
+        ));
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (template, methods) in other.0 {
+            self.0.entry(template).or_default().extend(methods);
+        }
+    }
+}
+
+/// Finds the endpoint of a request.
+pub(crate) struct Endpoints(matchit::Router<Vec<(Method, Endpoint)>>);
+
+impl From<Declared> for Endpoints {
+    fn from(declared: Declared) -> Self {
+        let mut paths = matchit::Router::new();
+        for (template, methods) in declared.0 {
+            paths
+                .insert(template, methods)
+                .expect("the router has accepted the same templates");
+        }
+        Self(paths)
+    }
+}
+
+impl Endpoints {
+    /// Returns the endpoint of a request. `HEAD` counts as `GET`.
+    pub(crate) fn find(&self, method: &Method, path: &str, query: Option<&str>) -> Endpoint {
+        let method = if *method == Method::HEAD {
+            &Method::GET
+        } else {
+            method
+        };
+        let methods = self.0.at(path).map_or(&[][..], |found| found.value);
+        let Some((_, mut endpoint)) = methods.iter().find(|(its, _)| its == method).cloned() else {
+            let operation = match *method {
+                Method::GET => Operation::UnknownRead,
+                _ => Operation::UnknownChange,
+            };
+            return Endpoint {
+                operation,
+                is_page: false,
+                segments: [None; 2],
+            };
+        };
+        let reads_plugins = matches!(
+            endpoint.operation,
+            Operation::ListPlugins | Operation::ShowPlugin
+        );
+        if reads_plugins && !endpoint.is_page && query.is_some_and(has_wait) {
+            endpoint.operation = Operation::AwaitPlugins;
+        }
+        endpoint
+    }
+}
+
+fn has_wait(query: &str) -> bool {
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.any(|(name, _)| percent_decode_str(name).eq(*b"wait"))
+}
+
+/// Returns whether a path is under `/v1`, whether or not it has a route.
+pub(crate) fn is_api(path: &str) -> bool {
+    path.strip_prefix("/v1")
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns how long a get asks to wait; `None` also for a wait that the route will refuse.
+pub(crate) fn wait_of(uri: &Uri) -> Option<u64> {
+    let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
+    let (_, wait) = pairs.iter().find(|(name, _)| name == "wait")?;
+    parse_millis(wait).ok().filter(|wait| *wait <= MAX_WAIT)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! Bodies that may exceed `body-limit`, each kind with memory of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::BodyDataStream;
+use axum::http::request::Parts;
+use oncue_access::quota::{Holder, Pool};
+use oncue_manager::contract::channel::MAX_REQUEST_BYTES;
+use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
+use oncue_service::Operation;
+
+use super::body::{Payload, named_length};
+use crate::error::Problem;
+use crate::options::ServerOptions;
+
+/// Bytes a second at which a large batch must arrive.
+const MIN_PACE: u64 = 256 << 10;
+
+/// Memory for batches above `body-limit`. The sender has accepted their messages, so a refusal
+/// would block its channel for good. They take nothing of the memory that puts need.
+pub(crate) struct LargeBatches(Arc<Pool>);
+
+impl LargeBatches {
+    pub(crate) fn new(options: &ServerOptions) -> Self {
+        Self(Pool::new(
+            options.body_memory,
+            "bytes for large batches",
+            Some("body-limit"),
+        ))
+    }
+
+    /// Returns whether a batch is that large, and from a caller that may send one.
+    pub(crate) fn takes(options: &ServerOptions, parts: &Parts) -> bool {
+        let is_large = |length| length > options.body_limit as u64 && length <= MAX_REQUEST_BYTES;
+        let sender = || {
+            options
+                .security
+                .access
+                .peek(crate::credentials::bearer(&parts.headers))
+        };
+        named_length(&parts.headers).is_some_and(is_large)
+            && sender().is_some_and(|sender| Operation::ReceiveBatch.is_open_to(&sender))
+    }
+
+    pub(crate) async fn read(
+        &self,
+        options: &ServerOptions,
+        holder: Holder,
+        parts: &Parts,
+        body: &mut BodyDataStream,
+    ) -> Result<Payload, Problem> {
+        let length = named_length(&parts.headers).unwrap_or_default();
+        let wider = ServerOptions {
+            body_limit: usize::try_from(length).unwrap_or(options.body_limit),
+            body_time: options.body_time + Duration::from_secs(length / MIN_PACE),
+            ..options.clone()
+        };
+        Payload::buffer(&wider, self.0.share(holder), parts, body).await
+    }
+}
+
+/// Memory for the bodies of all exchanges, as a multiple of the longest.
+const BODIES_AT_ONCE: usize = 64;
+
+/// Memory apart from that of puts: `body-limit` does not bound what a handler writes, and a flood
+/// of puts must not stop the work that empties the queues.
+pub(crate) struct ExchangeBodies {
+    options: ServerOptions,
+    pool: Arc<Pool>,
+}
+
+impl ExchangeBodies {
+    pub(crate) fn new(options: &ServerOptions) -> Self {
+        Self {
+            options: ServerOptions {
+                body_limit: MAX_EXCHANGE_BYTES,
+                ..options.clone()
+            },
+            pool: Pool::new(
+                MAX_EXCHANGE_BYTES * BODIES_AT_ONCE,
+                "bytes for workers",
+                None,
+            ),
+        }
+    }
+
+    pub(crate) async fn read(
+        &self,
+        holder: Holder,
+        parts: &Parts,
+        body: &mut BodyDataStream,
+    ) -> Result<Payload, Problem> {
+        Payload::buffer(&self.options, self.pool.share(holder), parts, body).await
+    }
+}

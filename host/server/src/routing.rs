@@ -1,0 +1,116 @@
+//! Builds the router. A route cannot be added without naming its operation.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::response::Response;
+use axum::routing::{get, post};
+use oncue_service::{Operation, Service, Session};
+use utoipa::openapi::Paths;
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+
+use crate::app::App;
+use crate::endpoints::{Declared, Endpoints};
+use crate::error::Problem;
+
+/// Routes with their operations.
+#[derive(Default)]
+pub struct Routes {
+    pub(crate) api: OpenApiRouter<App>,
+    pub(crate) pages: Router<App>,
+    pub(crate) declared: Declared,
+}
+
+impl Routes {
+    /// Adds a route of the API.
+    pub(crate) fn api(mut self, operation: Operation, route: UtoipaMethodRouter<App>) -> Self {
+        self.declare(operation, &route.1);
+        self.api = self.api.routes(route);
+        self
+    }
+
+    /// Names the operation of the routes that `paths` describes.
+    pub(crate) fn declare(&mut self, operation: Operation, paths: &Paths) {
+        for (path, item) in &paths.paths {
+            let methods = [
+                (Method::GET, &item.get),
+                (Method::PUT, &item.put),
+                (Method::POST, &item.post),
+                (Method::PATCH, &item.patch),
+                (Method::DELETE, &item.delete),
+            ];
+            for (method, _) in methods.into_iter().filter(|(_, it)| it.is_some()) {
+                self.declared.add(method, path, operation, false);
+            }
+        }
+    }
+
+    /// Adds a page. Only a caller that may perform `operation` can open it.
+    #[must_use]
+    pub fn page<T: 'static>(
+        mut self,
+        path: &str,
+        operation: Operation,
+        handler: impl Handler<T, App>,
+    ) -> Self {
+        self.declared.add(Method::GET, path, operation, true);
+        self.pages = self.pages.route(path, get(handler));
+        self
+    }
+
+    /// Adds the target of a form that performs `operation`.
+    #[must_use]
+    pub fn form<T: 'static>(
+        mut self,
+        path: &str,
+        operation: Operation,
+        handler: impl Handler<T, App>,
+    ) -> Self {
+        self.declared.add(Method::POST, path, operation, true);
+        self.pages = self.pages.route(path, post(handler));
+        self
+    }
+
+    /// Wraps the pages and forms that were added so far in layers.
+    #[must_use]
+    pub fn layered(mut self, wrap: impl FnOnce(Router<App>) -> Router<App>) -> Self {
+        self.pages = wrap(self.pages);
+        self
+    }
+
+    /// Adds other routes.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.declared.merge(other.declared);
+        self.api = self.api.merge(other.api);
+        self.pages = self.pages.merge(other.pages);
+        self
+    }
+}
+
+/// A finished router, and the operations of its routes.
+#[derive(Clone)]
+pub(crate) struct Site<S> {
+    pub(crate) router: Router<S>,
+    pub(crate) endpoints: Arc<Endpoints>,
+}
+
+/// A front end for browsers that shares the listener with `/v1`.
+pub trait Pages: std::fmt::Debug + Send + Sync {
+    /// Returns its pages and forms.
+    fn routes(&self) -> Routes;
+
+    /// Starts its background work for a queue manager. The work must end when the service stops.
+    fn start(&self, service: Service);
+
+    /// Returns the redirect to the login page for a caller that asked for `path` without a session.
+    fn login_first(&self, path: &str) -> Response;
+
+    /// Renders a problem as a page.
+    fn error_page(&self, session: &Session, problem: &Problem) -> Response;
+
+    /// Renders the page that says that the store has no owner.
+    fn outage_page(&self, problem: &Problem) -> Option<Response>;
+}

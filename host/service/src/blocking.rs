@@ -1,0 +1,16 @@
+//! Work that may block, moved off the async threads.
+
+use crate::error::{Result, internal};
+
+/// Runs a read of the store, or work on a large body, on a thread that may block.
+///
+/// # Errors
+/// `internal` if the work panicked.
+pub async fn off_the_loop<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        tracing::error!("a blocking read ended: {error}");
+        internal()
+    })
+}

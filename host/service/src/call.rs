@@ -1,0 +1,162 @@
+//! One request, from its admission to its audit entry.
+//!
+//! A front end names the operation before it reads the request's body, so that a caller without
+//! the right or without a permit is refused early. The typed operations of [`Session`] check the
+//! right again, so a request that is announced as the wrong operation gains nothing.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use oncue_access::Credential;
+use oncue_access::identity::Right;
+use oncue_access::quota::Share;
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use parking_lot::Mutex;
+
+use crate::error::Result;
+use crate::journal::{Pending, Record, is_refusal};
+use crate::need::{Need, Scope, printable};
+use crate::operation::{Admission, Operation};
+use crate::service::Service;
+use crate::session::Session;
+
+/// A request in progress. It holds the caller's permit until it is dropped.
+pub struct Call {
+    session: Session,
+    operation: Operation,
+    permit: Option<Share>,
+}
+
+/// How the front end answered a request.
+pub struct Reply<'a> {
+    /// The error code, if the request failed.
+    pub failure: Option<Code>,
+    /// The protocol's own number for the outcome. It is only copied to the audit entry.
+    pub status: u16,
+    /// The request's id.
+    pub request_id: &'a str,
+    /// Names a refused request in the audit log if its operation has no action.
+    pub description: &'a str,
+}
+
+impl Call {
+    /// Begins a request for an operation on the named object and message. The caller is anonymous
+    /// until [`Self::admit`] has authenticated it.
+    pub fn new(
+        service: &Service,
+        operation: Operation,
+        [object, message]: [Option<&str>; 2],
+        address: Option<IpAddr>,
+    ) -> Self {
+        let journal = operation.action().map(|_| {
+            Arc::new(Mutex::new(Pending {
+                object: object.map(printable).unwrap_or_default(),
+                message: message.map(printable),
+                performed: Vec::new(),
+            }))
+        });
+        let session = Session {
+            principal: service.0.config.access.anonymous(),
+            service: service.clone(),
+            address,
+            journal,
+        };
+        Self {
+            session,
+            operation,
+            permit: None,
+        }
+    }
+
+    /// Authenticates the caller, applies its rate limit, checks the operation's right on `object`,
+    /// and takes a permit.
+    ///
+    /// # Errors
+    /// `not-authorized`, `foreign-origin`, `rate-limited`, `not-permitted`, `too-many-requests`.
+    pub fn admit<'a>(
+        &mut self,
+        object: Option<&str>,
+        credential: impl FnOnce() -> Credential<'a>,
+    ) -> Result<()> {
+        let Session {
+            service,
+            principal,
+            address,
+            ..
+        } = &mut self.session;
+        let (config, operation) = (&service.0.config, self.operation);
+        let (access, admission) = (&config.access, operation.admission());
+        if access.is_enforced() {
+            // Checked for each request, so that a revoked token is refused at once.
+            access.refresh(config.audit.as_ref(), false);
+            if operation.need() != Need::Nothing {
+                *principal = access.authenticate(credential(), *address)?;
+                let identity = &principal.identity;
+                if admission != Admission::Worker || !identity.may_somewhere(Right::Work) {
+                    access.check_rate(identity)?;
+                }
+                let queue = object.map(|name| QueueName::new(name).map_err(|_| name));
+                let scope = match &queue {
+                    None => Scope::Unnamed,
+                    Some(Ok(queue)) => Scope::Queue(queue),
+                    Some(Err(name)) => Scope::Invalid(name),
+                };
+                operation.need().check(identity, scope)?;
+            }
+        } else {
+            *principal = access.local();
+            // A busy application must not use up what the probes need.
+            if !matches!(admission, Admission::Worker | Admission::Probe) {
+                access.check_rate(&principal.identity)?;
+            }
+        }
+        self.permit = self
+            .session
+            .limits()
+            .permit(operation, self.session.holder())?;
+        Ok(())
+    }
+
+    /// Returns the caller's session.
+    #[inline]
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Writes the request's audit entry: the outcome of the operation if it was performed, and
+    /// otherwise the reason why it was not.
+    pub fn finish(&self, reply: &Reply<'_>) {
+        let write = |mut record: Record| {
+            record.entry.status = Some(reply.status);
+            record.entry.request_id = Some(reply.request_id.to_owned());
+            self.session.write(record);
+        };
+        let Some((journal, action)) = self.session.journal.as_ref().zip(self.operation.action())
+        else {
+            if reply.failure.is_some_and(is_refusal) {
+                write(Record::new(reply.description, "", reply.failure));
+            }
+            return;
+        };
+        let mut pending = journal.lock();
+        if pending.performed.is_empty() {
+            let mut record = Record::new(action, &pending.object, reply.failure);
+            record.entry.message = pending.message.take();
+            write(record);
+        }
+        pending.performed.drain(..).for_each(write);
+    }
+}
+
+impl Drop for Call {
+    /// Records a change whose caller disconnected before the reply was ready.
+    fn drop(&mut self) {
+        if let Some(journal) = &self.session.journal {
+            let performed = std::mem::take(&mut journal.lock().performed);
+            performed
+                .into_iter()
+                .for_each(|record| self.session.write(record));
+        }
+    }
+}

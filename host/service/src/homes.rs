@@ -1,0 +1,149 @@
+//! Decides which operations go to a queue's home when that is another manager. The caller's rights
+//! are checked here; the home sees only the channel's token.
+
+use std::pin::Pin;
+
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::definition::ChannelAttributes;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::unit_of_work::{LeaseToken, PutAnswer};
+use oncue_manager::ApiError;
+use oncue_manager::api::Repeatable;
+use oncue_manager::contract::port::PutRequest;
+
+use crate::error::Result;
+use crate::operation::{AtHome, Effect, Operation};
+use crate::session::{Session, Subject};
+
+/// The manager to which a request is forwarded.
+pub struct Home {
+    /// The queue that the request is about.
+    pub queue: QueueName,
+    /// The queue's home.
+    pub manager: ManagerName,
+    /// The name of this manager.
+    pub own_name: String,
+    /// The channel to the home, or why there is none.
+    pub channel: Result<ChannelAttributes, String>,
+}
+
+/// Carries a put to its queue's home.
+pub trait HomeLink: Send + Sync {
+    /// Sends the put at most once, and returns the home's answer.
+    fn put(
+        &self,
+        home: Home,
+        put: PutRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<PutAnswer>> + Send + '_>>;
+}
+
+impl Session {
+    /// Returns the home to which a request must be forwarded, or `None` if it is carried out here.
+    /// `lease` is the lease that the request settles.
+    ///
+    /// # Errors
+    /// `not-permitted`, or `home-elsewhere` for an operation that must be done at the home.
+    pub async fn route(
+        &self,
+        operation: Operation,
+        queue: &QueueName,
+        lease: Option<LeaseToken>,
+    ) -> Result<Option<Home>> {
+        if operation.at_home() != AtHome::Forward {
+            return self.route_locally(operation, queue).map(|()| None);
+        }
+        self.authorize(operation, Subject::OnQueue(queue))?;
+        let Some(home) = self.home_of(queue) else {
+            return Ok(None);
+        };
+        let handle = self.handle();
+        // A get that is disabled here is refused here.
+        let is_disabled = operation.effect() == Effect::Get
+            && handle.queue_with_home(queue).is_some_and(|it| !it.get);
+        if is_disabled {
+            return Ok(None);
+        }
+        if let Some(lease) = lease {
+            if handle.holds_lease(queue, lease).await {
+                return Ok(None);
+            }
+            self.require(Right::Get, queue)?;
+        }
+        Ok(Some(home))
+    }
+
+    /// Like [`Self::route`], for a front end that cannot relay the home's answer.
+    ///
+    /// # Errors
+    /// `not-permitted`, or `home-elsewhere` if the queue's messages are at another manager.
+    pub fn route_locally(&self, operation: Operation, queue: &QueueName) -> Result<()> {
+        if matches!(operation.at_home(), AtHome::Local | AtHome::Consult) {
+            return Ok(());
+        }
+        self.authorize(operation, Subject::OnQueue(queue))?;
+        self.handle().check_held_here(queue)
+    }
+
+    /// Returns the home to which a put must be forwarded. Call this once the body has arrived,
+    /// because the home may change until then.
+    ///
+    /// # Errors
+    /// `not-permitted`, or `commit-unknown` for a repeat that has no idempotency key.
+    pub async fn route_put(
+        &self,
+        queue: &QueueName,
+        has_key: bool,
+        repeatable: Option<Repeatable>,
+    ) -> Result<Option<Home>> {
+        self.authorize(Operation::PutMessage, Subject::OnQueue(queue))?;
+        let handle = self.handle();
+        if handle.home_elsewhere(queue).is_none() {
+            handle.wait_for_switch(std::slice::from_ref(queue)).await;
+        }
+        // A put that is disabled here is refused here.
+        let is_enabled = handle.queue_with_home(queue).is_some_and(|it| it.put);
+        let Some(home) = self.home_of(queue).filter(|_| is_enabled) else {
+            return Ok(None);
+        };
+        if !has_key && repeatable.is_some_and(|it| it.in_doubt_for.is_some()) {
+            let home = home.manager;
+            let detail =
+                format!("the last owner of the store may have forwarded the put to \"{home}\"");
+            return Err(ApiError::new(Code::CommitUnknown, detail));
+        }
+        Ok(Some(home))
+    }
+
+    /// Waits for a get that was forwarded. Returns `None` if this host stops first.
+    ///
+    /// # Errors
+    /// `too-many-requests`, or `not-authorized` if the caller's credentials end meanwhile.
+    pub async fn wait_at_home<T>(&self, get: impl Future<Output = T>) -> Result<Option<T>> {
+        // Two permits: at the home all callers share the channel's, and one must not use them up.
+        let (waiter, _second) = (self.waiter()?, self.waiter()?);
+        tokio::select! {
+            biased;
+            answer = get => Ok(Some(answer)),
+            interrupted = waiter.interrupted() => interrupted.map(|()| None),
+        }
+    }
+
+    /// Returns the name by which other managers know a queue that a caller names here.
+    pub fn name_abroad(&self, queue: &QueueName) -> QueueName {
+        self.handle().name_abroad(queue)
+    }
+
+    pub(crate) fn home_of(&self, queue: &QueueName) -> Option<Home> {
+        let handle = self.handle();
+        let manager = handle.home_elsewhere(queue)?;
+        Some(Home {
+            queue: queue.clone(),
+            own_name: handle.manager_name().to_owned(),
+            channel: handle
+                .way_to(&manager)
+                .ok_or_else(|| handle.no_way_to(&manager)),
+            manager,
+        })
+    }
+}

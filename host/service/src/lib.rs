@@ -1,0 +1,38 @@
+//! The layer between the protocols and the queue manager.
+//!
+//! A front end opens a [`Call`] for each request, and invokes typed operations on its [`Session`].
+//! Every operation is authorised, limited, audited, redacted and routed to its queue's home here,
+//! according to its [`Operation`].
+//!
+//! This crate knows no protocol: no URL, header or status code. It does not hand out the manager's
+//! handle, so a front end cannot skip a check.
+
+#![forbid(unsafe_code)]
+
+mod blocking;
+mod call;
+mod doctor;
+mod entrance;
+mod error;
+mod homes;
+mod hosts;
+mod journal;
+mod limits;
+mod need;
+mod operation;
+pub mod operations;
+mod service;
+mod session;
+mod sight;
+
+pub use blocking::off_the_loop;
+pub use call::{Call, Reply};
+pub use doctor::{Doctor, Finding, Standing, diagnose};
+pub use entrance::Supplies;
+pub use homes::{Home, HomeLink};
+pub use hosts::view as hosts_view;
+pub use limits::{Bounds, Limits};
+pub use need::Need;
+pub use operation::{Admission, AnsweredBy, Effect, Operation};
+pub use service::{Backend, Config, Service};
+pub use session::{Session, Waiter};

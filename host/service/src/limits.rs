@@ -1,0 +1,100 @@
+//! The permits and the memory that requests share, whichever protocol they arrive by.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_access::quota::{Holder, Pool, Share};
+use oncue_manager::contract::worker::MAX_WORKERS;
+
+use crate::blocking::off_the_loop;
+use crate::error::Result;
+use crate::operation::{Admission, Effect, Operation};
+
+/// Requests that a worker has open: two exchanges, a component, and one that it gave up.
+const WORKER_REQUESTS: usize = 4;
+
+/// The sizes of the [`Limits`].
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// Reads in progress.
+    pub reads: usize,
+    /// Changes in progress.
+    pub changes: usize,
+    /// Gets that wait, and event streams.
+    pub waiting: usize,
+    /// Bytes of one body.
+    pub body_limit: usize,
+    /// Bytes of all bodies in memory. Responses may hold as much again.
+    pub body_memory: usize,
+    /// How long a body may wait for memory.
+    pub body_wait: Duration,
+    /// How long work on a large body may wait for a thread.
+    pub thread_wait: Duration,
+}
+
+/// The pools from which each caller may take its share.
+pub struct Limits {
+    /// Permits for reads.
+    pub reads: Arc<Pool>,
+    changes: Arc<Pool>,
+    pub(crate) waiting: Arc<Pool>,
+    workers: Arc<Pool>,
+    /// Bytes of the bodies that have arrived.
+    pub bodies: Arc<Pool>,
+    /// Bytes of large responses that are not sent yet.
+    pub answers: Arc<Pool>,
+    /// Threads that parse or encode large bodies. A parsed tree is much larger than its text.
+    threads: Arc<Pool>,
+    /// The sizes of the pools.
+    pub bounds: Bounds,
+}
+
+impl Limits {
+    pub(crate) fn new(bounds: Bounds) -> Self {
+        let (connections, body_limit) = (Some("max-connections"), Some("body-limit"));
+        let waiting = "places for waiting gets and event streams";
+        // At least two, so that one token cannot have all.
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Self {
+            reads: Pool::new(bounds.reads, "places for reads", None),
+            changes: Pool::new(bounds.changes, "places for changes", connections),
+            waiting: Pool::new(bounds.waiting, waiting, connections),
+            workers: Pool::new(MAX_WORKERS * WORKER_REQUESTS, "places for workers", None),
+            bodies: Pool::new(bounds.body_memory, "bytes for bodies", body_limit),
+            answers: Pool::new(bounds.body_memory, "bytes for answers", body_limit),
+            threads: Pool::new(cores.clamp(2, 4), "threads for large bodies", None),
+            bounds,
+        }
+    }
+
+    /// Takes the permit that an operation holds while it runs, if it needs one.
+    pub(crate) fn permit(&self, operation: Operation, holder: Holder) -> Result<Option<Share>> {
+        let pool = match operation.admission() {
+            Admission::Probe | Admission::Waiting | Admission::Unfinished => return Ok(None),
+            Admission::Worker => &self.workers,
+            Admission::Ordinary if operation.effect() == Effect::Read => &self.reads,
+            Admission::Ordinary => &self.changes,
+        };
+        pool.take_one(holder).map(Some)
+    }
+
+    /// Runs work on a large body when one of the threads for that is free.
+    ///
+    /// # Errors
+    /// `too-many-requests` if no thread became free in time.
+    pub async fn on_a_thread<T: Send + 'static>(
+        &self,
+        holder: Holder,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let mut permit = self.threads.share(holder);
+        permit.grow(1, 1, self.bounds.thread_wait).await?;
+        off_the_loop(move || {
+            // The thread holds the permit, because it goes on when the caller disconnects.
+            let _permit = permit;
+            work()
+        })
+        .await
+    }
+}

@@ -1,0 +1,112 @@
+//! What an operation requires of its caller.
+
+use oncue_access::identity::{Identity, Right};
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+
+use crate::error::Result;
+
+/// The right that an operation requires. An operation that touches further queues or settings
+/// requires more rights for those when it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Nothing, not even an identity.
+    Nothing,
+    /// An identity. The result is limited to what that identity may see.
+    Identity,
+    /// The right on every queue, or on the host.
+    Everywhere(Right),
+    /// The right on at least one queue.
+    Somewhere(Right),
+    /// The right on the operation's queue.
+    OnQueue(Right),
+    /// Any right on the operation's queue.
+    SeesQueue,
+}
+
+/// What is known about the queue of an operation.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    /// The operation has no queue, or the request has not named it yet.
+    Unnamed,
+    Queue(&'a QueueName),
+    /// The name is not a valid queue name. Only a caller with the right on all queues learns that.
+    Invalid(&'a str),
+}
+
+impl Need {
+    /// Checks an identity against this need.
+    #[inline]
+    pub(crate) fn check(self, identity: &Identity, scope: Scope<'_>) -> Result<()> {
+        let (is_met, right) = match (self, scope) {
+            (Self::Nothing | Self::Identity, _) => return Ok(()),
+            (Self::OnQueue(right), Scope::Queue(queue)) => (identity.may_on(right, queue), right),
+            (Self::OnQueue(right), Scope::Unnamed) | (Self::Somewhere(right), _) => {
+                (identity.may_somewhere(right), right)
+            }
+            (Self::OnQueue(right), Scope::Invalid(_)) | (Self::Everywhere(right), _) => {
+                (identity.may(right), right)
+            }
+            (Self::SeesQueue, Scope::Queue(queue)) => (identity.sees(queue), Right::Observe),
+            (Self::SeesQueue, _) => (identity.may(Right::Observe), Right::Observe),
+        };
+        if is_met {
+            Ok(())
+        } else {
+            Err(self.refusal(identity, right, scope))
+        }
+    }
+
+    #[cold]
+    fn refusal(self, identity: &Identity, right: Right, scope: Scope<'_>) -> ApiError {
+        let place = match (self, scope) {
+            (Self::Everywhere(_), _) => "the host".to_owned(),
+            (Self::Somewhere(_), _) | (_, Scope::Unnamed) => "any queue".to_owned(),
+            (_, Scope::Queue(queue)) => format!("queue \"{queue}\""),
+            (_, Scope::Invalid(name)) => format!("queue \"{}\"", printable(name)),
+        };
+        let (name, role) = (&identity.name, identity.role);
+        let detail = format!(
+            "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; an administrator \
+             can make one that has it"
+        );
+        ApiError::new(Code::NotPermitted, detail)
+    }
+}
+
+/// Returns a name from a request, shortened and escaped for an error message or the audit log.
+pub(crate) fn printable(name: &str) -> String {
+    const MAX_CHARACTERS: usize = 128;
+    let name: String = name.chars().take(MAX_CHARACTERS).collect();
+    name.escape_debug().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_access::identity::{Grants, Role};
+    use oncue_core::definition::Pattern;
+
+    use super::*;
+
+    #[test]
+    fn a_name_that_is_none_needs_the_right_everywhere() {
+        let application = Identity {
+            name: "a".to_owned(),
+            role: Role::Application,
+            grants: Grants {
+                put: vec![Pattern::new("a*").expect("a pattern")],
+                ..Grants::default()
+            },
+        };
+        let [ab, b] = ["ab", "b"].map(|name| QueueName::new(name).expect("a name"));
+        let put = |scope| {
+            let checked = Need::OnQueue(Right::Put).check(&application, scope);
+            checked.map_err(|error| error.code)
+        };
+        assert_eq!(put(Scope::Queue(&ab)), Ok(()));
+        assert_eq!(put(Scope::Unnamed), Ok(()));
+        assert_eq!(put(Scope::Invalid("a/b")), Err(Code::NotPermitted));
+        assert_eq!(put(Scope::Queue(&b)), Err(Code::NotPermitted));
+    }
+}

@@ -1,0 +1,443 @@
+//! Every operation of the host, with the rules that apply to it under any protocol.
+
+use oncue_access::identity::Right::{
+    Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer, Work,
+};
+
+use self::Admission::{Ordinary, Probe, Unfinished, Waiting, Worker};
+use self::AnsweredBy::{AnyHost, Owner, UnconfirmedOwner};
+use self::AtHome::{Consult, Forward, Local, Refuse};
+use crate::need::Need::{self, Everywhere, Identity, Nothing, OnQueue, SeesQueue, Somewhere};
+use crate::need::Scope;
+
+/// What an operation does, which decides whether it may be repeated after a lost response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Changes nothing, so it may always be repeated.
+    Read,
+    /// Puts messages. It may be repeated under a key.
+    Put,
+    /// Leases messages. It may be repeated only if it is known to have leased none.
+    Get,
+    /// Acts on a lease, whose token makes a repeat harmless.
+    Settle,
+    /// Commits many times, so a failure may leave it half done. It must be run to its end even if
+    /// the caller disconnects.
+    Bulk,
+    /// Changes the store's owner, and is answered only after the change.
+    Handover,
+    /// Any other change. It is never repeated.
+    Change,
+}
+
+/// Which limit an operation counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The permits for reads or for changes.
+    Ordinary,
+    /// None, because a health probe must be answered under any load.
+    Probe,
+    /// The permits for waiting requests, and only while it waits.
+    Waiting,
+    /// None, because anybody may begin it and never finish it.
+    Unfinished,
+    /// The permits for workers. The host sets their pace, so the rate limit does not apply.
+    Worker,
+}
+
+/// Which host of a shared store answers an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnsweredBy {
+    /// The confirmed owner. Other hosts forward the request.
+    Owner,
+    /// The owner, even while the database has not confirmed it, since the answer explains that.
+    UnconfirmedOwner,
+    /// The host that received the request.
+    AnyHost,
+}
+
+/// What happens to an operation on a queue whose home is another manager.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AtHome {
+    /// It is carried out here.
+    Local,
+    /// The request is forwarded as it arrives.
+    Forward,
+    /// The operation itself decides when to involve the home.
+    Consult,
+    /// It is refused: an operator must do it at the home, under the operator's own name.
+    Refuse,
+}
+
+#[derive(Clone, Copy)]
+struct Rule {
+    need: Need,
+    effect: Effect,
+    action: Option<&'static str>,
+    admission: Admission,
+    at_home: AtHome,
+    answered_by: AnsweredBy,
+}
+
+/// Returns the rule of an operation that is not audited unless it is refused.
+const fn traffic(need: Need, effect: Effect) -> Rule {
+    Rule {
+        need,
+        effect,
+        action: None,
+        admission: Ordinary,
+        at_home: Local,
+        answered_by: Owner,
+    }
+}
+
+const fn read(need: Need) -> Rule {
+    traffic(need, Effect::Read)
+}
+
+const fn change(need: Need, action: &'static str) -> Rule {
+    traffic(need, Effect::Change).audited(action)
+}
+
+const fn bulk(need: Need, action: &'static str) -> Rule {
+    traffic(need, Effect::Bulk).audited(action)
+}
+
+/// Only the caller that got a message knows the token of its lease.
+const SETTLE: Rule = traffic(Somewhere(Get), Effect::Settle).at_home(Forward);
+
+const PROBE: Rule = read(Nothing).admit(Probe).answered_by(AnyHost);
+
+impl Rule {
+    const fn audited(self, action: &'static str) -> Self {
+        Self {
+            action: Some(action),
+            ..self
+        }
+    }
+
+    const fn admit(self, admission: Admission) -> Self {
+        Self { admission, ..self }
+    }
+
+    const fn at_home(self, at_home: AtHome) -> Self {
+        Self { at_home, ..self }
+    }
+
+    const fn answered_by(self, answered_by: AnsweredBy) -> Self {
+        Self {
+            answered_by,
+            ..self
+        }
+    }
+}
+
+macro_rules! operations {
+    ($($(#[$doc:meta])* $name:ident => $rule:expr,)+) => {
+        /// Something that a caller can ask of the host.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Operation {
+            $($(#[$doc])* $name,)+
+        }
+
+        impl Operation {
+            /// Every operation.
+            pub const ALL: &[Self] = &[$(Self::$name,)+];
+        }
+
+        /// The rules, in the order of the variants.
+        const RULES: &[Rule] = &[$($rule,)+];
+    };
+}
+
+operations! {
+    /// Puts one message.
+    PutMessage => traffic(OnQueue(Put), Effect::Put).at_home(Consult),
+    /// Checks that a queue exists before a message for it is composed.
+    PreparePut => read(OnQueue(Put)),
+    /// Puts messages to several queues atomically.
+    PutUnit => traffic(Somewhere(Put), Effect::Put),
+    /// Gets messages under leases.
+    GetMessages => traffic(OnQueue(Get), Effect::Get).admit(Waiting).at_home(Forward),
+    /// Settles a leased message.
+    AckLease => SETTLE,
+    /// Gives a leased message back.
+    NackLease => SETTLE,
+    /// Extends a lease.
+    ExtendLease => SETTLE,
+    /// Lists or searches a queue's messages.
+    BrowseMessages => read(OnQueue(Browse)).at_home(Forward),
+    /// Reads one message.
+    ShowMessage => read(OnQueue(Browse)).at_home(Forward),
+    /// Removes one message.
+    RemoveMessage => change(OnQueue(Operate), "message-remove").at_home(Refuse),
+    /// Frees a parked or waiting message.
+    ReleaseMessage => change(OnQueue(Operate), "message-release").at_home(Refuse),
+    /// Puts an edited copy. Also needs `put` on the copy's queue.
+    ResendMessage => change(OnQueue(Browse), "message-resend").at_home(Refuse),
+    /// Ends the retry delays of a queue.
+    RetryMessages => bulk(OnQueue(Operate), "queue-retry").at_home(Refuse),
+    /// Searches all queues that the caller may browse.
+    SearchMessages => read(Somewhere(Browse)),
+    /// Finds a message by its id.
+    FindMessage => read(Somewhere(Browse)),
+    /// Reads a message's lineage.
+    ShowLineage => read(Somewhere(Browse)),
+    /// Counts dead letters by origin and reason.
+    ShowDeadLetters => read(Everywhere(Observe)),
+    /// Reads the dead letters of many origins.
+    BrowseDeadLetters => read(Everywhere(Browse)),
+    /// Moves dead letters back.
+    RedriveMessages => bulk(OnQueue(Operate), "queue-redrive").at_home(Refuse),
+    /// Removes dead letters.
+    DiscardMessages => bulk(OnQueue(Operate), "queue-discard").at_home(Refuse),
+    /// Imports dead letters. Also needs `put` wherever they may arrive.
+    ImportMessages => change(OnQueue(Operate), "queue-import"),
+    /// Lists queues.
+    ListQueues => read(Identity),
+    /// Lists the schedules of queues.
+    ListSchedules => read(Identity),
+    /// Reads one queue.
+    ShowQueue => read(SeesQueue),
+    /// Creates or alters a queue. Some attributes need further rights.
+    DefineQueue => change(OnQueue(Define), "queue-define"),
+    /// Alters a queue. Some attributes need further rights.
+    AlterQueue => change(OnQueue(Define), "queue-alter"),
+    /// Deletes a queue.
+    DeleteQueue => bulk(OnQueue(Define), "queue-delete"),
+    /// Removes all messages of a queue.
+    ClearQueue => bulk(OnQueue(Operate), "queue-clear").at_home(Refuse),
+    /// Explains why a queue does or does not trigger.
+    ExplainQueue => read(SeesQueue).at_home(Consult).answered_by(UnconfirmedOwner),
+    /// Turns a trigger on or off.
+    TriggerQueue => change(OnQueue(Operate), "queue-trigger"),
+    /// Pauses a queue.
+    PauseQueue => change(OnQueue(Operate), "queue-pause"),
+    /// Resumes a queue.
+    ResumeQueue => change(OnQueue(Operate), "queue-resume"),
+    /// Reads where a queue lives.
+    ShowHome => read(SeesQueue),
+    /// Moves a queue to another home.
+    MoveQueue => change(Everywhere(Define), "queue-move"),
+    /// Puts a schedule's message now. Its definer chose the message, so `put` is not needed.
+    RunSchedule => change(OnQueue(Operate), "schedule-run"),
+    /// Reads a queue in order to edit its definition.
+    PrepareDefinition => read(OnQueue(Define)),
+    /// Computes what a set of definitions would change.
+    LookAtDefinitions => traffic(Somewhere(Define), Effect::Change),
+    /// Applies a set of definitions. Each one needs its own rights.
+    ApplyDefinitions => change(Somewhere(Define), "definitions-apply"),
+    /// Lists process definitions.
+    ListProcesses => read(Everywhere(Observe)),
+    /// Reads one process definition.
+    ShowProcess => read(Everywhere(Observe)),
+    /// Creates or alters a process definition.
+    DefineProcess => change(Everywhere(Bind), "process-define"),
+    /// Alters a process definition.
+    AlterProcess => change(Everywhere(Bind), "process-alter"),
+    /// Deletes a process definition.
+    DeleteProcess => change(Everywhere(Bind), "process-delete"),
+    /// Pauses a process.
+    PauseProcess => change(Everywhere(Operate), "process-pause"),
+    /// Resumes a process.
+    ResumeProcess => change(Everywhere(Operate), "process-resume"),
+    /// Lists plugins.
+    ListPlugins => read(Everywhere(Observe)),
+    /// Reads one plugin.
+    ShowPlugin => read(Everywhere(Observe)),
+    /// Waits until new plugin files serve or are refused.
+    AwaitPlugins => read(Everywhere(Observe)).admit(Waiting),
+    /// Serves a plugin's previous version.
+    RollBackPlugin => change(Everywhere(Operate), "plugin-rollback"),
+    /// Completes a rollout.
+    PromotePlugin => change(Everywhere(Operate), "plugin-promote"),
+    /// Lists tasks.
+    ListTasks => read(Identity),
+    /// Reads one task.
+    ShowTask => read(Identity),
+    /// Reads a failed unit of work. Also needs `browse` on the task's queue.
+    ShowCase => read(Identity),
+    /// Reads a recording. It is audited because it takes state off the host.
+    ShowRecording => read(Everywhere(Browse)).audited("task-recording"),
+    /// Accepts a batch from another manager's channel.
+    ReceiveBatch => traffic(Somewhere(Transfer), Effect::Change),
+    /// Lists channels and senders.
+    ListChannels => read(Everywhere(Observe)),
+    /// Reads one channel.
+    ShowChannel => read(Everywhere(Observe)),
+    /// Creates or alters a channel, which can send any secret of the host to any URL.
+    DefineChannel => change(Everywhere(Admin), "channel-define"),
+    /// Alters a channel.
+    AlterChannel => change(Everywhere(Admin), "channel-alter"),
+    /// Deletes a channel.
+    DeleteChannel => change(Everywhere(Admin), "channel-delete"),
+    /// Stops a channel.
+    StopChannel => change(Everywhere(Operate), "channel-stop"),
+    /// Starts a channel.
+    StartChannel => change(Everywhere(Operate), "channel-start"),
+    /// Resets a channel's sequence numbers.
+    ResetChannel => change(Everywhere(Operate), "channel-reset"),
+    /// Tests a channel.
+    PingChannel => change(Everywhere(Operate), "channel-ping"),
+    /// Unbinds a sender's name from its token.
+    ReleaseSender => change(Everywhere(Admin), "sender-release"),
+    /// Lists targets.
+    ListTargets => read(Everywhere(Observe)),
+    /// Lets the next message probe an open circuit.
+    ProbeTarget => change(Everywhere(Operate), "target-probe"),
+    /// Closes a circuit.
+    CloseTarget => change(Everywhere(Operate), "target-close"),
+    /// Lists the machines that run tasks.
+    ListWorkers => read(Everywhere(Observe)),
+    /// Takes a machine out of service.
+    DrainMachine => change(Everywhere(Operate), "machine-drain"),
+    /// Returns a machine to service.
+    UndoDrain => change(Everywhere(Operate), "machine-undrain"),
+    /// Takes a worker's results and gives it work. Joins and secrets are audited.
+    Exchange => traffic(Somewhere(Work), Effect::Change).admit(Worker),
+    /// Reads a piece of a plugin's file.
+    ReadComponent => read(Somewhere(Work)).admit(Worker),
+    /// Reads the signatures of a plugin's file.
+    ReadSignatures => read(Somewhere(Work)).admit(Worker),
+    /// Pauses the host.
+    PauseHost => change(Everywhere(Operate), "host-pause"),
+    /// Resumes the host.
+    ResumeHost => change(Everywhere(Operate), "host-resume"),
+    /// Makes another host the owner of a shared store.
+    HandOver => traffic(Everywhere(Operate), Effect::Handover).audited("host-handover"),
+    /// Reads the host's status.
+    ShowStatus => read(Everywhere(Observe)).answered_by(UnconfirmedOwner),
+    /// Lists raised alarms.
+    ShowAlarms => read(Everywhere(Observe)).answered_by(UnconfirmedOwner),
+    /// Runs one health check.
+    HealthCheck => read(Everywhere(Observe)).answered_by(UnconfirmedOwner),
+    /// Reads the resource ledger.
+    ShowLedger => read(Everywhere(Observe)),
+    /// Lists the hosts of the store.
+    ListHosts => read(Everywhere(Observe)).answered_by(AnyHost),
+    /// Examines the host's machine.
+    AskDoctor => read(Everywhere(Observe)).answered_by(AnyHost),
+    /// Reads the host's metrics.
+    Metrics => read(Everywhere(Observe)).answered_by(AnyHost),
+    /// Reads the metrics of single queues.
+    MetricsDetailed => read(Everywhere(Observe)),
+    /// Streams events.
+    WatchEvents => read(Identity).admit(Waiting),
+    /// Reads the audit log.
+    ReadAudit => read(Everywhere(Admin)),
+    /// Begins a backup, which contains every body, all state and the tokens of leases.
+    BeginBackup => change(Everywhere(Admin), "backup-begin"),
+    /// Lists open backups.
+    ListBackups => read(Everywhere(Admin)),
+    /// Reads a piece of a backup.
+    ReadBackup => read(Everywhere(Admin)),
+    /// Ends a backup.
+    EndBackup => change(Everywhere(Admin), "backup-end"),
+    /// Lists tokens, without their secrets.
+    ListTokens => read(Everywhere(Admin)),
+    /// Checks whether a token may be defined.
+    CheckToken => traffic(Everywhere(Admin), Effect::Change),
+    /// Creates or alters a token.
+    DefineToken => change(Everywhere(Admin), "token-define"),
+    /// Revokes a token.
+    RevokeToken => change(Everywhere(Admin), "token-revoke"),
+    /// Shows how to log in.
+    PrepareLogin => read(Nothing).admit(Unfinished),
+    /// Begins a console session.
+    Login => traffic(Nothing, Effect::Change).admit(Unfinished),
+    /// Ends a console session.
+    Logout => traffic(Identity, Effect::Change),
+    /// Names the caller.
+    ShowSession => read(Identity),
+    /// Reports that the process answers.
+    Livez => PROBE,
+    /// Reports whether the host takes work.
+    Readyz => PROBE,
+    /// Reports that the host has started.
+    Startupz => PROBE,
+    /// Reads the description of the API.
+    ReadDocument => read(Nothing),
+    /// Reads a static file of the console.
+    ReadAsset => read(Nothing).answered_by(UnconfirmedOwner),
+    /// A read that the front end does not know.
+    UnknownRead => read(Everywhere(Admin)),
+    /// Any other request that the front end does not know.
+    UnknownChange => traffic(Everywhere(Admin), Effect::Change),
+}
+
+impl Operation {
+    const fn rule(self) -> &'static Rule {
+        &RULES[self as usize]
+    }
+
+    /// Returns the right that the operation needs.
+    pub const fn need(self) -> Need {
+        self.rule().need
+    }
+
+    /// Returns what the operation does.
+    pub const fn effect(self) -> Effect {
+        self.rule().effect
+    }
+
+    /// Returns the operation's name in the audit log, if every call is recorded.
+    pub const fn action(self) -> Option<&'static str> {
+        self.rule().action
+    }
+
+    /// Returns the limit that the operation counts against.
+    pub const fn admission(self) -> Admission {
+        self.rule().admission
+    }
+
+    /// Returns which host of a shared store answers the operation.
+    pub const fn answered_by(self) -> AnsweredBy {
+        self.rule().answered_by
+    }
+
+    pub(crate) const fn at_home(self) -> AtHome {
+        self.rule().at_home
+    }
+
+    /// Returns whether the operation may wait: for its input, the disk, messages or events.
+    pub fn may_last(self) -> bool {
+        match self.admission() {
+            Waiting => true,
+            Unfinished => false,
+            Ordinary | Probe | Worker => self.effect() != Effect::Read,
+        }
+    }
+
+    /// Returns whether an identity may perform the operation on at least one object.
+    pub fn is_open_to(self, identity: &oncue_access::identity::Identity) -> bool {
+        self.need().check(identity, Scope::Unnamed).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Operation::*;
+    use super::{Effect, Operation};
+
+    #[test]
+    fn what_changes_something_is_audited_but_for_traffic() {
+        // Dry runs, traffic between machines, and operations that write entries of their own.
+        let exceptions = [
+            LookAtDefinitions,
+            CheckToken,
+            ReceiveBatch,
+            Exchange,
+            Login,
+            Logout,
+            UnknownChange,
+        ];
+        for operation in Operation::ALL {
+            let is_audited = match operation.effect() {
+                Effect::Read => *operation == ShowRecording,
+                Effect::Put | Effect::Get | Effect::Settle => false,
+                Effect::Bulk | Effect::Handover | Effect::Change => !exceptions.contains(operation),
+            };
+            assert_eq!(operation.action().is_some(), is_audited, "{operation:?}");
+        }
+    }
+}

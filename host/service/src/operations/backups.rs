@@ -1,0 +1,40 @@
+//! Backups of the store.
+
+use bytes::Bytes;
+use oncue_core::time::Millis;
+use oncue_manager::Handle;
+use oncue_store::backup::Summary;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Backups, backups, "backups");
+
+impl Backups<'_> {
+    /// Returns the open backups, each with the time since it was last read.
+    pub async fn list(self) -> Result<Vec<(Summary, Millis)>> {
+        let work = async { Ok(self.handle().backups()) };
+        self.perform(ListBackups, OnHost, work).await
+    }
+
+    /// Begins a backup of everything that is durable now.
+    pub async fn begin(self) -> Result<Summary> {
+        let work = self.blocking(Handle::begin_backup);
+        self.perform(BeginBackup, OnHost, work).await
+    }
+
+    /// Returns the piece of a backup's file that starts at `offset`.
+    pub async fn read(self, id: String, offset: u64) -> Result<Bytes> {
+        let work = self.blocking(move |handle| handle.read_backup(&id, offset));
+        self.perform(ReadBackup, OnHost, work).await
+    }
+
+    /// Ends a backup.
+    pub async fn end(self, id: &str) -> Result<()> {
+        let owned = id.to_owned();
+        let work = self.blocking(move |handle| handle.end_backup(&owned));
+        self.perform(EndBackup, OnObject(id), work).await
+    }
+}

@@ -1,0 +1,124 @@
+//! Channels to other queue managers, and the batches that theirs deliver.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_access::audit::Entry;
+use oncue_access::identity::Right;
+use oncue_api_types::ResetView;
+use oncue_core::definition::ChannelPatch;
+use oncue_core::names::ManagerName;
+use oncue_manager::Handle;
+use oncue_manager::contract::channel::{
+    ChannelView, ChannelsView, PingView, ResetChoice, SenderRights, SenderView,
+};
+use oncue_manager::contract::status::VisibleQueues;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(Channels, channels, "channels");
+
+impl Channels<'_> {
+    /// Returns the channels, and the managers that send to this one.
+    pub async fn list(self) -> Result<ChannelsView> {
+        let work = self.blocking(Handle::channels);
+        self.perform(ListChannels, OnHost, work).await
+    }
+
+    /// Returns one channel.
+    pub async fn show(self, name: ManagerName) -> Result<ChannelView> {
+        let work = self.blocking(move |handle| handle.channel(&name));
+        self.perform(ShowChannel, OnHost, work).await
+    }
+
+    /// Creates a channel or patches an existing one. Also returns whether it was created.
+    pub async fn define(
+        self,
+        name: &ManagerName,
+        patch: ChannelPatch,
+    ) -> Result<(ChannelView, bool)> {
+        let work = self.handle().define_channel(name.clone(), patch);
+        self.perform(DefineChannel, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Patches an existing channel.
+    pub async fn alter(self, name: &ManagerName, patch: ChannelPatch) -> Result<ChannelView> {
+        let work = self.handle().alter_channel(name.clone(), patch);
+        self.perform(AlterChannel, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Deletes a channel and its transmission queue.
+    pub async fn delete(self, name: &ManagerName) -> Result<()> {
+        let work = self.handle().delete_channel(name.clone());
+        self.perform(DeleteChannel, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Stops a channel.
+    pub async fn stop(self, name: &ManagerName) -> Result<ChannelView> {
+        let work = self.handle().stop_channel(name.clone());
+        let view = self
+            .perform(StopChannel, OnObject(name.as_str()), work)
+            .await?;
+        Ok(sight::channel(self.identity(), view))
+    }
+
+    /// Starts a channel.
+    pub async fn start(self, name: &ManagerName) -> Result<ChannelView> {
+        let work = self.handle().start_channel(name.clone());
+        let view = self
+            .perform(StartChannel, OnObject(name.as_str()), work)
+            .await?;
+        Ok(sight::channel(self.identity(), view))
+    }
+
+    /// Makes a stopped channel continue from the receiver's sequence number.
+    pub async fn reset(self, name: &ManagerName, choice: ResetChoice) -> Result<ResetView> {
+        let work = self.handle().reset_channel(name.clone(), choice);
+        let count = |view: &ResetView, entry: &mut Entry| {
+            entry.messages = matches!(choice, ResetChoice::SetAside).then_some(view.set_aside);
+        };
+        let subject = OnObject(name.as_str());
+        let mut view = self
+            .perform_with(ResetChannel, subject, work, count)
+            .await?;
+        view.channel = sight::channel(self.identity(), view.channel);
+        Ok(view)
+    }
+
+    /// Tests a channel without sending a message.
+    pub async fn ping(self, name: &ManagerName) -> Result<PingView> {
+        let work = self.unless_stopping(self.handle().ping_channel(name.clone()));
+        self.perform(PingChannel, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Unbinds a sending manager's name from its token.
+    pub async fn release_sender(self, name: &ManagerName) -> Result<SenderView> {
+        let work = self.handle().release_sender(name);
+        self.perform(ReleaseSender, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Accepts an encoded batch from another manager's channel, and returns the encoded answer.
+    pub async fn receive(self, batch: Bytes) -> Result<Bytes> {
+        let sender = Arc::clone(&self.principal.identity);
+        let of_clients = [Right::Put, Right::Get, Right::Browse];
+        let rights = SenderRights {
+            identity: self.putter(),
+            manager: sender.grants.sends_as.clone(),
+            forwards: VisibleQueues::by(move |queue| {
+                of_clients.iter().all(|right| sender.may_on(*right, queue))
+            }),
+            queues: self.queues_with(Right::Transfer),
+        };
+        let work = self.handle().receive_batch(rights, batch);
+        self.perform(ReceiveBatch, OnHost, work).await
+    }
+}

@@ -1,0 +1,128 @@
+//! Counts, reads, redrives, discards and imports dead letters.
+
+use oncue_access::audit::Entry;
+use oncue_access::identity::Right;
+use oncue_core::names::QueueName;
+use oncue_manager::Handle;
+use oncue_manager::api::{DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page};
+use oncue_manager::contract::status::DeadLettersView;
+use tokio::sync::watch;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(DeadLetters, dead_letters, "dead letters");
+
+/// Reads the dead letters on one queue that the caller may browse. Its methods block.
+#[derive(Clone)]
+pub struct DeadLetterReader {
+    handle: Handle,
+    queue: QueueName,
+}
+
+impl DeadLetterReader {
+    /// Groups the dead letters by origin, reason and cause.
+    pub fn by_cause(&self) -> Result<DeadLettersView> {
+        self.handle.dead_letters_by_cause(&self.queue)
+    }
+
+    /// Reads up to `max` messages after `cursor`.
+    pub fn page(&self, cursor: Option<String>, max: usize) -> Result<Page> {
+        self.handle.browse(&self.queue, cursor, max, false)
+    }
+}
+
+fn count(done: &DeadLettersDone, entry: &mut Entry) {
+    entry.messages = Some(done.done);
+}
+
+impl DeadLetters<'_> {
+    /// Returns a queue's dead letters in groups, and the names of all backout queues.
+    pub async fn summary(self, queue: QueueName) -> Result<DeadLettersView> {
+        let work = self.blocking(move |handle| handle.dead_letters(&queue));
+        let mut view = self.perform(ShowDeadLetters, OnHost, work).await?;
+        sight::dead_letters(self.identity(), &mut view);
+        view.backout_queues = self.handle().backout_queues();
+        Ok(view)
+    }
+
+    /// Returns a reader for the dead letters on a queue.
+    pub async fn reader(self, queue: &QueueName) -> Result<DeadLetterReader> {
+        let work = async {
+            // A grant of all queues does not reach the manager's own.
+            self.require(Right::Browse, queue)?;
+            self.handle().queue(queue.clone()).await?;
+            Ok(DeadLetterReader {
+                handle: self.handle().clone(),
+                queue: queue.clone(),
+            })
+        };
+        self.perform(BrowseDeadLetters, OnHost, work).await
+    }
+
+    /// Moves dead letters back to the queues they came from. It first waits for new plugin files, and
+    /// moves nothing if `client` closes during that wait.
+    pub async fn redrive(
+        self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+        client: Option<watch::Receiver<()>>,
+    ) -> Result<DeadLettersDone> {
+        let work = async {
+            self.check_filter(queue, filter)?;
+            self.handle()
+                .awaited_by(client)
+                .redrive(queue, filter)
+                .await
+        };
+        self.perform_with(RedriveMessages, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Removes dead letters for good.
+    pub async fn discard(
+        self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<DeadLettersDone> {
+        let work = async {
+            self.check_filter(queue, filter)?;
+            self.handle().discard(queue, filter).await
+        };
+        self.perform_with(DiscardMessages, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Puts exported dead letters on a queue, in one unit of work.
+    pub async fn import(
+        self,
+        queue: &QueueName,
+        letters: Vec<ExportedLetter>,
+        label: &str,
+    ) -> Result<Imported> {
+        let work = async {
+            self.require(Right::Put, queue)?;
+            for letter in &letters {
+                self.require(Right::Put, &letter.record.queue)?;
+            }
+            let browsable = self.queues_with(Right::Browse);
+            self.handle()
+                .import(queue, letters, label, self.putter(), &browsable)
+                .await
+        };
+        let count = |done: &Imported, entry: &mut Entry| entry.messages = Some(done.imported);
+        self.perform_with(ImportMessages, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Requires `browse` for a filter on the handler's error text, which the counts would reveal.
+    fn check_filter(self, queue: &QueueName, filter: &DeadLetterFilter) -> Result<()> {
+        if filter.detail.is_some() || filter.cause.is_some() {
+            return self.require(Right::Browse, queue);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! Changes the definitions of queues, one at a time or as a set.
+
+use std::collections::BTreeSet;
+
+use oncue_access::audit::Entry;
+use oncue_access::identity::Right;
+use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
+use oncue_manager::contract::status::QueueView;
+
+use super::facet::facet;
+use crate::error::{Result, internal};
+use crate::journal::Record;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Definitions, definitions, "definitions");
+
+fn queue_name(text: &str) -> Result<QueueName> {
+    QueueName::new(text).map_err(|error| ApiError::verbatim(error.code(), error.to_string()))
+}
+
+impl Definitions<'_> {
+    /// Returns a queue whose definition the caller may change.
+    pub async fn prepare(self, queue: &QueueName) -> Result<QueueView> {
+        let work = self.handle().queue(queue.clone());
+        self.perform(PrepareDefinition, OnQueue(queue), work).await
+    }
+
+    /// Creates a queue or patches an existing one. Also returns whether it was created.
+    pub async fn define_queue(
+        self,
+        queue: &QueueName,
+        patch: QueuePatch,
+    ) -> Result<(QueueView, bool)> {
+        let work = async {
+            self.check_patch(queue, &patch)?;
+            self.handle().define_queue(queue.clone(), patch).await
+        };
+        self.perform(DefineQueue, OnQueue(queue), work).await
+    }
+
+    /// Patches an existing queue.
+    pub async fn alter_queue(self, queue: &QueueName, patch: QueuePatch) -> Result<QueueView> {
+        let work = async {
+            self.check_patch(queue, &patch)?;
+            self.handle().alter_queue(queue.clone(), patch).await
+        };
+        self.perform(AlterQueue, OnQueue(queue), work).await
+    }
+
+    /// Replaces all of the operator's values for a queue, if that makes exactly the `agreed` changes.
+    pub async fn replace_queue(
+        self,
+        queue: &QueueName,
+        values: QueuePatch,
+        agreed: Vec<DefinitionChange>,
+    ) -> Result<Vec<DefinitionChange>> {
+        let work = async {
+            self.check_changes(&agreed)?;
+            let set = DefinitionSet {
+                queues: vec![(queue.clone(), values)],
+                ..DefinitionSet::default()
+            };
+            self.handle().apply_definitions(set, agreed).await
+        };
+        self.perform(DefineQueue, OnQueue(queue), work).await
+    }
+
+    /// Deletes a queue, and returns how many messages it held.
+    pub async fn delete_queue(self, queue: &QueueName, force: bool) -> Result<u64> {
+        let work = async {
+            // Deleting resets every attribute, and these two affect more than this queue.
+            if let Ok(view) = self.handle().queue(queue.clone()).await
+                && (view.attributes.target.is_set() || view.attributes.home.is_some())
+            {
+                self.require_everywhere(Right::Define)?;
+            }
+            self.handle().delete_queue(queue.clone(), force).await
+        };
+        let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
+        self.perform_with(DeleteQueue, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Returns what a set of definitions would change, if the caller may make those changes.
+    pub async fn preview(self, set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+        let work = async {
+            for (queue, _) in &set.queues {
+                self.require(Right::Define, queue)?;
+            }
+            if !set.processes.is_empty() {
+                self.require_everywhere(Right::Bind)?;
+            }
+            if !set.channels.is_empty() {
+                self.require_everywhere(Right::Admin)?;
+            }
+            let changes = self.handle().look_at_definitions(set).await?;
+            self.check_changes(&changes)?;
+            Ok(changes)
+        };
+        self.perform(LookAtDefinitions, OnHost, work).await
+    }
+
+    /// Applies a set of definitions atomically. Each changed definition gets an audit entry.
+    pub async fn apply(self, set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+        let work = async {
+            // The manager makes only the changes that were checked, so nothing slips in between.
+            let agreed = self.preview(set.clone()).await?;
+            self.handle().apply_definitions(set, agreed).await
+        };
+        let changes = self.perform(ApplyDefinitions, OnHost, work).await?;
+        let changed = changes
+            .iter()
+            .map(|it| (it.what.as_str(), it.name.as_str()));
+        for (what, name) in BTreeSet::from_iter(changed) {
+            let record = Record::new(&format!("{what}-define"), name, None);
+            record.write(&self.service, Some(&self.identity().name), None);
+        }
+        Ok(changes)
+    }
+
+    fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {
+        let Raw::Table(attributes) = patch.to_raw() else {
+            return Err(internal());
+        };
+        attributes
+            .iter()
+            .try_for_each(|(name, value)| self.check_attribute(queue, name, value))
+    }
+
+    fn check_changes(self, changes: &[DefinitionChange]) -> Result<()> {
+        for change in changes.iter().filter(|it| it.what == Defined::Queue) {
+            if let Some(attribute) = change.attribute {
+                let value = change.to.as_ref().unwrap_or(&Raw::Null);
+                self.check_attribute(&queue_name(&change.name)?, attribute, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Requires the right that setting a queue's attribute needs beyond `define`. Null resets it.
+    fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
+        match (attribute, value) {
+            ("process", _) => self.require(Right::Bind, queue),
+            // Requests go there under the token of a channel.
+            ("home", _) => self.require_everywhere(Right::Define),
+            // A target's limits and failures reach every queue that names it.
+            _ if attribute.split('.').next() == Some("target") => {
+                self.require_everywhere(Right::Define)
+            }
+            (_, Raw::Null) => Ok(()),
+            (_, Raw::Text(text)) if text.is_empty() => Ok(()),
+            ("backout-queue", Raw::Text(other)) => match queue_name(other)? {
+                other if self.identity().may_on(Right::Define, &other) => Ok(()),
+                other => self.require(Right::Put, &other),
+            },
+            ("receives-alarms", Raw::Text(text)) if text == "on" => {
+                self.require_everywhere(Right::Observe)
+            }
+            ("schedule", _) => self.require(Right::Put, queue),
+            _ => Ok(()),
+        }
+    }
+}

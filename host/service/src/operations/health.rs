@@ -1,0 +1,142 @@
+//! Health checks and the readiness probe.
+
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_core::quantity::format_bytes;
+use oncue_manager::contract::status::store_word;
+use oncue_manager::{ApiError, Handle};
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Health, health, "the host's health");
+
+/// How long the loop may take to answer a check.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// One thing that is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    /// There is room for puts.
+    Disk,
+    /// The store writes.
+    Store,
+    /// The listener answers.
+    Listeners,
+    /// The loop answers, and nobody has paused it.
+    Triggers,
+    /// The dead-letter queue takes messages, and none is parked.
+    Dlq,
+}
+
+impl Check {
+    /// All of them with their names.
+    pub const ALL: [(Self, &str); 5] = [
+        (Self::Disk, "disk"),
+        (Self::Store, "store"),
+        (Self::Listeners, "listeners"),
+        (Self::Triggers, "triggers"),
+        (Self::Dlq, "dlq"),
+    ];
+
+    /// What is wrong, if anything is.
+    async fn fault(self, handle: &Handle) -> Result<Option<String>> {
+        let store = handle.store_status();
+        Ok(match self {
+            Self::Listeners => None,
+            Self::Disk => (store_word(store.stopped) == "full").then(|| {
+                let free = store.disk_free.map(format_bytes);
+                let free = free.unwrap_or_else(|| "too little".to_owned());
+                format!("the disk has {free} left, and puts are refused; make room")
+            }),
+            Self::Store => store.stopped.map(|why| {
+                let word = store_word(Some(why));
+                format!("the store does not write ({word}); see the log")
+            }),
+            Self::Triggers => triggers(handle).await,
+            Self::Dlq => dead_letters(handle).await?,
+        })
+    }
+}
+
+async fn triggers(handle: &Handle) -> Option<String> {
+    match tokio::time::timeout(ANSWER_TIME, handle.status()).await {
+        Err(_late) => Some("the queue manager does not answer; see the log".to_owned()),
+        Ok(Err(error)) => Some(error.message),
+        Ok(Ok(status)) if status.paused => {
+            Some("an operator has paused the host; resume it".to_owned())
+        }
+        Ok(Ok(_)) => None,
+    }
+}
+
+async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
+    let parked = handle.metrics().await?.state.counts.parked;
+    if parked > 0 {
+        return Ok(Some(format!(
+            "{} parked, because nothing could take them; make room in their backout queue or in \
+             the dead-letter queue",
+            if parked == 1 {
+                "1 message is".to_owned()
+            } else {
+                format!("{parked} messages are")
+            }
+        )));
+    }
+    let name = QueueName::dead_letter();
+    let queue = handle.queue(name.clone()).await?;
+    let max = queue.attributes.max_depth;
+    Ok(if !queue.attributes.put {
+        Some(format!("put is disabled for queue \"{name}\"; enable it"))
+    } else if queue.depth >= max {
+        let depth = queue.depth;
+        Some(format!(
+            "queue \"{name}\" is full (depth {depth} of {max}); redrive or remove messages"
+        ))
+    } else {
+        None
+    })
+}
+
+impl Health<'_> {
+    /// Runs one check, and fails with `unhealthy` if something is wrong.
+    pub async fn check(self, check: Check) -> Result<()> {
+        let work = check.fault(self.handle());
+        match self.perform(HealthCheck, OnHost, work).await? {
+            None => Ok(()),
+            Some(fault) => Err(ApiError::new(Code::Unhealthy, fault)),
+        }
+    }
+
+    /// Fails unless the host takes work.
+    pub fn ready(self) -> Result<()> {
+        self.handle().is_ready().map_err(|why| {
+            let code = match store_word(self.handle().store_status().stopped) {
+                "ok" => Code::Draining,
+                "full" => Code::StoreFull,
+                _ => Code::StoreStopped,
+            };
+            ApiError::new(code, why)
+        })?;
+        match self.config().access.why_closed() {
+            Some(why) => Err(ApiError::new(Code::Unhealthy, why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the details of the readiness probe, as names and values.
+    pub async fn readiness(self) -> Result<[(&'static str, String); 3]> {
+        // Asking the manager shows that its loop answers.
+        let status = self.handle().status().await?;
+        let free = self.handle().store_status().disk_free.map(format_bytes);
+        Ok([
+            ("manager", status.phase.to_owned()),
+            ("store", status.store.to_owned()),
+            ("disk-free", free.unwrap_or_else(|| "no disk".to_owned())),
+        ])
+    }
+}

@@ -1,0 +1,221 @@
+//! The host as a whole: status, metrics, events, targets and the audit log.
+
+use std::sync::Arc;
+
+use oncue_access::audit::{self, AuditEntries, AuditQuery};
+use oncue_access::identity::{Identity, Right};
+use oncue_api_types::{AlarmsView, TargetsView};
+use oncue_core::names::{QueueName, TargetName};
+use oncue_manager::contract::channel::ChannelsView;
+use oncue_manager::contract::cluster::Member;
+use oncue_manager::contract::hosts::HostsView;
+use oncue_manager::contract::numbers::{QueuesView, QueuesWanted};
+use oncue_manager::contract::status::{HostEvent, LedgerView, StatusView};
+use oncue_manager::contract::target::{CircuitAction, TargetView};
+use oncue_manager::observe::alarm_counts::AlarmCount;
+use oncue_manager::observe::snapshot::MetricsView;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+
+use super::facet::facet;
+use crate::blocking::off_the_loop;
+use crate::doctor::Finding;
+use crate::error::{Result, internal};
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::session::Waiter;
+use crate::{doctor, hosts};
+
+facet!(Host, host, "the host");
+
+/// The host's events, without those that the caller may not see.
+pub struct Events {
+    receiver: Receiver<HostEvent>,
+    identity: Arc<Identity>,
+}
+
+impl Events {
+    /// Waits for the next event.
+    pub async fn next(&mut self) -> Result<HostEvent, RecvError> {
+        loop {
+            let event = self.receiver.recv().await?;
+            if is_for(&self.identity, &event) {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// Discards the pending events, and returns whether there were any.
+    pub fn skip_pending(&mut self) -> bool {
+        let mut any = false;
+        loop {
+            match self.receiver.try_recv() {
+                Ok(event) => any |= is_for(&self.identity, &event),
+                Err(TryRecvError::Lagged(_)) => any = true,
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return any,
+            }
+        }
+    }
+}
+
+/// Whether an identity may know of an event.
+fn is_for(identity: &Identity, event: &HostEvent) -> bool {
+    if identity.may(Right::Observe) {
+        return true;
+    }
+    match event {
+        HostEvent::TaskStarted { queue, .. }
+        | HostEvent::TaskEnded { queue, .. }
+        | HostEvent::Held { queue, .. }
+        | HostEvent::Parked { queue, .. } => identity.sees(queue),
+        HostEvent::Defined { what, name, .. } => {
+            *what == "queue" && QueueName::new(name).is_ok_and(|queue| identity.sees(&queue))
+        }
+        HostEvent::Alarm { queue, .. } => queue.as_ref().is_some_and(|queue| identity.sees(queue)),
+        HostEvent::Plugin { .. } | HostEvent::Store { .. } => false,
+    }
+}
+
+impl Host<'_> {
+    /// Returns the host's status.
+    pub async fn status(self) -> Result<StatusView> {
+        let work = async {
+            self.recount(None).await;
+            self.handle().status().await
+        };
+        self.perform(ShowStatus, OnHost, work).await
+    }
+
+    /// Pauses or resumes the starting of tasks.
+    pub async fn pause(self, paused: bool) -> Result<StatusView> {
+        let operation = if paused { PauseHost } else { ResumeHost };
+        let work = async {
+            self.handle().pause_host(paused).await?;
+            self.handle().status().await
+        };
+        self.perform(operation, OnHost, work).await
+    }
+
+    /// Returns the resource ledger.
+    pub async fn ledger(self) -> Result<LedgerView> {
+        let work = self.handle().ledger();
+        self.perform(ShowLedger, OnHost, work).await
+    }
+
+    /// Returns the raised alarms.
+    pub async fn alarms(self) -> Result<AlarmsView> {
+        let work = self.handle().alarms();
+        self.perform(ShowAlarms, OnHost, work).await
+    }
+
+    /// Returns the targets with their limits and circuits.
+    pub async fn targets(self) -> Result<TargetsView> {
+        let work = self.handle().targets();
+        self.perform(ListTargets, OnHost, work).await
+    }
+
+    /// Examines the host's machine.
+    pub async fn diagnose(self) -> Result<Vec<Finding>> {
+        let work = doctor::diagnose(self.config().doctor.as_ref());
+        self.perform(AskDoctor, OnHost, work).await
+    }
+
+    /// Probes or closes a target's circuit.
+    pub async fn circuit(self, name: &TargetName, action: CircuitAction) -> Result<TargetView> {
+        let operation = match action {
+            CircuitAction::Probe => ProbeTarget,
+            CircuitAction::Close => CloseTarget,
+        };
+        let work = self.handle().circuit(name.clone(), action);
+        let mut view = self
+            .perform(operation, OnObject(name.as_str()), work)
+            .await?;
+        view.queues.retain(|queue| self.identity().sees(queue));
+        Ok(view)
+    }
+
+    /// Returns the hosts of the store. With `refresh`, it reads the database first.
+    pub async fn hosts(self, refresh: bool) -> Result<HostsView> {
+        self.authorize(ListHosts, OnHost)?;
+        Ok(match self.handle().member() {
+            Some(member) if refresh => hosts::view(member).await,
+            _ => self.handle().hosts(),
+        })
+    }
+
+    /// Authorises and audits a handover. `work` returns the names of the old and the new owner.
+    pub async fn hand_over(
+        self,
+        work: impl Future<Output = Result<(String, String)>>,
+    ) -> Result<(String, String)> {
+        self.perform_with(HandOver, OnHost, work, |(_, to), entry| {
+            entry.object.clone_from(to);
+        })
+        .await
+    }
+
+    /// Reads the host's metrics. `encode` runs on a thread that may block.
+    pub async fn metrics<T: Send + 'static>(
+        self,
+        encode: impl FnOnce(MetricsView, Option<ChannelsView>, Vec<AlarmCount>, Option<&Member>) -> T
+        + Send
+        + 'static,
+    ) -> Result<T> {
+        self.authorize(Metrics, OnHost)?;
+        let mut view = self.handle().metrics().await?;
+        self.blocking(move |handle| {
+            handle.oldest_ages(&mut view);
+            let member = handle.member().map(AsRef::as_ref);
+            Ok(encode(
+                view,
+                handle.channels().ok(),
+                handle.alarm_counts(),
+                member,
+            ))
+        })
+        .await
+    }
+
+    /// Reads the metrics of single queues, with the ages of their oldest messages if `ages` is set.
+    pub async fn queue_metrics(self, wanted: QueuesWanted, ages: bool) -> Result<QueuesView> {
+        self.authorize(MetricsDetailed, OnHost)?;
+        let mut view = self.handle().queue_metrics(wanted).await?;
+        self.blocking(move |handle| {
+            if ages {
+                handle.ages_of(&mut view);
+            }
+            Ok(view)
+        })
+        .await
+    }
+
+    /// Subscribes to the events that the caller may see. The stream holds the [`Waiter`].
+    pub fn events(self) -> Result<(Events, Waiter)> {
+        self.authorize(WatchEvents, OnHost)?;
+        let events = Events {
+            receiver: self.handle().events(),
+            identity: Arc::clone(&self.principal.identity),
+        };
+        Ok((events, self.waiter()?))
+    }
+
+    /// Returns how many commits the store has made, if the caller may see the host's status.
+    pub fn commits(self) -> Option<u64> {
+        ShowStatus
+            .is_open_to(self.identity())
+            .then(|| self.handle().store_status().commits)
+    }
+
+    /// Reads a page of the audit log. Returns `None` if the host keeps none.
+    pub async fn audit(self, query: AuditQuery) -> Result<Option<AuditEntries>> {
+        self.authorize(ReadAudit, OnHost)?;
+        let Some(log) = self.config().audit.clone() else {
+            return Ok(None);
+        };
+        let read = off_the_loop(move || audit::read(log.directory(), &query)).await?;
+        read.map(Some).map_err(|error| {
+            tracing::error!("the audit log cannot be read: {error}");
+            internal()
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Gets messages under leases, and settles them.
+
+use oncue_access::WaitingCaller;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::trace::TraceContext;
+use oncue_core::unit_of_work::LeaseToken;
+use oncue_manager::Handle;
+use oncue_manager::api::GetRequest;
+use oncue_manager::contract::status::Leased;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Leases, leases, "leases");
+
+/// The result of a get. Dropping it before [`Self::delivered`] releases the leases.
+pub struct Got {
+    /// The messages.
+    pub leased: Vec<Leased>,
+    /// Whether the queue has a home, so that another manager may be asked to settle the leases.
+    pub has_home: bool,
+    handle: Handle,
+}
+
+impl Got {
+    /// Keeps the leases, because the caller is being sent the messages.
+    pub fn delivered(mut self) {
+        self.leased.clear();
+    }
+}
+
+impl Drop for Got {
+    fn drop(&mut self) {
+        self.handle
+            .release_leases(self.leased.iter().map(|one| one.token).collect());
+    }
+}
+
+impl Leases<'_> {
+    /// Gets messages, waiting as long as the request says. `max_bytes` bounds their bodies together.
+    /// `caller` is the caller's position in its own trace.
+    pub async fn get(
+        self,
+        mut request: GetRequest,
+        max_bytes: u64,
+        caller: Option<TraceContext>,
+    ) -> Result<Got> {
+        self.authorize(GetMessages, OnQueue(&request.queue))?;
+        let handle = self.handle().called_from(caller);
+        let has_home = handle.has_homes() && handle.queue_with_home(&request.queue).is_some();
+        let permit = (request.wait > 0).then(|| self.limits().waiting.take_one(self.holder()));
+        let permit = permit.transpose();
+        if permit.is_err() {
+            // Only the waiting is refused: a message that is there is handed out.
+            request.wait = 0;
+        }
+        let credentials = self.waiting_caller();
+        let leased = tokio::select! {
+            // First, so that messages that are already leased are not dropped for a stop.
+            biased;
+            got = handle.get_within(request, max_bytes) => got.map_err(|it| self.redact(it))?,
+            () = self.service.stopped() => Vec::new(),
+            () = credentials.lost() => return Err(WaitingCaller::error()),
+        };
+        if leased.is_empty() {
+            permit?;
+        }
+        Ok(Got {
+            leased,
+            has_home,
+            handle,
+        })
+    }
+
+    /// Removes a leased message for good.
+    pub async fn ack(self, token: LeaseToken, caller: Option<TraceContext>) -> Result<()> {
+        let handle = self.handle().called_from(caller);
+        self.perform(AckLease, OnHost, handle.ack(token)).await
+    }
+
+    /// Gives a leased message back, which counts as a failed attempt.
+    pub async fn nack(
+        self,
+        token: LeaseToken,
+        reason: Option<String>,
+        delay: Option<Millis>,
+        caller: Option<TraceContext>,
+    ) -> Result<()> {
+        let handle = self.handle().called_from(caller);
+        let work = handle.nack(token, reason, delay);
+        self.perform(NackLease, OnHost, work).await
+    }
+
+    /// Extends a lease from now, and returns its new end.
+    pub async fn extend(self, token: LeaseToken, lease: Millis) -> Result<Timestamp> {
+        let work = self.handle().extend(token, lease);
+        self.perform(ExtendLease, OnHost, work).await
+    }
+}

@@ -1,0 +1,258 @@
+//! Puts, browses and repairs messages.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use oncue_access::audit::Entry;
+use oncue_access::identity::Right;
+use oncue_core::message::{Body, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::PutAnswer;
+use oncue_manager::Handle;
+use oncue_manager::api::{
+    Browsed, Edit, Lineage, MessageState, Repeatable, Search, SearchPage, resend_target,
+};
+use oncue_manager::contract::failures::LastFailure;
+use oncue_manager::contract::port::PutRequest;
+
+use super::facet::facet;
+use crate::error::{Result, internal};
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Messages, messages, "messages");
+
+/// Reads what belongs to a message that the caller already has. It needs no right of its own,
+/// because only an authorised operation returns a message.
+#[derive(Clone)]
+pub struct Contents(Handle);
+
+impl Contents {
+    /// Reads a whole body. It may block.
+    pub fn body(&self, body: &Body) -> Result<Bytes> {
+        self.0.body(body)
+    }
+
+    /// Reads a part of a body. It may block.
+    pub fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes> {
+        self.0.read_body(body, offset, length)
+    }
+
+    /// Returns why the last attempt on a message failed, if it waits for a retry.
+    pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
+        self.0.last_error(message, state)
+    }
+}
+
+impl Messages<'_> {
+    /// Puts one message, at its queue's home if that is another manager. `repeatable` identifies a
+    /// request that another host of a shared store may have sent before.
+    pub async fn put(
+        self,
+        mut put: PutRequest,
+        repeatable: Option<Repeatable>,
+    ) -> Result<PutAnswer> {
+        let has_key = put.options.idempotency_key.is_some();
+        let Some(home) = self.route_put(&put.queue, has_key, repeatable).await? else {
+            return self
+                .put_here(vec![put], repeatable)
+                .await?
+                .pop()
+                .ok_or_else(internal);
+        };
+        put.options.reply_to = put.options.reply_to.map(|queue| self.name_abroad(&queue));
+        let answer = self.config().home_link.put(home, put).await;
+        answer.map_err(|error| self.redact(error))
+    }
+
+    /// Commits puts to this manager's store. A front end that relays puts itself calls this after
+    /// [`route_put`](crate::Session::route_put) has found no other home.
+    pub async fn put_here(
+        self,
+        puts: Vec<PutRequest>,
+        repeatable: Option<Repeatable>,
+    ) -> Result<Vec<PutAnswer>> {
+        // Not wrapped in `perform`, which would enlarge the future of every put.
+        for put in &puts {
+            self.authorize(PutMessage, OnQueue(&put.queue))?;
+        }
+        let (handle, putter) = (self.0.handle(), self.putter());
+        let answers = match repeatable {
+            Some(request) => Box::pin(handle.put_repeatable(puts, putter, request)).await,
+            None => handle.put(puts, putter).await,
+        };
+        answers.map_err(|error| self.redact(error))
+    }
+
+    /// Puts messages atomically. Also returns, as `QUEUE@HOME`, the queues whose messages were
+    /// committed to a transmission queue because their home is another manager.
+    pub async fn put_unit(
+        self,
+        puts: Vec<PutRequest>,
+        repeatable: Option<Repeatable>,
+    ) -> Result<(Vec<PutAnswer>, Vec<String>)> {
+        self.authorize(PutUnit, OnHost)?;
+        let (handle, mut transmitted) = (self.0.handle(), Vec::new());
+        if handle.has_homes() {
+            let queues = Vec::from_iter(BTreeSet::from_iter(
+                puts.iter().map(|put| put.queue.clone()),
+            ));
+            queues
+                .iter()
+                .try_for_each(|queue| self.require(Right::Put, queue))?;
+            handle.wait_for_switch(&queues).await;
+            let at_home = |queue| Some(format!("{queue}@{}", handle.home_elsewhere(queue)?));
+            transmitted.extend(queues.iter().filter_map(at_home));
+        }
+        Ok((self.put_here(puts, repeatable).await?, transmitted))
+    }
+
+    /// Fails if a put to the queue would fail because the queue does not exist.
+    pub async fn prepare_put(self, queue: &QueueName) -> Result<()> {
+        let work = async {
+            if !queue.is_remote() {
+                self.handle().queue(queue.clone()).await?;
+            }
+            Ok(())
+        };
+        self.perform(PreparePut, OnQueue(queue), work).await
+    }
+
+    /// Reads a page of a queue's messages, with previews if `reads_bodies` is set. `encode` runs on
+    /// the reading thread, which bounds the number of pages in memory.
+    pub async fn browse<T: Send + 'static>(
+        self,
+        queue: &QueueName,
+        search: Search,
+        reads_bodies: bool,
+        encode: impl FnOnce(SearchPage) -> T + Send + 'static,
+    ) -> Result<T> {
+        let name = queue.clone();
+        let work = self.scanning(move |handle| {
+            if reads_bodies {
+                return handle.search(&name, &search).map(encode);
+            }
+            let page = handle.browse(&name, search.cursor, search.max, search.ready_only)?;
+            Ok(encode(SearchPage {
+                scanned: page.messages.len(),
+                messages: page.messages.into_iter().map(|one| (one, None)).collect(),
+                next: page.next,
+            }))
+        });
+        self.perform(BrowseMessages, OnQueue(queue), work).await
+    }
+
+    /// Searches all queues that the caller may browse. `encode` gets the page and each match's queue,
+    /// and runs on the reading thread.
+    pub async fn search<T: Send + 'static>(
+        self,
+        search: Search,
+        encode: impl FnOnce(SearchPage, Vec<QueueName>) -> T + Send + 'static,
+    ) -> Result<T> {
+        let browsable = self.queues_with(Right::Browse);
+        let work = self.scanning(move |handle| {
+            let (page, queues) = handle.search_all(&browsable, &search)?;
+            Ok(encode(page, queues))
+        });
+        self.perform(SearchMessages, OnHost, work).await
+    }
+
+    /// Finds a message on any queue that the caller may browse. Returns it with a preview of its body.
+    pub async fn find(self, id: MessageId) -> Result<(QueueName, Browsed, Option<String>)> {
+        let browsable = self.queues_with(Right::Browse);
+        let work = self.scanning(move |handle| {
+            let (queue, found) = handle.find(id, &browsable)?;
+            let preview = handle.preview(&found.message);
+            Ok((queue, found, preview))
+        });
+        self.perform(FindMessage, OnHost, work).await
+    }
+
+    /// Returns a message's lineage, as far as the caller may browse its queues.
+    pub async fn lineage(self, id: MessageId) -> Result<Lineage> {
+        let browsable = self.queues_with(Right::Browse);
+        let work = self.scanning(move |handle| handle.lineage(id, &browsable));
+        self.perform(ShowLineage, OnHost, work).await
+    }
+
+    /// Returns one message without taking it.
+    pub async fn show(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
+        let name = queue.clone();
+        let work = self.blocking(move |handle| handle.message(&name, id));
+        self.perform(ShowMessage, OnQueue(queue), work).await
+    }
+
+    /// Removes a message for good.
+    pub async fn remove(self, queue: &QueueName, id: MessageId) -> Result<()> {
+        let work = self.handle().remove(queue, id);
+        self.perform(RemoveMessage, OnMessage(queue, id), work)
+            .await
+    }
+
+    /// Makes a parked or waiting message available at once.
+    pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<()> {
+        let work = self.handle().release(queue, id);
+        self.perform(ReleaseMessage, OnMessage(queue, id), work)
+            .await
+    }
+
+    /// Ends the retry delays of a queue's messages, and returns how many there were.
+    pub async fn retry(self, queue: &QueueName) -> Result<u64> {
+        let work = self.handle().retry_now(queue);
+        let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
+        self.perform_with(RetryMessages, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Puts an edited copy of a message. Returns the copy's queue and the answer to its put.
+    pub async fn resend(
+        self,
+        queue: &QueueName,
+        id: MessageId,
+        edit: Edit,
+    ) -> Result<(QueueName, PutAnswer)> {
+        let (subject, work) = (OnMessage(queue, id), self.put_copy(queue, id, edit));
+        self.perform_with(ResendMessage, subject, work, |(to, answer), entry| {
+            entry.copy = Some(format!("{to}/{}", answer.id));
+        })
+        .await
+    }
+
+    async fn put_copy(
+        self,
+        queue: &QueueName,
+        id: MessageId,
+        edit: Edit,
+    ) -> Result<(QueueName, PutAnswer)> {
+        let remove = edit.remove;
+        if remove {
+            self.require(Right::Operate, queue)?;
+        }
+        let original = self.show(queue, id).await?.message;
+        self.require(
+            Right::Put,
+            edit.to.as_ref().unwrap_or(resend_target(queue, &original)),
+        )?;
+        // A body that is read from the store takes memory as one that is sent does.
+        let limits = self.limits();
+        let mut memory = limits.bodies.share(self.holder());
+        if edit.body.is_none() {
+            let size = original.body.len().min(limits.bounds.body_limit as u64) as usize;
+            memory.grow(size, size, limits.bounds.body_wait).await?;
+        }
+        let (name, source) = (queue.clone(), original.clone());
+        let copy = self
+            .blocking(move |it| it.copy_of(&name, &source, edit))
+            .await?;
+        let to = copy.queue.clone();
+        let answer = self
+            .handle()
+            .resend(queue, &original, copy, remove, self.putter());
+        Ok((to, answer.await?))
+    }
+
+    /// Returns a reader for the messages that other operations have returned.
+    pub fn contents(self) -> Contents {
+        Contents(self.handle().clone())
+    }
+}

@@ -1,0 +1,35 @@
+//! The typed operations, grouped by what they act on: `session.queues().pause(..)`.
+//!
+//! Each one fails with `not-permitted` unless the caller has the right that its
+//! [`Operation`](crate::Operation) needs. Its other errors are the queue manager's, redacted.
+
+mod backups;
+mod channels;
+mod dead_letters;
+mod definitions;
+mod facet;
+mod health;
+mod host;
+mod leases;
+mod messages;
+mod plugins;
+mod processes;
+mod queues;
+mod tasks;
+mod tokens;
+mod workers;
+
+pub use backups::Backups;
+pub use channels::Channels;
+pub use dead_letters::{DeadLetterReader, DeadLetters};
+pub use definitions::Definitions;
+pub use health::{Check, Health};
+pub use host::{Events, Host};
+pub use leases::{Got, Leases};
+pub use messages::{Contents, Messages};
+pub use plugins::{Plugins, versions_of};
+pub use processes::Processes;
+pub use queues::Queues;
+pub use tasks::Tasks;
+pub use tokens::Tokens;
+pub use workers::Workers;

@@ -1,0 +1,100 @@
+//! Plugins and their versions.
+
+use oncue_access::WaitingCaller;
+use oncue_api_types::IgnoredFile;
+use oncue_core::code::Code;
+use oncue_core::names::PluginName;
+use oncue_core::time::Millis;
+use oncue_manager::ApiError;
+use oncue_manager::contract::plugin::PluginView;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(Plugins, plugins, "plugins");
+
+/// Returns a fingerprint of everything that decides where a rollback leads.
+pub fn versions_of(plugin: &PluginView) -> String {
+    let serving = plugin.digest.as_deref().unwrap_or_default();
+    let next = plugin
+        .rollout
+        .as_ref()
+        .map_or("", |it| it.next.digest.as_str());
+    format!("{}-{serving}-{next}", plugin.state)
+}
+
+impl Plugins<'_> {
+    /// Returns up to `max` plugins, by name, starting after `after`. Also returns the files in the
+    /// plugins directory whose names no plugin can have.
+    pub async fn list(
+        self,
+        after: Option<PluginName>,
+        max: usize,
+    ) -> Result<(Vec<PluginView>, Vec<IgnoredFile>)> {
+        let work = async {
+            self.recount(None).await;
+            self.handle().plugins_after(after, max).await
+        };
+        let mut plugins = self.perform(ListPlugins, OnHost, work).await?;
+        for plugin in &mut plugins {
+            sight::reveal_cause(self.identity(), plugin.failures.as_mut());
+        }
+        Ok((plugins, self.handle().ignored_files()))
+    }
+
+    /// Returns one plugin.
+    pub async fn show(self, name: PluginName) -> Result<PluginView> {
+        let work = async {
+            self.recount(None).await;
+            self.handle().plugin(name).await
+        };
+        let mut view = self.perform(ShowPlugin, OnHost, work).await?;
+        sight::reveal_cause(self.identity(), view.failures.as_mut());
+        Ok(view)
+    }
+
+    /// Waits until the new files of one plugin, or of all, serve or are refused.
+    pub async fn until_loaded(self, name: Option<&PluginName>, wait: Millis) -> Result<()> {
+        let work = async {
+            // Without a permit, only the waiting is refused.
+            let _permit = match self.limits().waiting.take_one(self.holder()) {
+                Ok(permit) => permit,
+                Err(full) => return self.handle().plugins_loaded(name, 0).await.or(Err(full)),
+            };
+            let credentials = self.waiting_caller();
+            tokio::select! {
+                biased;
+                loaded = self.handle().plugins_loaded(name, wait) => loaded,
+                () = credentials.lost() => Err(WaitingCaller::error()),
+            }
+        };
+        self.perform(AwaitPlugins, OnHost, work).await
+    }
+
+    /// Serves the previous version, and returns its digest. If `expected` is given it must equal
+    /// [`versions_of`] the plugin, so that a stale view does not take back a good version.
+    pub async fn roll_back(self, name: &PluginName, expected: Option<&str>) -> Result<String> {
+        let work = async {
+            if let Some(expected) = expected
+                && versions_of(&self.handle().plugin(name.clone()).await?) != expected
+            {
+                let detail =
+                    "nothing was taken back: the versions have changed meanwhile; look again";
+                return Err(ApiError::new(Code::DefinitionsChanged, detail));
+            }
+            self.handle().rollback(name.clone()).await
+        };
+        self.perform(RollBackPlugin, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Gives all messages to the next version if its digest starts with `digest`.
+    pub async fn promote(self, name: &PluginName, digest: String) -> Result<String> {
+        let work = self.handle().promote(name.clone(), digest);
+        self.perform(PromotePlugin, OnObject(name.as_str()), work)
+            .await
+    }
+}

@@ -1,0 +1,65 @@
+//! Process definitions.
+
+use oncue_core::definition::ProcessPatch;
+use oncue_core::names::ProcessName;
+use oncue_manager::contract::status::ProcessView;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(Processes, processes, "process definitions");
+
+impl Processes<'_> {
+    /// Returns up to `max` process definitions, by name, starting after `after`.
+    pub async fn list(self, after: Option<ProcessName>, max: usize) -> Result<Vec<ProcessView>> {
+        let work = self.handle().processes_after(after, max);
+        self.perform(ListProcesses, OnHost, work).await
+    }
+
+    /// Returns one process definition.
+    pub async fn show(self, name: ProcessName) -> Result<ProcessView> {
+        let work = self.handle().process(name);
+        self.perform(ShowProcess, OnHost, work).await
+    }
+
+    /// Creates a process definition or patches an existing one. Also returns whether it is new.
+    pub async fn define(
+        self,
+        name: &ProcessName,
+        patch: ProcessPatch,
+    ) -> Result<(ProcessView, bool)> {
+        let work = self.handle().define_process(name.clone(), patch);
+        self.perform(DefineProcess, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Patches an existing process definition.
+    pub async fn alter(self, name: &ProcessName, patch: ProcessPatch) -> Result<ProcessView> {
+        let work = self.handle().alter_process(name.clone(), patch);
+        self.perform(AlterProcess, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Deletes a process definition.
+    pub async fn delete(self, name: &ProcessName) -> Result<()> {
+        let work = self.handle().delete_process(name.clone());
+        self.perform(DeleteProcess, OnObject(name.as_str()), work)
+            .await
+    }
+
+    /// Pauses or resumes a process.
+    pub async fn pause(self, name: &ProcessName, paused: bool) -> Result<ProcessView> {
+        let operation = if paused { PauseProcess } else { ResumeProcess };
+        let work = async {
+            self.handle().pause_process(name.clone(), paused).await?;
+            self.handle().process(name.clone()).await
+        };
+        let view = self
+            .perform(operation, OnObject(name.as_str()), work)
+            .await?;
+        Ok(sight::process(self.identity(), view))
+    }
+}

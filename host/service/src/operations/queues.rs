@@ -1,0 +1,141 @@
+//! Lists, explains and operates queues.
+
+use oncue_access::audit::Entry;
+use oncue_api_types::HomeView;
+use oncue_core::message::MessageId;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_manager::api::QueueFlow;
+use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::status::{
+    Explanation, QueueFilter, QueuePage, QueueView, VisibleQueues,
+};
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::homes::Home;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(Queues, queues, "queues");
+
+impl Queues<'_> {
+    /// Returns a page of the queues that the caller may see. The filter's `seen` is ignored.
+    pub async fn list(self, mut filter: QueueFilter) -> Result<QueuePage> {
+        filter.seen = self.visible();
+        let work = async {
+            self.recount(None).await;
+            self.handle().queue_page(filter).await
+        };
+        let mut page = self.perform(ListQueues, OnHost, work).await?;
+        for queue in &mut page.queues {
+            sight::reveal_cause(self.identity(), queue.failures.as_mut());
+        }
+        Ok(page)
+    }
+
+    /// Returns the counters of all queues that the caller may see.
+    pub fn flows(self) -> Vec<QueueFlow> {
+        let mut flows = self.handle().flows();
+        flows.retain(|flow| self.identity().sees(&flow.queue));
+        flows
+    }
+
+    /// Returns one queue.
+    pub async fn show(self, queue: &QueueName) -> Result<QueueView> {
+        let work = async {
+            self.recount(Some(queue)).await;
+            self.handle().queue(queue.clone()).await
+        };
+        let mut view = self.perform(ShowQueue, OnQueue(queue), work).await?;
+        sight::reveal_cause(self.identity(), view.failures.as_mut());
+        Ok(view)
+    }
+
+    /// Explains why a queue does or does not start a task, and returns its home if that is another
+    /// manager. For `QUEUE@MANAGER` it explains the transmission queue, if the caller may see that.
+    /// With `names_no_other`, the explanation names no other queue. Without `with_cause`, it omits
+    /// the handler's error text even if the caller may read that.
+    pub async fn explain(
+        self,
+        queue: &QueueName,
+        names_no_other: bool,
+        with_cause: bool,
+    ) -> Result<(Explanation, Option<Home>)> {
+        let work = async {
+            let channel = queue
+                .manager()
+                .and_then(|to| self.handle().channel(&to).ok());
+            let way_out = channel.map(|channel| channel.transmission_queue);
+            let way_out = way_out.filter(|it| self.identity().sees(it));
+            let queue = way_out.unwrap_or_else(|| queue.clone());
+            let only = queue.clone();
+            let seen = match names_no_other {
+                true => VisibleQueues::by(move |other| *other == only),
+                false => self.visible(),
+            };
+            self.handle().explain_to(queue, seen).await
+        };
+        let mut view = self.perform(ExplainQueue, OnQueue(queue), work).await?;
+        view.cause = view.cause.filter(|_| with_cause);
+        let home = self.home_of(&view.queue);
+        Ok((sight::explanation(self.identity(), view), home))
+    }
+
+    /// Redacts the verdict that a queue's home has given.
+    pub fn redact_verdict(self, queue: &QueueName, reason: Option<&str>, sentence: &mut String) {
+        sight::remote_explanation(self.identity(), queue, reason, sentence);
+    }
+
+    /// Removes a queue's messages, and returns how many there were.
+    pub async fn clear(self, queue: &QueueName) -> Result<u64> {
+        let work = self.handle().clear(queue);
+        let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
+        self.perform_with(ClearQueue, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Turns a queue's trigger on or off.
+    pub async fn trigger(self, queue: &QueueName, on: bool) -> Result<QueueView> {
+        let work = self.handle().trigger(queue.clone(), on);
+        self.perform(TriggerQueue, OnQueue(queue), work).await
+    }
+
+    /// Pauses or resumes a queue.
+    pub async fn pause(self, queue: &QueueName, paused: bool) -> Result<QueueView> {
+        let operation = if paused { PauseQueue } else { ResumeQueue };
+        let work = async {
+            self.handle().pause_queue(queue.clone(), paused).await?;
+            self.handle().queue(queue.clone()).await
+        };
+        self.perform(operation, OnQueue(queue), work).await
+    }
+
+    /// Puts the message of a queue's schedule now.
+    pub async fn run_schedule(self, queue: &QueueName) -> Result<MessageId> {
+        let work = self.handle().run_schedule(queue.clone());
+        self.perform(RunSchedule, OnQueue(queue), work).await
+    }
+
+    /// Returns where a queue lives.
+    pub async fn home(self, queue: &QueueName) -> Result<HomeView> {
+        let work = async { self.handle().home(queue) };
+        self.perform(ShowHome, OnQueue(queue), work).await
+    }
+
+    /// Returns the managers to which the caller could move a queue.
+    pub fn possible_homes(self) -> Result<Vec<ManagerName>> {
+        self.authorize(MoveQueue, OnHost)?;
+        let channels = self.handle().channels()?.channels;
+        Ok(channels.into_iter().map(|channel| channel.name).collect())
+    }
+
+    /// Begins or cancels a move to another home.
+    pub async fn move_home(self, queue: &QueueName, order: MoveOrder) -> Result<HomeView> {
+        let destination = format!("{queue}@{}", order.to);
+        let work = self.handle().move_queue(queue.clone(), order);
+        let describe = |_: &HomeView, entry: &mut Entry| entry.object = destination;
+        self.perform_with(MoveQueue, OnQueue(queue), work, describe)
+            .await
+    }
+}

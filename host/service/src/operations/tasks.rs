@@ -1,0 +1,72 @@
+//! Task records, failed units of work and recordings.
+
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
+use oncue_manager::ApiError;
+use oncue_manager::api::{Failure, TaskFilter};
+use oncue_manager::contract::recording::{Call, Recording};
+use oncue_manager::contract::task::TaskId;
+use oncue_manager::contract::task_record::TaskRecord;
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+use crate::sight;
+
+facet!(Tasks, tasks, "tasks");
+
+impl Tasks<'_> {
+    /// Returns tasks of the queues that the caller may see. The filter's `seen` is ignored.
+    pub async fn list(self, mut filter: TaskFilter) -> Result<Vec<TaskRecord>> {
+        filter.seen = self.visible();
+        let work = self.handle().tasks(filter);
+        let records = self.perform(ListTasks, OnHost, work).await?;
+        Ok(sight::tasks(self.identity(), records))
+    }
+
+    /// Returns one task. A task of a queue that the caller may not see is reported as unknown.
+    pub async fn show(self, task: TaskId) -> Result<TaskRecord> {
+        let work = self.handle().task(task);
+        let record = self.perform(ShowTask, OnHost, work).await?;
+        sight::task(self.identity(), record).ok_or_else(|| {
+            let detail = format!("task {task} is not known, or of a queue that you do not see");
+            ApiError::new(Code::UnknownTask, detail)
+        })
+    }
+
+    /// Returns a task's failed unit of work, and notes on what the caller may not read of it.
+    pub async fn case(
+        self,
+        task: TaskId,
+        message: Option<MessageId>,
+    ) -> Result<(Failure, Vec<String>)> {
+        let work = async {
+            self.require(Right::Browse, &self.show(task).await?.queue)?;
+            self.handle().failed_unit(task, message).await
+        };
+        let mut failure = self.perform(ShowCase, OnHost, work).await?;
+        let withheld = sight::failed_unit(self.identity(), &mut failure.unit);
+        Ok((failure, withheld))
+    }
+
+    /// Returns a task's recording. A part of it would not replay, so the caller needs the rights to all
+    /// of it.
+    pub async fn recording(self, task: TaskId, message: Option<MessageId>) -> Result<Recording> {
+        let work = async {
+            self.require_everywhere(Right::Observe)?;
+            let recording = self.handle().recording(task, message).await?;
+            // A grant of all queues does not reach the manager's own.
+            self.require(Right::Browse, &recording.trigger.queue)?;
+            for entry in &recording.calls {
+                if let Call::Get { queue, .. } | Call::Browse { queue } = &entry.call {
+                    self.require(Right::Browse, queue)?;
+                }
+            }
+            Ok(recording)
+        };
+        self.perform(ShowRecording, OnObject(&task.to_string()), work)
+            .await
+    }
+}

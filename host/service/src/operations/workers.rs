@@ -1,0 +1,110 @@
+//! What operators do with machines, and what workers ask of the host.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_access::WaitingCaller;
+use oncue_access::identity::{Identity, Right};
+use oncue_core::code::Code;
+use oncue_manager::ApiError;
+use oncue_manager::contract::task::ComponentVersion;
+use oncue_manager::contract::worker::{WorkerRights, WorkersView};
+
+use super::facet::facet;
+use crate::blocking::off_the_loop;
+use crate::entrance::{AuditedEntrance, Supplies};
+use crate::error::Result;
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Workers, workers, "workers");
+
+fn rights(identity: &Identity) -> WorkerRights {
+    WorkerRights {
+        identity: identity.name.clone(),
+        queues: identity.queues(Right::Work),
+        secrets: identity.grants.secrets.clone(),
+    }
+}
+
+impl Workers<'_> {
+    /// Returns the machines that run tasks.
+    pub async fn list(self) -> Result<WorkersView> {
+        let work = self.handle().workers();
+        self.perform(ListWorkers, OnHost, work).await
+    }
+
+    /// Takes a machine out of service, or returns it to service.
+    pub async fn drain(self, machine: &str, drain: bool) -> Result<WorkersView> {
+        let operation = if drain { DrainMachine } else { UndoDrain };
+        let work = self.handle().drain_machine(machine.to_owned(), drain);
+        self.perform(operation, OnObject(machine), work).await
+    }
+
+    /// Takes a worker's encoded results and returns its encoded work. Waits briefly if there is none.
+    pub async fn exchange(self, request: &Bytes) -> Result<Bytes> {
+        let work = async {
+            self.service.0.serving_workers.call_once(|| {
+                let handle = self.handle().clone();
+                tokio::spawn(async move { handle.serve_workers().await });
+            });
+            let mut credentials = self.waiting_caller();
+            let mut worker = Arc::clone(&self.principal.identity);
+            loop {
+                let entrance =
+                    AuditedEntrance::new(&self.service, Arc::clone(&worker), self.address);
+                let exchange = self.handle().exchange_by(
+                    Some(Arc::new(entrance)),
+                    rights(&worker),
+                    request.clone(),
+                );
+                tokio::select! {
+                    biased;
+                    () = credentials.lost() => {}
+                    answer = self.unless_stopping(exchange) => return answer,
+                }
+                // An exchange may be repeated, so a token that was only altered costs no task.
+                worker = credentials.renew().ok_or_else(WaitingCaller::error)?;
+            }
+        };
+        self.perform(Exchange, OnHost, work).await
+    }
+
+    /// Returns up to `length` bytes of a plugin's file, starting at `offset`.
+    pub async fn component(self, digest: String, offset: u64, length: u64) -> Result<Vec<u8>> {
+        let work = async {
+            let (version, supplies) = self.version(digest).await?;
+            let piece = off_the_loop(move || (supplies.piece)(&version, offset, length)).await?;
+            piece.map_err(|error| {
+                let detail =
+                    format!("the host cannot read its copy ({error}); drop the plugin again");
+                ApiError::new(Code::UnknownPlugin, detail)
+            })
+        };
+        self.perform(ReadComponent, OnHost, work).await
+    }
+
+    /// Returns the signatures that the host has for a plugin's file.
+    pub async fn signatures(self, digest: String) -> Result<Vec<String>> {
+        let work = async {
+            let (version, supplies) = self.version(digest).await?;
+            off_the_loop(move || (supplies.signatures)(&version)).await
+        };
+        self.perform(ReadSignatures, OnHost, work).await
+    }
+
+    /// Finds a version that the caller may run. A missing one and a forbidden one give the same error.
+    async fn version(self, digest: String) -> Result<(ComponentVersion, Supplies)> {
+        let unknown = |detail| ApiError::new(Code::UnknownPlugin, detail);
+        let version = self
+            .handle()
+            .worker_component(rights(self.identity()), digest)
+            .await?;
+        let detail = "no task that this token may run has a component of that digest";
+        let supplies = self.config().supplies.clone();
+        Ok((
+            version.ok_or_else(|| unknown(detail))?,
+            supplies.ok_or_else(|| unknown("there is no plugins directory"))?,
+        ))
+    }
+}

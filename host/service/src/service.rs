@@ -1,0 +1,172 @@
+//! What all sessions of one queue manager share, and the manager's lifecycle as front ends see it.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Once};
+
+use oncue_access::Access;
+use oncue_access::audit::{Audit, DONE, Entry};
+use oncue_access::identity::PLUGINS_DIRECTORY;
+use oncue_access::throttle::IdentityThrottle;
+use oncue_core::time::Timestamp;
+use oncue_manager::Handle;
+use oncue_manager::api::QueueFlow;
+use oncue_manager::contract::status::HostEvent;
+use oncue_manager::contract::time::ClockStep;
+use oncue_manager::contract::worker::MAX_WORKERS;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+
+use crate::doctor::Doctor;
+use crate::entrance::Supplies;
+use crate::homes::HomeLink;
+use crate::limits::{Bounds, Limits};
+
+/// Failed changes of one identity that the audit log records before its rate limit applies.
+const FAILED_CHANGES_BURST: usize = 100;
+
+/// Joins of one token before its rate limit applies: a full fleet can reconnect twice in a row.
+const JOINS_BURST: usize = 2 * MAX_WORKERS;
+
+/// A queue manager that a front end can pass to [`Service::new`], but cannot call.
+#[derive(Clone)]
+pub struct Backend(Handle);
+
+impl From<Handle> for Backend {
+    fn from(handle: Handle) -> Self {
+        Self(handle)
+    }
+}
+
+impl From<Backend> for Handle {
+    fn from(backend: Backend) -> Self {
+        backend.0
+    }
+}
+
+/// What a service needs besides its queue manager.
+pub struct Config {
+    /// The tokens and the console's sessions.
+    pub access: Access,
+    /// The audit log, if one is kept.
+    pub audit: Option<Audit>,
+    /// The sizes of the limits.
+    pub bounds: Bounds,
+    /// The files and secrets that workers are sent.
+    pub supplies: Option<Supplies>,
+    /// Examines the host's machine.
+    pub doctor: Option<Doctor>,
+    /// Carries a put to its queue's home.
+    pub home_link: Arc<dyn HomeLink>,
+}
+
+/// The service of one queue manager. Cheap to clone.
+#[derive(Clone)]
+pub struct Service(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) handle: Handle,
+    pub(crate) config: Config,
+    limits: Limits,
+    /// Limits the audit entries for changes that failed through the caller's fault.
+    pub(crate) failed_changes: IdentityThrottle,
+    pub(crate) joins: Arc<IdentityThrottle>,
+    /// Starts the manager's end of the workers' exchanges at the first one.
+    pub(crate) serving_workers: Once,
+    stopping: watch::Sender<bool>,
+}
+
+impl Service {
+    /// Creates the service of a queue manager.
+    pub fn new(backend: Backend, config: Config) -> Self {
+        Self(Arc::new(Shared {
+            handle: backend.0,
+            limits: Limits::new(config.bounds),
+            config,
+            failed_changes: IdentityThrottle::new(FAILED_CHANGES_BURST),
+            joins: Arc::new(IdentityThrottle::new(JOINS_BURST)),
+            serving_workers: Once::new(),
+            stopping: watch::Sender::new(false),
+        }))
+    }
+
+    /// Returns the limits that all front ends share.
+    #[inline]
+    pub fn limits(&self) -> &Limits {
+        &self.0.limits
+    }
+
+    /// Returns whether any queue has a home, so that requests may need forwarding.
+    #[inline]
+    pub fn has_homes(&self) -> bool {
+        self.0.handle.has_homes()
+    }
+
+    /// Returns the manager's current time.
+    pub fn now(&self) -> Timestamp {
+        self.0.handle.now()
+    }
+
+    /// Returns the counters of all queues and the last step of the clock, for a background sampler.
+    /// The sampler must show a caller only the queues that the caller may see.
+    pub fn sample_flows(&self) -> (Vec<QueueFlow>, Option<ClockStep>) {
+        (self.0.handle.flows(), self.0.handle.last_clock_step())
+    }
+
+    /// Returns the names of the machines that are drained.
+    pub fn drained(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.0.handle.drained()
+    }
+
+    /// Starts no more tasks, and waits for the running ones.
+    pub async fn finish_tasks(&self) {
+        self.0.handle.finish_tasks().await;
+    }
+
+    /// Makes the manager refuse new work.
+    pub fn drain(&self) {
+        self.0.handle.drain();
+    }
+
+    /// Ends all operations that wait.
+    pub fn stop(&self) {
+        self.0.stopping.send_replace(true);
+    }
+
+    /// Resolves once [`Self::stop`] has been called.
+    pub async fn stopped(&self) {
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = self.0.stopping.subscribe().wait_for(|it| *it).await;
+    }
+
+    /// Raises or clears the alarm about the tokens file. Returns whether the manager took it.
+    pub async fn report_tokens(&self, fault: Option<String>) -> bool {
+        self.0.handle.report_tokens(fault).await.is_ok()
+    }
+
+    /// Records changes made through the plugins directory in the audit log, until the manager ends.
+    pub async fn audit_plugin_files(&self) {
+        let Some(audit) = &self.0.config.audit else {
+            return;
+        };
+        let mut events = self.0.handle.events();
+        loop {
+            match events.recv().await {
+                Ok(HostEvent::Plugin {
+                    name,
+                    state,
+                    digest,
+                    ..
+                }) => {
+                    let mut entry = Entry::new(&format!("plugin-{state}"), &name, DONE);
+                    entry.digest = digest;
+                    audit.note(&entry.by(Some(PLUGINS_DIRECTORY), None));
+                }
+                Ok(_) => {}
+                Err(RecvError::Lagged(missed)) => {
+                    audit.note_host("events-missed", &missed.to_string())
+                }
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! One principal's access to the service, and the steps that every operation goes through.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use oncue_access::audit::Entry;
+use oncue_access::identity::{Identity, LOCAL, Right};
+use oncue_access::quota::{Holder, Share};
+use oncue_access::{Principal, WaitingCaller};
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_manager::contract::status::VisibleQueues;
+use oncue_manager::{ApiError, Handle};
+
+use crate::blocking::off_the_loop;
+use crate::error::Result;
+use crate::journal::{Journal, Record};
+use crate::limits::Limits;
+use crate::need::{Need, Scope, printable};
+use crate::operation::{AtHome, Operation};
+use crate::service::{Config, Service};
+use crate::sight;
+
+/// The service as one principal may use it. The operations are in [`crate::operations`].
+#[derive(Clone)]
+pub struct Session {
+    pub(crate) service: Service,
+    pub(crate) principal: Principal,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) journal: Option<Journal>,
+}
+
+/// What an operation acts on.
+#[derive(Clone, Copy)]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "the operations import the variants unqualified"
+)]
+pub(crate) enum Subject<'a> {
+    OnHost,
+    OnQueue(&'a QueueName),
+    OnMessage(&'a QueueName, MessageId),
+    /// Any other object, by its name.
+    OnObject(&'a str),
+}
+
+impl Session {
+    /// Returns the caller's identity. A front end uses it to offer only what will be permitted.
+    #[inline]
+    pub fn identity(&self) -> &Identity {
+        &self.principal.identity
+    }
+
+    /// Returns the CSRF token of the caller's console session, if it has one.
+    pub fn csrf(&self) -> Option<&str> {
+        self.principal.csrf.as_deref()
+    }
+
+    /// Returns whose share of the limits the caller uses.
+    #[inline]
+    pub fn holder(&self) -> Holder {
+        self.name().map(Holder::named).unwrap_or_default()
+    }
+
+    /// Returns the limits that the caller shares with others.
+    #[inline]
+    pub fn limits(&self) -> &Limits {
+        self.service.limits()
+    }
+
+    /// Returns the manager's current time.
+    pub fn now(&self) -> Timestamp {
+        self.service.now()
+    }
+
+    /// Names the object of the request once its body is decoded. The audit entry needs the name if
+    /// the request fails before the operation is performed.
+    pub fn name_object(&self, name: &str) {
+        if let Some(journal) = &self.journal {
+            journal.lock().object = printable(name);
+        }
+    }
+
+    /// Takes a permit for a stream or another long wait.
+    ///
+    /// # Errors
+    /// `too-many-requests`.
+    pub fn waiter(&self) -> Result<Waiter> {
+        Ok(Waiter {
+            _permit: self.limits().waiting.take_one(self.holder())?,
+            caller: self.waiting_caller(),
+            service: self.service.clone(),
+        })
+    }
+
+    /// Renders an error for the caller. It suggests another name only if the caller may see it.
+    pub(crate) fn redact(&self, mut error: ApiError) -> ApiError {
+        if let Some(advice) = error.advice.take() {
+            error.message =
+                ApiError::new(error.code, sight::advice(self.identity(), &advice)).message;
+        }
+        error
+    }
+
+    #[inline]
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.service.0.handle
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.service.0.config
+    }
+
+    pub(crate) fn waiting_caller(&self) -> WaitingCaller {
+        WaitingCaller::new(&self.config().access, &self.principal)
+    }
+
+    /// Returns the caller's name, unless it is anonymous.
+    fn name(&self) -> Option<&str> {
+        Some(self.identity().name.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the putter of the caller's messages. A host without tokens records none.
+    pub(crate) fn putter(&self) -> Option<String> {
+        self.name().filter(|name| *name != LOCAL).map(str::to_owned)
+    }
+
+    /// Returns the queues whose existence and state the caller may know.
+    pub(crate) fn visible(&self) -> VisibleQueues {
+        let identity = Arc::clone(&self.principal.identity);
+        VisibleQueues::by(move |queue| identity.sees(queue))
+    }
+
+    /// Returns the queues on which the caller has a right.
+    pub(crate) fn queues_with(&self, right: Right) -> VisibleQueues {
+        let identity = Arc::clone(&self.principal.identity);
+        VisibleQueues::by(move |queue| identity.may_on(right, queue))
+    }
+
+    /// Requires a right on a queue, in addition to the operation's own.
+    pub(crate) fn require(&self, right: Right, queue: &QueueName) -> Result<()> {
+        Need::OnQueue(right).check(self.identity(), Scope::Queue(queue))
+    }
+
+    /// Requires a right on all queues, in addition to the operation's own.
+    pub(crate) fn require_everywhere(&self, right: Right) -> Result<()> {
+        Need::Everywhere(right).check(self.identity(), Scope::Unnamed)
+    }
+
+    /// Checks the operation's right.
+    #[inline]
+    pub(crate) fn authorize(&self, operation: Operation, subject: Subject<'_>) -> Result<()> {
+        let need = operation.need();
+        if self.name().is_none() && need != Need::Nothing {
+            return Err(ApiError::new(
+                Code::NotAuthorized,
+                "the request has no token",
+            ));
+        }
+        let scope = match subject {
+            Subject::OnQueue(queue) | Subject::OnMessage(queue, _) => Scope::Queue(queue),
+            // Without a queue, only the right on all queues will do.
+            Subject::OnHost => Scope::Invalid(""),
+            Subject::OnObject(name) => Scope::Invalid(name),
+        };
+        need.check(self.identity(), scope)
+    }
+
+    /// Authorises an operation, runs `work`, records the outcome and redacts the error.
+    pub(crate) async fn perform<T>(
+        &self,
+        operation: Operation,
+        subject: Subject<'_>,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        self.perform_with(operation, subject, work, |_, _| {}).await
+    }
+
+    /// Like [`Self::perform`]. `describe` adds details of the result to the audit entry.
+    pub(crate) async fn perform_with<T>(
+        &self,
+        operation: Operation,
+        subject: Subject<'_>,
+        work: impl Future<Output = Result<T>>,
+        describe: impl FnOnce(&T, &mut Entry),
+    ) -> Result<T> {
+        let admitted = self
+            .authorize(operation, subject)
+            .and_then(|()| match subject {
+                Subject::OnQueue(queue) | Subject::OnMessage(queue, _)
+                    if operation.at_home() == AtHome::Refuse =>
+                {
+                    self.handle().check_held_here(queue)
+                }
+                _ => Ok(()),
+            });
+        let result = match admitted {
+            Ok(()) => work.await,
+            Err(error) => Err(error),
+        };
+        if let Some(action) = operation.action() {
+            let object = match subject {
+                Subject::OnHost => "",
+                Subject::OnQueue(queue) | Subject::OnMessage(queue, _) => queue.as_str(),
+                Subject::OnObject(name) => name,
+            };
+            let failure = result.as_ref().err().map(|error| error.code);
+            let mut record = Record::new(action, &printable(object), failure);
+            if let Subject::OnMessage(_, id) = subject {
+                record.entry.message = Some(id.to_string());
+            }
+            if let Ok(value) = &result {
+                describe(value, &mut record.entry);
+            }
+            match &self.journal {
+                Some(journal) => journal.lock().performed.push(record),
+                None => self.write(record),
+            }
+        }
+        result.map_err(|error| self.redact(error))
+    }
+
+    /// Runs a read of the store on a thread that may block.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Handle) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let handle = self.handle().clone();
+        off_the_loop(move || read(&handle)).await?
+    }
+
+    /// Runs a read of many messages on one of the few threads for large bodies.
+    pub(crate) async fn scanning<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Handle) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let handle = self.handle().clone();
+        self.limits()
+            .on_a_thread(self.holder(), move || read(&handle))
+            .await?
+    }
+
+    /// Updates the dead-letter counts of one queue, or of all. If that fails the last counts are
+    /// shown, because a list of queues is needed most when the store is in trouble.
+    pub(crate) async fn recount(&self, queue: Option<&QueueName>) {
+        let holders = self.handle().uncounted_holders(queue);
+        if !holders.is_empty()
+            && let Err(error) = self.blocking(|it| it.count_dead_letters(holders)).await
+        {
+            tracing::debug!("dead letters could not be counted: {error}");
+        }
+    }
+
+    /// Runs a long wait, unless the host stops first.
+    pub(crate) async fn unless_stopping<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            result = work => result,
+            () = self.service.stopped() => {
+                Err(ApiError::new(Code::Draining, "this host is stopping; ask again"))
+            }
+        }
+    }
+
+    pub(crate) fn write(&self, record: Record) {
+        record.write(&self.service, self.name(), self.address);
+    }
+}
+
+/// A permit to wait, which is returned when this is dropped.
+pub struct Waiter {
+    _permit: Share,
+    caller: WaitingCaller,
+    service: Service,
+}
+
+impl Waiter {
+    /// Resolves when the wait must end because the host stops.
+    ///
+    /// # Errors
+    /// `not-authorized` if it must end because the caller's credentials are no longer valid.
+    pub async fn interrupted(&self) -> Result<()> {
+        tokio::select! {
+            biased;
+            () = self.service.stopped() => Ok(()),
+            () = self.caller.lost() => Err(WaitingCaller::error()),
+        }
+    }
+}
