@@ -306,7 +306,7 @@ fn a_second_host_on_the_same_directory_is_refused_with_a_sentence() {
     let process = format!("is in use by process {}", host.id());
     for part in [
         process.as_str(),
-        "stop that one or name another directory",
+        "stop that process or use another directory",
         "[store-in-use]",
     ] {
         assert!(text.contains(part), "{part}: {text}");
@@ -385,7 +385,7 @@ fn a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
     let before = contents(&home.data());
     let log = home.try_start(&[], &[]).err().expect("refused");
     for part in [
-        "has format 4 and this version knows 3",
+        "has format 4, but this version supports up to format 3",
         "or a later one",
         "[store-version]",
     ] {

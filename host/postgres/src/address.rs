@@ -311,15 +311,16 @@ fn server(
         "" => Some(5432),
         port => port.parse::<u16>().ok().filter(|port| *port > 0),
     };
-    let port = port.ok_or_else(|| invalid(format!("has a port that is not 1 to 65535; {FORM}")))?;
+    let port =
+        port.ok_or_else(|| invalid(format!("has a port outside the range 1 to 65535; {FORM}")))?;
     let mut host = host;
     if !address.is_empty() {
         let parsed = address.parse::<IpAddr>();
-        config.hostaddr(parsed.map_err(|_| invalid("has a hostaddr that is no IP address"))?);
+        config.hostaddr(parsed.map_err(|_| invalid("has a hostaddr that is not an IP address"))?);
         if host.is_empty() || host.starts_with('/') {
             if tls.mode == Mode::VerifyFull {
                 return Err(invalid(
-                    "needs a host beside hostaddr for sslmode=verify-full",
+                    "needs a host in addition to hostaddr for sslmode=verify-full",
                 ));
             }
             host = address;
@@ -351,7 +352,8 @@ fn schema_name(name: String) -> io::Result<String> {
     {
         true => Ok(name),
         false => Err(invalid(format!(
-            "has schema {name:?}; use up to {NAME_BYTES_MAX} of a-z, 0-9 and _, without pg_ first"
+            "has the invalid schema {name:?}; use up to {NAME_BYTES_MAX} of a-z, 0-9 and _, not \
+             starting with pg_"
         ))),
     }
 }

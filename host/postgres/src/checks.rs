@@ -57,8 +57,8 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         0 if !row.get::<_, bool>("may_create") => {
             let name = &address.schema;
             return Err(unsupported(format!(
-                "the user may not make tables in schema \"{name}\"; it needs its own: CREATE \
-                 SCHEMA {name} AUTHORIZATION user"
+                "the user may not create tables in schema \"{name}\"; give it its own schema: \
+                 CREATE SCHEMA {name} AUTHORIZATION user"
             )));
         }
         0 => "no store yet".to_owned(),
@@ -120,7 +120,7 @@ fn standby(row: &Row) -> Found {
         row.get::<_, i64>("standbys"),
     ) {
         ("", 0) => (
-            "none: the store lasts as long as this server's disk".to_owned(),
+            "none: losing this server's disk loses the store".to_owned(),
             None,
         ),
         ("", _) => (
@@ -140,13 +140,13 @@ fn standby(row: &Row) -> Found {
 
 fn vacuum(row: &Row, usage: &Usage) -> Found {
     const END_SNAPSHOT: &str =
-        "end what has the oldest xmin in pg_stat_activity or pg_replication_slots";
+        "end the session or slot with the oldest xmin in pg_stat_activity or pg_replication_slots";
     if let Some(bloat) = usage.bloat().filter(|_| row.get("autovacuum")) {
         return (bloat, Some(END_SNAPSHOT));
     }
     match (row.get("autovacuum"), row.get::<_, i32>("snapshot_age")) {
         (false, _) => (
-            "autovacuum is off: the space of the pruned log is never used again".to_owned(),
+            "autovacuum is off: the space of the pruned log is never reused".to_owned(),
             Some("turn it on in postgresql.conf"),
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (
@@ -176,7 +176,7 @@ fn tls(row: &Row, mode: Mode) -> Found {
     match row.get("ssl") {
         true if mode >= Mode::VerifyCa => ("encrypted, to a verified server".to_owned(), None),
         true => (
-            "encrypted, to a server that need not prove who it is".to_owned(),
+            "encrypted, but the server's identity is not verified".to_owned(),
             cure,
         ),
         false => ("messages travel unencrypted".to_owned(), cure),

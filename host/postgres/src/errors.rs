@@ -9,8 +9,8 @@ use oncue_store::cluster::Rejected;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 use tokio_rustls::rustls;
 
-pub(crate) const POOLER: &str = "a connection pooler stands between this host and PostgreSQL, and \
-    would lose the session's timeouts; name the server's own port in --store";
+pub(crate) const POOLER: &str = "this host is connected to a connection pooler, which would lose \
+    the session's timeouts; use the PostgreSQL server's own port in --store";
 
 /// Creates an error that retrying cannot fix, and that needs an operator's action.
 pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
@@ -37,15 +37,17 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
     let text = cause.to_string();
     if let Some(rustls::Error::InvalidCertificate(_)) = inner.and_then(|it| it.downcast_ref()) {
         unsupported(format!(
-            "{text}; the server needs a certificate for this name (X.509 version 3, not itself an \
-             authority), and ?sslrootcert=FILE must name who signed it"
+            "{text}; the server needs a certificate for this name (X.509 version 3, not a CA \
+             certificate), and ?sslrootcert=FILE must name the CA that signed it"
         ))
     } else if text.contains("does not support TLS") {
-        unsupported("it has no TLS; set ssl = on there, or change sslmode in --store")
+        unsupported("the server has no TLS; set ssl = on there, or change sslmode in --store")
     } else if text.contains("require_auth") {
         unsupported(text)
     } else if text.contains("password missing") {
-        unsupported("it asks for a password; give it in the URL, ?password_file=FILE or PGPASSWORD")
+        unsupported(
+            "the server asks for a password; give it in the URL, ?password_file=FILE or PGPASSWORD",
+        )
     } else {
         io::Error::other(format!("{error}: {text}"))
     }
@@ -77,7 +79,7 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::INVALID_CATALOG_NAME => (
             ErrorKind::Unsupported,
-            "check the name in --store, or make it: CREATE DATABASE name OWNER user",
+            "check the name in --store, or create the database: CREATE DATABASE name OWNER user",
         ),
         SqlState::INSUFFICIENT_PRIVILEGE => (
             ErrorKind::Unsupported,
@@ -85,7 +87,7 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::DUPLICATE_TABLE => (
             ErrorKind::Unsupported,
-            "the schema holds something else; name an empty one with ?schema=NAME",
+            "the schema contains other tables; choose an empty one with ?schema=NAME",
         ),
         SqlState::DISK_FULL => (ErrorKind::StorageFull, "free space on the database's disk"),
         SqlState::READ_ONLY_SQL_TRANSACTION => (
@@ -97,7 +99,7 @@ fn of_server(error: &DbError) -> io::Error {
         }
         SqlState::UNDEFINED_TABLE => (
             ErrorKind::Other,
-            "the store's tables are gone; restore them",
+            "the store's tables are missing; restore them",
         ),
         _ => return io::Error::other(message),
     };

@@ -134,7 +134,9 @@ impl Files {
 
 fn within_bound(name: &str, length: usize) -> io::Result<usize> {
     if length > MAX_DOCUMENT {
-        let text = format!("the list of {name} has {length} bytes of {MAX_DOCUMENT}; remove some");
+        let text = format!(
+            "the list of {name} is too large ({length} bytes, at most {MAX_DOCUMENT}); remove some"
+        );
         return Err(io::Error::other(text));
     }
     Ok(length)

@@ -105,7 +105,9 @@ impl Session {
         values: &[&(dyn ToSql + Sync)],
     ) -> io::Result<Row> {
         let row = self.query(sql, values)?.pop();
-        row.ok_or_else(|| io::Error::other("rows of the store's tables are gone; restore them"))
+        row.ok_or_else(|| {
+            io::Error::other("rows are missing from the store's tables; restore them")
+        })
     }
 
     /// Runs a query that sends or receives about `bytes` bytes, and extends the client's timeout
@@ -323,8 +325,8 @@ fn check_version(version: &str) -> io::Result<()> {
     match major.and_then(|major| major.parse().ok()) {
         Some(VERSION_MIN..) => Ok(()),
         _ => Err(unsupported(format!(
-            "PostgreSQL {version} is too old: without transaction_timeout a broken line could \
-             block every take-over; use PostgreSQL {VERSION_MIN} or later"
+            "PostgreSQL {version} is too old: without transaction_timeout, a broken connection \
+             could block every failover; use PostgreSQL {VERSION_MIN} or later"
         ))),
     }
 }

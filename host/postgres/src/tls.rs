@@ -242,6 +242,8 @@ fn read_pem<T: PemObject>(parameter: &str, path: &Path) -> io::Result<Vec<T>> {
         .map_err(|error| wrong(error.to_string()))?;
     match T::pem_slice_iter(text.as_ref()).collect::<Result<Vec<_>, _>>() {
         Ok(items) if !items.is_empty() => Ok(items),
-        _ => Err(wrong("it holds none in PEM form".to_owned())),
+        _ => Err(wrong(
+            "the file contains no certificate or key of the required kind in PEM format".to_owned(),
+        )),
     }
 }

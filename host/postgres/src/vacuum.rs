@@ -43,7 +43,7 @@ impl Usage {
     pub(crate) fn bloat(&self) -> Option<String> {
         (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
-                "vacuum has not reclaimed about {} MiB of deleted rows, beside {} MiB in use",
+                "vacuum has not reclaimed about {} MiB of deleted rows ({} MiB are in use)",
                 self.dead >> 20,
                 self.live >> 20
             )

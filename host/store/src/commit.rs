@@ -114,5 +114,5 @@ impl Future for Commit {
 }
 
 fn lost() -> CommitError {
-    CommitError::Unknown("the store ended before it answered".to_owned())
+    CommitError::Unknown("the store stopped before it reported the result".to_owned())
 }

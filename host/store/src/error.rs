@@ -12,16 +12,17 @@ pub enum StoreError {
     UnknownQueue(QueueName),
     /// No message is leased with this token.
     #[error(
-        "the lease is not known: it was settled, taken back at its end, or never given \
+        "the lease is not known: it was already completed, has expired, or never existed \
          [unknown-lease]"
     )]
     UnknownLease,
     /// The message has been removed from the store.
-    #[error("the message is gone: it was settled meanwhile [unknown-message]")]
+    #[error("the message no longer exists: it was removed in the meantime [unknown-message]")]
     Gone,
     /// The cursor did not come from a browse of this queue.
     #[error(
-        "the cursor is not one that a browse of this queue gave; start without it [invalid-cursor]"
+        "the cursor did not come from a browse of this queue; browse again without a cursor \
+         [invalid-cursor]"
     )]
     BadCursor,
     /// Stored data is corrupt.
@@ -36,7 +37,7 @@ pub enum StoreError {
     #[error("the take is unfinished; repeat it [store-busy]")]
     Unfinished,
     /// The store is closed, or a read failed for a reason other than corruption.
-    #[error("the store cannot read: {0} [store-stopped]")]
+    #[error("the store cannot be read: {0} [store-stopped]")]
     Unavailable(String),
 }
 
@@ -82,14 +83,14 @@ pub enum CommitError {
     QueueNotEmpty(QueueName),
     /// An earlier unit of work that this one depends on was refused.
     #[error(
-        "an earlier unit of work of the same task was refused, and this one is undone with it; \
+        "an earlier unit of work of the same task was refused, so this one was rolled back too; \
          run again [state-conflict]"
     )]
     Undone,
     /// Too many units of work are already waiting to be written. The unit was discarded.
     #[error(
-        "{units} units of work with {bytes} bytes wait to be written, and no put is taken on top \
-         of {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
+        "the store is busy: {units} units of work with {bytes} bytes wait to be written, and the \
+         limit for puts is {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
     )]
     Busy {
         /// The number of units of work that are waiting.
@@ -102,12 +103,16 @@ pub enum CommitError {
     },
     /// The unit of work is too large for the database of a shared store. Nothing was sent.
     #[error(
-        "the unit of work has {bytes} bytes, and this shared store takes {max}; split it, or raise \
-         store-lease, which allows 64 MiB a second up to 960 MiB [too-large]"
+        "the unit of work has {bytes} bytes, but this shared store accepts at most {max}; split \
+         it, or raise store-lease, which allows 64 MiB per second of lease up to 960 MiB \
+         [too-large]"
     )]
     TooLarge { bytes: u64, max: u64 },
     /// The disk is full. Nothing was written.
-    #[error("the store is full; free disk space, if shared also the database's [store-full]")]
+    #[error(
+        "the store is full; free disk space (for a shared store, also on the database server) \
+         [store-full]"
+    )]
     Full,
     /// The store has stopped accepting writes. Nothing was written.
     #[error("the store has stopped writing: {0} [store-stopped]")]
@@ -117,7 +122,7 @@ pub enum CommitError {
     Moved,
     /// A sync or the database connection failed, so the unit may or may not have been committed.
     #[error(
-        "it is unknown whether the unit is durable: {0}; look before repeating it \
+        "it is unknown whether the unit of work was committed: {0}; check before repeating it \
          [commit-unknown]"
     )]
     Unknown(String),

@@ -75,7 +75,7 @@ fn hosts_that_start_together_make_one_schema_and_older_ones_stay_until_they_must
     database.psql("UPDATE oncue.oncue_store SET version_needed = 99");
     assert_refused(&url, "upgrade this host");
     database.psql("CREATE TABLE public.log (line text)");
-    assert_refused(&format!("{url}?schema=public"), "holds something else");
+    assert_refused(&format!("{url}?schema=public"), "contains other tables");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn tls_proves_as_much_as_sslmode_asks_for() {
         database.data().join("server.crt").display()
     );
     assert!(fact(&url("disable")).contains("unencrypted"));
-    assert!(fact(&database.url()).contains("need not prove"));
+    assert!(fact(&database.url()).contains("is not verified"));
     assert!(fact(&(url("verify-ca") + &root)).contains("verified"));
     assert_refused(&(url("verify-full") + &root), "for this name");
     let by_name = url("verify-full").replace("127.0.0.1", "localhost");
@@ -244,7 +244,7 @@ fn an_old_server_and_a_pooler_are_refused() {
         b'E',
         b"SFATAL\0C08P01\0Munsupported startup parameter: options\0\0",
     )]);
-    assert_refused(&pooler, "the server's own port");
+    assert_refused(&pooler, "server's own port");
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn nobody_takes_over_from_a_damaged_base_or_log() {
     owner.close();
     for (table, trouble) in [
         ("log", "missing or damaged"),
-        ("base_parts", "base in the database"),
+        ("base_parts", "base snapshot in the database"),
     ] {
         database.psql(&format!(
             "UPDATE oncue.{table} SET batch = set_byte(batch, 999, 255) WHERE length(batch) > 999"

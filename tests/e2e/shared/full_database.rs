@@ -22,7 +22,7 @@ fn a_host_that_takes_over_from_a_full_database_waits_for_room() {
     database.psql(FILL);
     a.kill();
     until("a refused start", || {
-        b.log().contains("also the database's [store-full]")
+        b.log().contains("database server) [store-full]")
     });
     database.psql("DROP TRIGGER refuse ON oncue.log");
     hosts::owner([&b]);

@@ -128,7 +128,7 @@ impl Parameters {
             let pair = rest.split_once('=');
             let Some((key, after)) = pair.filter(|(key, _)| is_keyword(key.trim_end())) else {
                 return Err(invalid(format!(
-                    "is not one of PostgreSQL, nor a list of KEYWORD=VALUE; {FORM}"
+                    "is neither a PostgreSQL URL nor a list of KEYWORD=VALUE pairs; {FORM}"
                 )));
             };
             let (value, after) = read_value(after.trim_start())?;
@@ -153,7 +153,7 @@ pub(super) fn has_at_sign_in_query(text: &str) -> bool {
 }
 
 pub(super) fn misplaced_at_sign() -> io::Error {
-    invalid(format!("has an @ behind its host; {FORM}"))
+    invalid(format!("has an @ after its host; {FORM}"))
 }
 
 fn host_and_port(text: &str) -> io::Result<(&str, &str)> {

@@ -64,7 +64,7 @@ fn urls_as_people_write_them_are_read_and_shown_without_their_password() {
 #[test]
 fn a_wrong_url_is_refused_with_its_cause_and_without_its_password() {
     for (url, cause) in [
-        ("mysql://u:s3cr@db/q", "not one of PostgreSQL"),
+        ("mysql://u:s3cr@db/q", "neither a PostgreSQL URL"),
         ("postgres://u:s3cr/s3cr@db/q", "%2F"),
         ("postgres://u:a?s3cr=1@db/q", "%3F"),
         ("postgres://u:s3cr/q", "port"),

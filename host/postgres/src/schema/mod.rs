@@ -34,7 +34,7 @@ pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> 
     };
     if !found.get::<_, bool>(0) {
         return Err(unsupported(format!(
-            "schema \"{schema}\" belongs to another user; give all hosts the same one"
+            "schema \"{schema}\" belongs to another user; connect all hosts as the same user"
         )));
     }
     let row = session.one("SELECT version, version_needed FROM oncue_store", &[])?;
@@ -42,7 +42,8 @@ pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> 
     match needed <= SCRIPTS.len() {
         true => Ok(version),
         false => Err(unsupported(format!(
-            "the store needs schema version {needed}, and this host knows {}; upgrade this host",
+            "the store needs schema version {needed}, but this host supports only {}; upgrade this \
+             host",
             SCRIPTS.len()
         ))),
     }
@@ -67,7 +68,7 @@ fn migrate(session: &mut Session, schema: &str) -> io::Result<()> {
         }
     }
     for (version, script) in (1..).zip(SCRIPTS).skip(version(session, schema)?) {
-        tracing::info!(schema, version, "the store's tables are made");
+        tracing::info!(schema, version, "creating or migrating the store's tables");
         session.script(&format!(
             "{script} UPDATE oncue_store SET version = {version}"
         ))?;

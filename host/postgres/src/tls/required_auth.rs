@@ -70,8 +70,8 @@ impl RequiredAuth {
             return Ok(true);
         }
         Err(io::Error::other(format!(
-            "it asks for the authentication method \"{method}\", which require_auth does not \
-             allow; check its pg_hba.conf"
+            "the server asks for the authentication method \"{method}\", which require_auth does \
+             not allow; check its pg_hba.conf"
         )))
     }
 }

@@ -24,10 +24,14 @@ const MAX_RESERVED: u64 = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error(
-        "is not a backup; name a file that `oncue backup` wrote, and unpack it if it is packed"
+        "is not a backup; give a file that `oncue backup` wrote, and decompress it if it is \
+         compressed"
     )]
     Foreign,
-    #[error("has format {0} and this version knows {FORMAT}; use a later version of oncue")]
+    #[error(
+        "has format {0}, but this version supports only format {FORMAT}; use a later version of \
+         oncue"
+    )]
     Format(u32),
     #[error("has a record at byte {0} that this version cannot read; use a later version of oncue")]
     Unknown(u64),

@@ -73,7 +73,9 @@ pub(crate) fn load<R: BufRead>(
         if let Record::Message(message) = &record
             && !batch.is_new(target.store, message.id.sequence)
         {
-            return Err(FileError::Damaged(reader.offset(), "two messages have one id").into());
+            return Err(
+                FileError::Damaged(reader.offset(), "two messages have the same id").into(),
+            );
         }
         if !target.keeps_bodies
             && let Record::Message(message) = &mut record

@@ -33,7 +33,7 @@ impl<R: BufRead> Reader<R> {
             return Err(frames.damaged("its first record is missing"));
         };
         if summary.contents.next_id.sequence.0 > MAX_SEQUENCE {
-            return Err(frames.damaged("its next id is impossible"));
+            return Err(frames.damaged("its next message id is out of range"));
         }
         Ok(Self {
             frames,
@@ -67,13 +67,13 @@ impl<R: BufRead> Reader<R> {
             .map_err(|what| self.frames.damaged(what))?;
         match record {
             Record::End {} if self.frames.is_at_end()? => Ok(None),
-            Record::End {} => Err(self.frames.damaged("something follows its end")),
+            Record::End {} => Err(self.frames.damaged("there is data after its last record")),
             record => Ok(Some((record, data))),
         }
     }
 
     fn check(&mut self, record: &Record, length: u64) -> Result<(), &'static str> {
-        const WRONG_LENGTH: &str = "a body has another length than its message says";
+        const WRONG_LENGTH: &str = "a body's length differs from the size of its message";
         let contents = &self.summary.contents;
         if matches!(record, Record::Body {}) != (self.body_bytes_left > 0) {
             return Err(WRONG_LENGTH);
@@ -90,9 +90,9 @@ impl<R: BufRead> Reader<R> {
                 self.messages += 1;
                 message.size
             }
-            Record::Begin(_) => return Err("it begins twice"),
+            Record::Begin(_) => return Err("it has a second header record"),
             Record::End {} if self.messages != contents.messages => {
-                return Err("it has another number of messages than it announces");
+                return Err("the number of messages differs from the count in its header");
             }
             _ => return Ok(()),
         };

@@ -112,7 +112,7 @@ impl Backup {
             let counted = self.summary.contents.messages;
             if messages != counted {
                 return Err(StoreError::Corrupt(format!(
-                    "its queues count {counted} messages and a backup finds {messages}"
+                    "the queues count {counted} messages, but the backup found {messages}"
                 )));
             }
             frame::write(&mut out, &mut checksum, &Record::End {}, &[]);

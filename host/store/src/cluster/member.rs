@@ -313,7 +313,7 @@ impl Member {
                 if is_reached
                     && let Err(error) = member.roster_connection.lock().leave(member.nonce)
                 {
-                    tracing::debug!(%error, "this host stays on the roster");
+                    tracing::debug!(%error, "could not remove this host from the list of hosts");
                 }
                 return;
             }
@@ -370,7 +370,7 @@ impl Drop for Presence {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
             if thread.join().is_err() {
-                tracing::error!("the roster's thread has ended with a panic");
+                tracing::error!("the thread that publishes this host's status panicked");
             }
         }
     }

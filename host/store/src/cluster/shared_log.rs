@@ -100,7 +100,9 @@ impl SharedLog {
             return Err(not_held());
         }
         self.member.host_state.lock().accepts_loss = false;
-        tracing::warn!("the loss of acknowledged commits is accepted, and the store goes on");
+        tracing::warn!(
+            "accepted the loss of acknowledged commits; the store continues without them"
+        );
         self.agree_with(&self.poll()?);
         Ok(())
     }
@@ -144,7 +146,7 @@ impl SharedLog {
             return Err(Mismatch::OtherStore.into());
         }
         if end < known {
-            let what = format!("its log ends with entry {end}, and {known} was acknowledged");
+            let what = format!("its log ends with entry {end}, but entry {known} was acknowledged");
             return Err(Mismatch::Lost(what).into());
         }
         agree(mark.position, state.end)?;

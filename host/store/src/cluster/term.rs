@@ -22,7 +22,7 @@ const RECOVERY_TIMEOUT_LEASES: u32 = 3;
 
 const TRIES_PER_BEAT: u32 = 5;
 
-const REPLACED: &str = "another host has taken the store over";
+const REPLACED: &str = "another host has taken over the store";
 
 /// An append whose outcome is unknown because no response arrived.
 struct InDoubtAppend {
@@ -87,7 +87,7 @@ impl Term {
             // The epoch may also have been raised by a delayed statement of this host.
             failed => {
                 if let Err(error) = failed {
-                    tracing::warn!(%error, "the lease was not renewed");
+                    tracing::warn!(%error, "could not renew the lease");
                 }
                 self.recover(connection, None);
             }
@@ -114,7 +114,8 @@ impl Term {
                 Appended::Absent(io::Error::new(WRITE_AGAIN, "the epoch has changed"))
             }
             Err(error) => {
-                tracing::warn!(%error, entry = entry.position.number, "a batch is in doubt");
+                let number = entry.position.number;
+                tracing::warn!(%error, entry = number, "the outcome of a commit is unknown");
                 let kind = error.kind();
                 self.doubt = Some(InDoubtAppend {
                     position: entry.position,
@@ -145,7 +146,7 @@ impl Term {
         self.finish("this host has released the store");
         let successor = self.member.host_state.lock().successor.take();
         if let Err(error) = connection.release(self.epoch, successor.as_deref()) {
-            tracing::warn!(%error, "the lease was not released; the next owner waits for its end");
+            tracing::warn!(%error, "could not release the lease; it must expire instead");
         }
     }
 

@@ -59,7 +59,7 @@ impl Drivers {
             named("oncue-compactor").spawn(move || {
                 if let Some(engine) = &*compactor.engine.read() {
                     let merged = || Ok(compaction.is_running(true)?);
-                    compactor.attempt(engine, "tables cannot be merged", merged);
+                    compactor.attempt(engine, "could not compact the tables", merged);
                     compactor.run_compactor(engine);
                 }
             })?,

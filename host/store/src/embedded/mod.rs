@@ -251,7 +251,7 @@ impl EmbeddedStore {
         self.shared.maintenance.end();
         for thread in others {
             if thread.join().is_err() {
-                tracing::error!("a thread of the store has ended with a panic");
+                tracing::error!("a background thread of the store panicked");
             }
         }
         progress

@@ -82,8 +82,8 @@ impl Default for EmbeddedOptions {
 pub enum OpenError {
     /// Another process has the store open.
     #[error(
-        "data directory \"{}\" is in use by process {process}; stop that one or name \
-         another directory [store-in-use]",
+        "data directory \"{}\" is in use by process {process}; stop that process or use another \
+         directory [store-in-use]",
         path.display()
     )]
     InUse {
@@ -93,8 +93,8 @@ pub enum OpenError {
     },
     /// The directory contains something other than the expected store.
     #[error(
-        "data directory \"{}\" holds something else ({found}); name an empty or a new \
-         directory [store-version]",
+        "data directory \"{}\" contains other data ({found}); use an empty or a new directory \
+         [store-version]",
         path.display()
     )]
     Foreign {
@@ -104,9 +104,9 @@ pub enum OpenError {
     },
     /// The store has a format that this version cannot read.
     #[error(
-        "data directory \"{}\" has format {found} and this version knows {known}; open \
-         it with the version that wrote it, or a later one; if there is none, its file \"format\" \
-         is damaged [store-version]",
+        "data directory \"{}\" has format {found}, but this version supports up to format {known}; \
+         open it with the version that wrote it or a later one; if no such version exists, its \
+         file \"format\" is damaged [store-version]",
         path.display()
     )]
     Version {
@@ -117,15 +117,16 @@ pub enum OpenError {
     },
     /// The `format` file does not contain a format version.
     #[error(
-        "\"{}\" is damaged: it names no format; unless a later version has used this directory, \
-         delete that one file, which holds no data and is written again [store-version]",
+        "\"{}\" is damaged: it contains no format version; unless a later version has used this \
+         directory, delete that one file, which holds no data and will be recreated \
+         [store-version]",
         path.display()
     )]
     FormatFile { path: PathBuf },
     /// Commits that were acknowledged are missing from the store.
     #[error(
-        "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, \
-         or go on without them: oncue repair --accept-loss [store-corrupt]",
+        "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, or \
+         continue without them: oncue repair --accept-loss [store-corrupt]",
         path.display()
     )]
     Lost {
@@ -136,8 +137,8 @@ pub enum OpenError {
     /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
         "the database lacks acknowledged commits that the copy in \"{}\" has seen: {what}; check \
-         --store, and bring back the server that has them. To go on without them, start each host \
-         once with --accept-loss [store-corrupt]",
+         --store, and bring back the server that has them. To continue without them, start each \
+         host once with --accept-loss [store-corrupt]",
         path.display()
     )]
     Diverged { path: PathBuf, what: String },
@@ -167,8 +168,8 @@ pub enum OpenError {
     Stray { path: PathBuf },
     /// An I/O operation failed.
     #[error(
-        "data directory \"{}\" cannot be opened: {error}; check that it exists, is \
-         writable and has room [store-stopped]",
+        "data directory \"{}\" cannot be opened: {error}; check that it exists, is writable and \
+         has free space [store-stopped]",
         path.display()
     )]
     Disk {

@@ -130,7 +130,9 @@ impl StoreState {
             StopReason::SyncFailed | StopReason::Missing | StopReason::Moved => {
                 self.maintenance.end()
             }
-            StopReason::Unconfirmed => tracing::warn!("the lease is overdue: nothing new is begun"),
+            StopReason::Unconfirmed => {
+                tracing::warn!("the lease renewal is overdue; no new work is started")
+            }
             StopReason::Closed => {}
         }
         self.emit_stopped(Some(why));
@@ -228,7 +230,7 @@ impl StoreState {
                 self.stop(StopReason::Full);
             }
             Some(StopReason::Full) if self.dir.has_room(usable) && !self.lacks_room() => {
-                tracing::info!("the store has room again");
+                tracing::info!("the store has disk space again; puts are accepted");
                 self.clear_stop(StopReason::Full);
                 self.dir.make_ballast();
             }

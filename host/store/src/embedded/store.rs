@@ -150,7 +150,7 @@ impl Store for EmbeddedStore {
         match first {
             Ok(first) => first.map(|(time, _, _)| Timestamp(time)),
             Err(error) => {
-                tracing::warn!(%error, "what is due next cannot be read");
+                tracing::warn!(%error, "could not read the next due time");
                 None
             }
         }
@@ -376,7 +376,7 @@ impl Store for EmbeddedStore {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_permanently(&fault),
                 Err(error) => {
-                    tracing::warn!(%error, "the end of the store counts as an unclean one")
+                    tracing::warn!(%error, "could not record the clean shutdown")
                 }
             }
         }

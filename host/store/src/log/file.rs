@@ -177,7 +177,7 @@ impl FileLog {
             }
             Err(error) => {
                 if self.undeleted.lock().insert(first) {
-                    tracing::warn!(%error, "a folded log file cannot be deleted; retrying");
+                    tracing::warn!(%error, "could not delete an obsolete log file; retrying");
                 }
             }
         }

@@ -169,11 +169,11 @@ impl Reader {
         if bytes[at..].starts_with(&segment::continuation(self.salt, next)) {
             let name = segment::name(next);
             self.lose(format!(
-                "the log continues in \"{name}\", which is missing with any batches that it had"
+                "the log continues in \"{name}\", which is missing along with any batches in it"
             ));
         } else if has_high_water && self.is_torn(bytes, at) {
             self.findings.remarks.push(format!(
-                "the log's last batch was not written to its end and is dropped {place}"
+                "the log's last batch was only partly written and is dropped {place}"
             ));
         } else {
             self.lose(format!("the log's last batch is damaged {place}"));

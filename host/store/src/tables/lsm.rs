@@ -129,7 +129,7 @@ impl Tree {
                 .is_none_or(|(id, _)| id != self.version())
         {
             return Err(io::Error::other(format!(
-                "a manifest was written in part: {error}"
+                "a manifest was only partly written: {error}"
             )));
         }
         let used = files_of(&self.rows);
@@ -244,7 +244,7 @@ impl Rows for LsmTables {
 impl Tables for LsmTables {
     fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()> {
         if self.0.tree(space).rows.l0_run_count() >= UNMERGED_MAX {
-            let why = format!("the tables of \"{}\" must be merged first", space.name());
+            let why = format!("the tables of \"{}\" must be compacted first", space.name());
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
         let _ingesting = self.0.tree(space).ingesting.lock();

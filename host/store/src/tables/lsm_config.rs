@@ -148,7 +148,7 @@ pub(crate) fn to_io(error: lsm_tree::Error) -> io::Error {
     let what = match error {
         lsm_tree::Error::Io(error) => return error,
         lsm_tree::Error::ChecksumMismatch { .. } => "a wrong checksum".to_owned(),
-        lsm_tree::Error::Unrecoverable => "a file is missing or has lost its end".to_owned(),
+        lsm_tree::Error::Unrecoverable => "a file is missing or truncated".to_owned(),
         other => format!("{other:?}"),
     };
     io::Error::new(io::ErrorKind::InvalidData, what)

@@ -24,7 +24,7 @@ mod failed_syncs;
 #[cfg(target_os = "linux")]
 mod failing_disk;
 mod files;
-mod folding;
+mod flushing;
 mod log_damage;
 mod log_shortage;
 mod opening;

@@ -207,7 +207,7 @@ impl Committer {
         let Err(error) = finished else {
             return Some(prepared);
         };
-        tracing::error!(%error, "a batch cannot be planned");
+        tracing::error!(%error, "could not prepare a batch of commits");
         index.unmark(batch);
         drop(index);
         self.shared.refuse_uncommitted(&prepared.tracked);
@@ -339,7 +339,7 @@ impl Committer {
             }
             WriteFault::Write(error) => {
                 if self.shared.stop_reason().is_none() {
-                    tracing::error!(%error, "a write failed: puts are refused until there is room");
+                    tracing::error!(%error, "a write failed; refusing puts until there is space");
                 }
                 self.shared.stop(StopReason::Full);
                 CommitError::Full

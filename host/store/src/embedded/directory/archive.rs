@@ -20,8 +20,8 @@ pub(crate) const LIST_FILE: &str = "lost.txt";
 /// The name of the marker file that exists while a repair is unfinished.
 const UNFINISHED_FILE: &str = "unfinished";
 
-const MEANING: &str = "messages, state and definitions that the lost commits wrote may be gone, \
-                       and messages that they removed may be back";
+const MEANING: &str = "messages, state and definitions that the lost commits wrote may be missing, \
+    and messages that they removed may have reappeared";
 
 /// The report of a repair, and the folder that keeps the damaged files. The default value keeps the
 /// report in memory only.
@@ -96,7 +96,7 @@ impl Archive {
         let folder = self.make_folder()?;
         if let Some(folder) = folder.as_ref().filter(|_| reported.is_empty()) {
             let folder = folder.display();
-            let first = format!("{MEANING}; a report and the originals are in \"{folder}\"");
+            let first = format!("{MEANING}; a report and the original files are in \"{folder}\"");
             lines.insert(0, first);
         }
         for line in &lines {

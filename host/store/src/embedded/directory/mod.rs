@@ -109,7 +109,7 @@ impl DataDir {
                 .take(2)
             {
                 if let Err(error) = sync_folder(parent) {
-                    tracing::debug!(%error, "a folder above the store cannot be synced");
+                    tracing::debug!(%error, "could not sync a parent folder of the store");
                 }
             }
         }
@@ -252,7 +252,7 @@ impl DataDir {
             Ok(())
         };
         if let Err(error) = make() {
-            tracing::warn!(%error, "no space can be set aside for a full disk");
+            tracing::warn!(%error, "could not reserve disk space with a ballast file");
             self.drop_ballast();
         }
     }
@@ -272,10 +272,10 @@ impl DataDir {
         }
         match std::fs::remove_file(self.ballast()) {
             Ok(()) => tracing::warn!(
-                "the disk is full; the ballast file was given up so that gets can go on"
+                "the disk is full; deleted the ballast file so that gets can continue"
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::error!(%error, "the ballast file cannot be removed"),
+            Err(error) => tracing::error!(%error, "could not delete the ballast file"),
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn decode(mut batch: &[u8], changes: &mut Vec<Change>) -> io::Result<
         changes.push(decode_one(&mut batch).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "a batch of the log holds rows that this version does not know",
+                "a batch in the log contains rows that this version cannot read",
             )
         })?);
     }

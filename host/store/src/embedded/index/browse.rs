@@ -206,11 +206,7 @@ impl Index {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(StoreError::Corrupt(why)) => {
-                    tracing::warn!(
-                        why,
-                        sequence = next.1,
-                        "a damaged message is left out of a browse"
-                    );
+                    tracing::warn!(why, sequence = next.1, "a browse skipped a damaged message");
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -332,7 +328,11 @@ impl Index {
             *scanned += 1;
             if sequence == u64::MAX {
                 // A later scan could not start after this sequence number.
-                return Err(corrupt(kind.space(), &key, "has an impossible sequence"));
+                return Err(corrupt(
+                    kind.space(),
+                    &key,
+                    "has an invalid sequence number",
+                ));
             }
             if self.held.contains_key(&sequence) {
                 continue;

@@ -139,8 +139,8 @@ pub(crate) fn read_sequences<V>(
     let mut rows = Vec::new();
     for row in engine.scan(view, space, start, end) {
         let (key, record) = row?;
-        let sequence =
-            layout::last_number(&key).ok_or_else(|| corrupt(space, &key, "has no sequence"))?;
+        let sequence = layout::last_number(&key)
+            .ok_or_else(|| corrupt(space, &key, "has no time in its key"))?;
         if rows.len() == FILL_ROWS {
             return Ok((rows, Some(sequence)));
         }

@@ -351,7 +351,7 @@ impl Index {
             Ok(counts) => counts,
             Err(error) => {
                 // The counts stay wrong for this group until the restart that the damage requires.
-                tracing::error!(%error, group = &*group.name, "a group cannot be counted");
+                tracing::error!(%error, group = &*group.name, "could not count a message group");
                 return;
             }
         };
@@ -448,7 +448,8 @@ impl FromRecord for () {
     }
 }
 
-/// The first member in a window that nobody has taken, read from disk when the window is empty.
+/// Returns the first message in one of a group's lists that is not in flight, loading more rows
+/// from disk if necessary.
 fn first_in<V: FromRecord>(
     engine: &Engine,
     view: &View,

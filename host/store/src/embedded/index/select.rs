@@ -264,7 +264,8 @@ impl Index {
         let ready = self.queue(number).counts.counted(0);
         if ready != 0 && !self.may_hide_expired(engine) {
             let name = &self.queue(number).name;
-            let what = format!("queue \"{name}\" counts {ready} ready, and none can be found");
+            let what =
+                format!("queue \"{name}\" counts {ready} ready messages, but its index has none");
             engine.note(StoreError::Corrupt(what));
         }
     }

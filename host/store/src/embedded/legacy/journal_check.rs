@@ -37,14 +37,14 @@ impl JournalFindings {
     pub(super) fn distrust_torn_end(&mut self) {
         if self.loss().is_none() && !self.cuts.is_empty() {
             self.damage
-                .push("the newest journal ends within a batch".to_owned());
+                .push("the newest journal ends in the middle of a batch".to_owned());
         }
     }
 
     /// Truncates each journal before its first damaged or partly written batch.
     pub(crate) fn cut(&self) -> io::Result<()> {
         for (path, length) in &self.cuts {
-            tracing::warn!(journal = %path.display(), length, "cut behind its last whole batch");
+            tracing::warn!(journal = %path.display(), length, "truncating a damaged journal");
             let file = OpenOptions::new()
                 .write(true)
                 .create(true)

@@ -70,12 +70,12 @@ pub(super) fn upgrade(
     let disk = |error| dir.disk_error(error);
     let path = dir.path().join(ENGINE_FOLDER);
     check_files(dir, &path)?;
-    tracing::info!("the store is upgraded to format 3, which older versions do not open");
+    tracing::info!("upgrading the store to format 3, which older versions cannot open");
     let kept = JournalBackup::set_aside(&path).map_err(disk)?;
     fail_point::abort_at(fail_point::UPGRADE_ABORT);
     let (engine, meta) = open_checked(dir, options, &kept).inspect_err(|_| {
         if let Err(fault) = kept.put_back() {
-            tracing::error!(%fault, "the journals cannot be put back; they end in .kept");
+            tracing::error!(%fault, "could not restore the original journals (*.kept)");
         }
     })?;
     kept.forget().map_err(disk)?;
@@ -187,13 +187,13 @@ impl OldEngine {
     /// mismatches to `losses`. Returns the metadata rows that replace the markers.
     fn read_marks(&self, known: HighWater, losses: &mut Vec<String>) -> io::Result<Vec<Item>> {
         if self.row::<FormatRow>(Space::Meta, FORMAT_KEY)?.is_none() {
-            losses.push("the engine has no format row: its first journal is missing".to_owned());
+            losses.push("the format record is missing, so the first journal is lost".to_owned());
         }
         let meta: MetaMarkRow = self.row(Space::Meta, MARK_KEY)?.unwrap_or_default();
         let (mut commit, durable) = (meta.commit, known.number);
         if commit < durable {
             losses.push(format!(
-                "commit {commit} is the last that the engine has, and commit {durable} was durable"
+                "the data ends at commit {commit}, but commit {durable} was durable"
             ));
         }
         let mut rows = Vec::new();

@@ -67,7 +67,7 @@ impl DiskGuard {
         };
         if let Err(error) = engine.tables.delete_replaced() {
             // The next flush retries the deletion and logs a warning if it fails.
-            tracing::debug!(%error, "replaced tables cannot be deleted");
+            tracing::debug!(%error, "could not delete obsolete tables");
         }
         self.reclaim.consider(&shared, engine, load);
         if load == Load::Quiet {
@@ -87,7 +87,7 @@ impl DiskGuard {
             Err(error) if !is_shortage(&error) => self.shared.stop_permanently(&error),
             Err(error) if !self.has_warned => {
                 self.has_warned = true;
-                tracing::warn!(%error, "the high-water file cannot be written");
+                tracing::warn!(%error, "could not write the high-water file");
             }
             Err(_) => {}
         }

@@ -146,7 +146,7 @@ impl StoreState {
             .dir
             .free_bytes()
             .map_or(u64::MAX, |free| free - free / 4);
-        let flushed = self.attempt(engine, "the log cannot be folded", || {
+        let flushed = self.attempt(engine, "could not flush the log to the tables", || {
             engine.flush(extent, room)
         });
         self.maintenance.change(|it| {
@@ -177,7 +177,7 @@ impl StoreState {
         drop(requests);
         let tables = &engine.tables;
         if self.is_short_of_room() {
-            self.attempt(engine, "tables cannot be dropped", || {
+            self.attempt(engine, "could not drop empty tables", || {
                 Ok(tables.drop_removed(Space::Body)?)
             });
         }
@@ -185,7 +185,7 @@ impl StoreState {
             .dir
             .free_bytes()
             .is_ok_and(|free| self.dir.is_full(free));
-        let done = self.attempt(engine, "tables cannot be merged", || {
+        let done = self.attempt(engine, "could not compact the tables", || {
             let done = match reclaims {
                 true => tables.reclaim(Space::Body)? && tables.reclaim(Space::Ready)?,
                 false => (!is_full || tables.needs_compaction()) && tables.compact()?,
@@ -227,12 +227,12 @@ impl StoreState {
         }
         // Damaged tables can cause a panic, and a host that exited would hit it again after a
         // restart.
-        let panicked = |_| Err(WriteFault::Sync(io::Error::other("a panic")));
+        let panicked = |_| Err(WriteFault::Sync(io::Error::other("the operation panicked")));
         match contain(work).unwrap_or_else(panicked) {
             Ok(done) => return Some(done),
             Err(WriteFault::Write(_)) if self.stop_reason().is_some() => {}
             Err(WriteFault::Write(error)) => {
-                tracing::warn!(%error, "{failure} until there is room")
+                tracing::warn!(%error, "{failure}; retrying when there is disk space")
             }
             Err(WriteFault::Sync(error)) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(WriteFault::Sync(error)) if is_damage(&error) && self.shared_log.is_none() => {

@@ -33,7 +33,11 @@ pub(crate) fn load(
         let row: QueueRow = record.decode(Space::Meta, &key)?;
         let number = layout::tagged_queue(&key);
         let (Some(number), Ok(name)) = (number, row.name.parse::<QueueName>()) else {
-            return Err(corrupt(Space::Meta, &key, "names no queue"));
+            return Err(corrupt(
+                Space::Meta,
+                &key,
+                "has an invalid queue name or number",
+            ));
         };
         next_queue = next_queue.max(number + 1);
         numbers.push(number);
@@ -72,7 +76,11 @@ fn read_records(
     for row in engine.scan(view, Space::Meta, &start, &layout::after_prefix(&start)) {
         let (key, record) = row?;
         let Some((kind, name)) = layout::split_record(&key) else {
-            return Err(corrupt(Space::Meta, &key, "names no definition"));
+            return Err(corrupt(
+                Space::Meta,
+                &key,
+                "has an invalid definition name or kind",
+            ));
         };
         let begin = all.len();
         all.extend_from_slice(record.payload());

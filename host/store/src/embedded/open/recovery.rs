@@ -117,7 +117,7 @@ pub(crate) fn replay(
     let (end, newest) = (findings.end.number, flushed.newest);
     if findings.losses.is_empty() && end < newest {
         losses.push(format!(
-            "the log ends with batch {end}, and the tables know of batch {newest}"
+            "the log ends with batch {end}, but the tables contain batch {newest}"
         ));
     }
     let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
@@ -259,7 +259,7 @@ fn accept_loss(
     origin: u32,
 ) -> Result<u32, OpenError> {
     let disk = |error| dir.disk_error(error);
-    tracing::warn!("a loss is accepted; indexes and counts are made anew");
+    tracing::warn!("accepting data loss; rebuilding all indexes and counts");
     let damaged = |error| dir.store_error(error);
     let lost = losses::find_losses(engine, suspects, &dir.archive).map_err(damaged)?;
     for name in dir.disk.list().map_err(disk)? {
@@ -284,7 +284,7 @@ fn accept_loss(
         engine.tables.set_newest_batch(space, end).map_err(disk)?;
     }
     if dir.archive.lines().is_empty() {
-        tracing::warn!("every message that was counted is there; leave --accept-loss out again");
+        tracing::warn!("no counted message is missing; omit --accept-loss at the next start");
     }
     let format = FormatRow {
         version: FORMAT,

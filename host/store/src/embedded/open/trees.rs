@@ -147,7 +147,7 @@ fn salvage(
     fail_point::abort_at(fail_point::SALVAGE_ABORT);
     dir.archive.report(&[match risk(space) {
         Some(risk) => format!("{what}; {rows} rows of \"{name}\" could be read; {risk}"),
-        None => format!("{what}; this index is rebuilt from the messages that can be read"),
+        None => format!("{what}; this index is rebuilt from the readable messages"),
     }])?;
     dir.set(Marker::Rebuilding)?;
     dir.archive.keep(name, |to| fs::rename(&tree, to))?;
@@ -161,10 +161,10 @@ fn salvage(
 /// rebuilt.
 fn risk(space: Space) -> Option<&'static str> {
     Some(match space {
-        Space::Body => "messages may be missing, and removed ones may be back",
+        Space::Body => "messages may be missing, and removed ones may have reappeared",
         Space::Place => {
-            "messages may have lost their delay, lease or attempts, and dead letters may be back \
-             in the queue of their put"
+            "messages may have lost their delay, lease or attempt counts, and dead letters may be \
+             back in their original queue"
         }
         Space::Dedup => "idempotency keys may be missing, so a repeated put may be stored twice",
         Space::Tasks => "task records may be missing",
@@ -194,7 +194,7 @@ fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError
     } else if dir.has_format {
         return Err(dir.beyond_repair("its tables and its log are missing".to_owned()));
     } else {
-        tracing::info!("there is no store yet; an empty one is made");
+        tracing::info!("no store found; creating an empty one");
         LsmTables::open(&new, 0).map_err(disk)?;
     }
     fail_point::abort_at(fail_point::UPGRADE_ABORT);

@@ -30,7 +30,7 @@ pub(crate) fn scan_rows<T: DeserializeOwned>(
     for row in engine.scan(view, space, &range.start, &range.end) {
         match row.and_then(|(key, record)| Ok((record.decode(space, &key)?, key))) {
             Ok((row, key)) => visit(&key, row),
-            Err(StoreError::Corrupt(why)) => tracing::error!(why, "a damaged row is left out"),
+            Err(StoreError::Corrupt(why)) => tracing::error!(why, "skipping a damaged row"),
             Err(error) => return Err(error),
         }
     }

@@ -168,7 +168,7 @@ impl Verdict {
             let found = depths.remove(&number).unwrap_or(0);
             if counted != found {
                 self.fault(format!(
-                    "queue \"{name}\" counts {counted} messages and has {found}"
+                    "queue \"{name}\" counts {counted} messages, but has {found}"
                 ));
             }
             if !scan::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {
@@ -178,7 +178,7 @@ impl Verdict {
         }
         if !depths.is_empty() {
             self.fault(format!(
-                "{} messages are of queues that are gone",
+                "{} messages belong to queues that no longer exist",
                 depths.values().sum::<i64>()
             ));
         }

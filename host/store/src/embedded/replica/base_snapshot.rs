@@ -71,7 +71,7 @@ impl BaseSnapshotWriter {
         if let Err(error) = self.shorten_log()
             && is_running(&self.shared)
         {
-            tracing::warn!(%error, "the shared log cannot be shortened now, and grows");
+            tracing::warn!(%error, "could not prune the shared log, so it keeps growing");
             self.steps_to_skip = STEPS_AFTER_FAILURE;
         }
     }
@@ -132,8 +132,8 @@ impl EmbeddedStore {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
-                "the database holds a store already; name an empty database, or another schema \
-                 with ?schema=NAME",
+                "the database holds a store already; use an empty database, or another schema with \
+                 ?schema=NAME",
             )),
         }
     }
@@ -196,7 +196,7 @@ fn write(
     tracing::debug!(
         entry = base.position.number,
         bytes = base.bytes,
-        "a base is written"
+        "wrote a base snapshot"
     );
     connection.publish_base(&base)
 }
@@ -248,7 +248,7 @@ fn each_part(
         }
     }
     if found != counted {
-        let what = format!("the queues count {counted} messages and have {found}");
+        let what = format!("the queues count {counted} messages, but have {found}");
         return Err(damaged(StoreError::Corrupt(what)));
     }
     take(frame.batch())

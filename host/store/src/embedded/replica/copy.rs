@@ -109,8 +109,8 @@ impl LocalCopy {
             matches_mark && versions.all(|(space, version)| tables.version(space) >= *version)
         };
         let flushed = recovery::stored(dir, tables.as_ref(), FLUSH_KEY)?.filter(fits);
-        let flushed =
-            flushed.ok_or_else(|| dir.damaged("its files do not belong together".into()))?;
+        let flushed = flushed
+            .ok_or_else(|| dir.damaged("its files are inconsistent with each other".into()))?;
         Ok(Some(self.engine_on(tables, &flushed)))
     }
 
@@ -127,7 +127,7 @@ impl LocalCopy {
     }
 
     pub(crate) fn discard(&mut self, why: &str) {
-        tracing::warn!("this host's copy of the store is made anew from the database: {why}");
+        tracing::warn!("rebuilding this host's copy of the store from the database: {why}");
         self.compaction = BackgroundCompaction::default();
         self.stage = CopyState::Empty;
     }
@@ -287,7 +287,7 @@ impl BackgroundCompaction {
 }
 
 fn compaction_panicked() -> io::Error {
-    io::Error::other("a merge of tables has panicked")
+    io::Error::other("a compaction panicked")
 }
 
 impl Drop for BackgroundCompaction {
@@ -296,7 +296,7 @@ impl Drop for BackgroundCompaction {
             tables.interrupt();
         }
         if let Err(error) = self.is_running(true) {
-            tracing::debug!(%error, "a merge of tables was given up");
+            tracing::debug!(%error, "a compaction was abandoned");
         }
     }
 }

@@ -132,7 +132,7 @@ impl Follower {
         }
         self.flush_all();
         if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "the high-water file cannot be written");
+            tracing::warn!(%error, "could not write the high-water file");
         }
         Ok(None)
     }
@@ -228,7 +228,7 @@ impl Follower {
         if let Some(what) = state.loss.as_ref().filter(|_| !accepts_loss) {
             return Err(Fault::Database(io::Error::other(format!(
                 "the database has lost acknowledged commits ({what}); bring back the server that \
-                 has them, or start a host once with --accept-loss to go on without them"
+                 has them, or start a host once with --accept-loss to continue without them"
             ))));
         }
         match self
@@ -279,7 +279,7 @@ impl Follower {
         self.first_end.get_or_insert(state.end.number);
         member.set_role(match lease.nonce {
             nonce if nonce == 0 || nonce == member.nonce() => {
-                Role::Waiting("the store is between two owners".to_owned())
+                Role::Waiting("the store is changing owners".to_owned())
             }
             nonce => Role::Following {
                 owner: lease.holder.clone(),
@@ -298,7 +298,8 @@ impl Follower {
                 .member
                 .note(base_snapshot::WANTED, Some(next.to_string()));
             return Err(Fault::Database(io::Error::other(
-                "the base in the database is damaged; an owner replaces it, or restore a backup",
+                "the base snapshot in the database is damaged; wait for an owner to replace it, or \
+                 restore a backup",
             )));
         }
         let filling = match &mut self.copy.stage {
@@ -335,7 +336,8 @@ impl Follower {
             Ok(findings) => Ok(findings.end.number >= self.log.readable()),
             Err(error) => match mismatch(&error) {
                 Some(Mismatch::Unreadable(number)) if in_base(*number) => {
-                    self.copy.discard("the log does not reach back to it");
+                    self.copy
+                        .discard("the log entries that it needs have been pruned or are damaged");
                     Ok(false)
                 }
                 Some(Mismatch::Unreadable(number)) => {
@@ -397,8 +399,8 @@ impl Follower {
                             self.checkpoint()
                                 .map_err(|error| self.copy.dir.disk_error(error))?;
                             return Ok(format!(
-                                "the database has lost acknowledged commits ({what}), and that \
-                                 cannot be recorded in it: {error}"
+                                "the database has lost acknowledged commits ({what}), and this \
+                                 host could not record the loss there: {error}"
                             ));
                         }
                         self.accept_loss(what)?;
@@ -422,7 +424,7 @@ impl Follower {
                 what: what.to_owned(),
             });
         }
-        self.copy.discard(&format!("a loss is accepted: {what}"));
+        self.copy.discard(&format!("the loss was accepted: {what}"));
         self.log.forget_mark();
         Ok(())
     }

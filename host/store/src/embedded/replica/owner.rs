@@ -41,7 +41,7 @@ impl EmbeddedStore {
                 Err(dir.beyond_repair(what))
             }
             Err(error) => {
-                tracing::warn!(%error, "this host could not begin as the owner");
+                tracing::warn!(%error, "this host could not start as the owner");
                 if matches!(error, StoreError::Corrupt(_)) {
                     distrust_copy(&dir, &log);
                 }
@@ -58,7 +58,7 @@ impl EmbeddedStore {
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
-            tracing::debug!(%error, "the queues' cursors are not written");
+            tracing::debug!(%error, "could not write the queues' cursors");
             is_cut_off = true;
         }
         log.release();
@@ -68,7 +68,7 @@ impl EmbeddedStore {
             flush_before_closing(&self.shared.dir, engine);
         }
         if let Err(error) = log.checkpoint() {
-            tracing::warn!(%error, "the high-water file cannot be written");
+            tracing::warn!(%error, "could not write the high-water file");
         }
     }
 }
@@ -123,7 +123,7 @@ fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
 fn distrust_copy(dir: &DataDir, log: &SharedLog) {
     log.member.host_state.lock().distrusts_copy = true;
     if let Err(error) = dir.set(Marker::Rebuilding) {
-        tracing::warn!(%error, "the copy cannot be marked as unsound");
+        tracing::warn!(%error, "could not mark this host's copy for rebuilding");
     }
 }
 

@@ -43,7 +43,7 @@ impl SalvagedCopy {
         original.refuse_own_log()?;
         let disk = |error| original.disk_error(error);
         let incomplete = || {
-            let what = "this copy was still being filled, so try that of another host";
+            let what = "this copy was still being filled; try the copy of another host";
             original.beyond_repair(what.to_owned())
         };
         if !path.join(TABLES_FOLDER).exists() {
@@ -73,12 +73,12 @@ impl SalvagedCopy {
         let store = EmbeddedStore::open(&scratch.0, repairing)?;
         let mut warnings = vec![format!(
             "this is one host's copy of a shared store, and it ends at {end} of the shared log: \
-             messages that were put later are missing, and those handled later are back; if \
+             messages that were put later are missing, and those handled later have reappeared; if \
              the database still has the store, back up through a running host instead"
         )];
         if !is_one_moment {
-            let warning = "the copy may have parts of later entries: a handled message may be gone \
-                           while what its handler put is missing";
+            let warning = "the copy may contain parts of later entries: a handled message may be \
+                gone although the messages that its handler put are missing";
             warnings.push(warning.to_owned());
         }
         // Drop references to the report's files, which are deleted with the temporary store.
@@ -109,7 +109,7 @@ impl SalvagedCopy {
 pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
     if let Err(error) = engine.flush(Extent::All, room) {
-        tracing::warn!(%error, "the newest entries cannot be written to this host's copy");
+        tracing::warn!(%error, "could not write the newest entries to this host's copy");
     }
 }
 

@@ -53,7 +53,7 @@ impl BackupSnapshot {
             let QueueRow { name, counts, .. } = row.decode(Space::Meta, &key)?;
             let (number, name) = layout::tagged_queue(&key)
                 .zip(QueueName::new(&name).ok())
-                .ok_or_else(|| corrupt(Space::Meta, &key, "names no queue"))?;
+                .ok_or_else(|| corrupt(Space::Meta, &key, "has an invalid queue name or number"))?;
             let definition = layout::record(RecordKind::Queue, name.as_str());
             if engine.get(&view, Space::Meta, &definition)?.is_some() {
                 names.insert(number, name);

@@ -86,7 +86,7 @@ impl EmbeddedStore {
     fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
         if self.next_id().origin == id.origin {
             return Err(RestoreError::store(
-                "the old store's origin was drawn again; try again",
+                "the new store happened to get the same random id as the original; try again",
             ));
         }
         let opening = u32::try_from(id.sequence.0 >> SEQUENCE_BITS).map_err(RestoreError::store)?;
