@@ -175,7 +175,7 @@ fn check_failed_sync(ledger: &Ledger, host: &Host) {
     assert_eq!(explained["reason"], "store-stopped");
     let (code, text, _) = oncue(host, &["explain", "echo"]);
     assert_eq!(code, 0);
-    assert!(text.contains("the store does not write"), "{text}");
+    assert!(text.contains("the store has stopped writing"), "{text}");
 }
 
 #[test]

@@ -1,12 +1,13 @@
-//! Step 50: the ledger of task slots, memory and fuel. All that a task needs is reserved, or none.
+//! The resource ledger (trigger step 50). It reserves a slot, memory and fuel for a task, all or
+//! nothing.
 //!
-//! The ledger is arithmetic: it measures nothing and enforces nothing. A [`Grant`] cannot be copied
-//! and must be given back; one that is dropped instead is a fault of ours, seen in debug builds.
-//! Among many small tasks a large one would wait for ever; so for the queue that waits longest, and
-//! for that one only, freed capacity is set aside.
+//! The ledger only keeps accounts; it measures and enforces nothing. A [`Grant`] cannot be copied
+//! and must be returned. Dropping one is a bug, which debug builds detect. A large task could
+//! starve among many small ones, so freed capacity is set aside for the queue that has waited
+//! longest.
 //!
-//! Fuel is work that was promised, and nothing runs out when more is promised. So it only bounds
-//! how many tasks run side by side: a queue without a task is never refused for what others hold.
+//! Fuel is not a physical resource, so it only limits how many tasks run concurrently. A queue's
+//! first task is never refused because of fuel that other tasks hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,28 +18,28 @@ mod resources;
 
 pub use resources::{Demand, RefusalCounts, Resources, Shortage};
 
-/// After waiting so long for resources, milliseconds, a queue has freed capacity set aside for it.
+/// Milliseconds that a queue waits for resources before freed capacity is set aside for it.
 pub const STARVED_AFTER: Millis = 1_000;
 
-/// What one task holds. Given back by [`Ledger::give_back`]; never just dropped.
+/// The resources reserved for one task. Return it with [`Ledger::give_back`]; do not drop it.
 #[derive(Debug)]
 #[must_use = "a grant that is not given back is lost to the ledger"]
 pub struct Grant {
     id: u64,
     demand: Demand,
-    /// Its queue had no other task.
+    /// Whether the queue had no other task when this grant was made.
     is_first: bool,
     returned: bool,
 }
 
 impl Grant {
-    /// Identity within the ledger.
+    /// Returns the grant's id, which is unique within the ledger.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// What it grants.
+    /// Returns the reserved memory and fuel.
     #[must_use]
     pub fn demand(&self) -> Demand {
         self.demand
@@ -47,7 +48,7 @@ impl Grant {
 
 impl Drop for Grant {
     fn drop(&mut self) {
-        // A panic elsewhere has already lost more than this.
+        // Do not panic again while unwinding from another panic.
         debug_assert!(
             self.returned || std::thread::panicking(),
             "grant {} was dropped, not given back",
@@ -62,27 +63,30 @@ struct WaitingQueue {
     demand: Demand,
 }
 
-/// Capacity, what is granted of it, and who waits.
+/// Tracks a machine's capacity, the resources reserved from it, and the queues waiting for them.
 #[derive(Debug, Default)]
 pub struct Ledger {
     capacity: Resources,
     in_use: Resources,
-    /// What each grant holds at present: a lent slot and lent fuel are not counted.
+    /// The resources that each grant currently holds, excluding a slot or fuel that it has lent
+    /// out.
     grants: BTreeMap<u64, Resources>,
-    /// Most grants at a time, lent slots or not; `None` when the sandbox sets no bound.
+    /// The maximum number of grants, including those that have lent their slot. `None` means that
+    /// the sandbox has no instance limit.
     instances: Option<u32>,
     next_id: u64,
     headroom: Option<u64>,
     refused: RefusalCounts,
     waiting: BTreeMap<QueueName, WaitingQueue>,
-    /// Those that wait for a slot or memory, longest first.
+    /// Queues waiting for a slot or memory, longest wait first.
     longest: BTreeSet<(Timestamp, QueueName)>,
-    /// Those that wait for fuel, longest first. Each has a task, so nothing is set aside for them.
+    /// Queues waiting for fuel, longest wait first. Each already runs a task, so no capacity is set
+    /// aside for them.
     short_of_fuel: BTreeSet<(Timestamp, QueueName)>,
 }
 
 impl Ledger {
-    /// An empty ledger.
+    /// Creates a ledger with nothing reserved.
     #[must_use]
     pub fn new(capacity: Resources) -> Self {
         Self {
@@ -91,18 +95,18 @@ impl Ledger {
         }
     }
 
-    /// The same for a sandbox that holds so many instances. A task that lends its slot keeps its
-    /// instance, so the slot is of use to another only while the sandbox has room.
+    /// Limits the number of grants to the sandbox's instance limit. A task that lends its slot
+    /// keeps its instance, so another task can use the slot only while the sandbox has room.
     #[must_use]
     pub fn with_instances(self, instances: Option<u32>) -> Self {
         Self { instances, ..self }
     }
 
-    /// Reserves a slot, memory and fuel for a queue's next task, all or none. A refused queue waits
-    /// from then on, until it is granted or [forgotten](Self::forget).
+    /// Reserves a slot, memory and fuel for a queue's next task, all or nothing. A refused queue is
+    /// recorded as waiting until it gets a grant or is [forgotten](Self::forget).
     ///
     /// # Errors
-    /// The first resource that lacks.
+    /// Returns the first resource that is short.
     pub fn reserve(
         &mut self,
         queue: &QueueName,
@@ -112,10 +116,11 @@ impl Ledger {
         self.grant(queue, demand, false, now)
     }
 
-    /// As [`Self::reserve`], for a queue that has no task: the fuel of others does not count.
+    /// Like [`Self::reserve`], but for a queue's first task, which ignores fuel held by other
+    /// tasks.
     ///
     /// # Errors
-    /// The first resource that lacks.
+    /// Returns the first resource that is short.
     pub fn reserve_first(
         &mut self,
         queue: &QueueName,
@@ -146,10 +151,10 @@ impl Ledger {
         })
     }
 
-    /// Changes what a grant holds, whole or not at all; its own amounts count as free.
+    /// Resizes a grant to a new demand, all or nothing. The grant's current amounts count as free.
     ///
     /// # Errors
-    /// The unchanged grant, and the first resource that lacks.
+    /// Returns the unchanged grant and the first resource that is short.
     pub fn exchange(
         &mut self,
         queue: &QueueName,
@@ -171,7 +176,7 @@ impl Ledger {
         Ok(grant)
     }
 
-    /// Takes a grant back.
+    /// Releases the resources of a grant.
     pub fn give_back(&mut self, mut grant: Grant) {
         grant.returned = true;
         let own = self.grants.remove(&grant.id);
@@ -179,15 +184,15 @@ impl Ledger {
         self.in_use = self.in_use.less(own.unwrap_or_default());
     }
 
-    /// A task that waits for a reply gives its slot back, and keeps the rest.
+    /// Releases the slot of a task that is waiting for a reply. The task keeps its memory and fuel.
     pub fn lend_slot(&mut self, grant: &Grant) {
         self.set_slots(grant, 0);
     }
 
-    /// The task goes on. What it waits for is there, so nothing that is set aside stands before it.
+    /// Reacquires the slot of a task whose reply has arrived, even from capacity that is set aside.
     ///
     /// # Errors
-    /// No slot is free: ask again when one is.
+    /// Fails if no slot is free. Call it again when one is released.
     pub fn retake_slot(&mut self, grant: &Grant) -> Result<(), Shortage> {
         let held = self.holding(grant).slots > 0;
         if !held && self.free().slots == 0 {
@@ -210,7 +215,8 @@ impl Ledger {
         }
     }
 
-    /// A task that waits lends its fuel. It has it back when it works again, free or not.
+    /// Releases a waiting task's fuel, or restores it when the task resumes. Restoring always
+    /// succeeds, even if it exceeds the capacity.
     pub fn lend_fuel(&mut self, grant: &Grant, is_lent: bool) {
         if let Some(own) = self.grants.get_mut(&grant.id) {
             let others = self.in_use.fuel.saturating_sub(own.fuel);
@@ -219,7 +225,7 @@ impl Ledger {
         }
     }
 
-    /// What a grant holds at present, without what it has lent.
+    /// Returns the resources that a grant currently holds, excluding those it has lent out.
     #[must_use]
     pub fn holding(&self, grant: &Grant) -> Resources {
         self.grants.get(&grant.id).copied().unwrap_or_default()
@@ -255,7 +261,8 @@ impl Ledger {
         }
     }
 
-    /// What a reservation would be refused for now; `is_first` as in [`Self::reserve_first`].
+    /// Returns the shortage that would refuse a reservation now, without reserving anything. Set
+    /// `is_first` if the queue has no task, as for [`Self::reserve_first`].
     #[must_use]
     pub fn lacks(
         &self,
@@ -273,7 +280,8 @@ impl Ledger {
         )
     }
 
-    /// A queue that another machine's ledger has refused waits here too. No refusal is counted.
+    /// Records a queue as waiting here after another machine's ledger refused it. This does not
+    /// count as a refusal.
     pub fn line_up(&mut self, queue: &QueueName, demand: Demand, is_first: bool, now: Timestamp) {
         match self.lacks(queue, demand, is_first, now) {
             None | Some(Shortage::Headroom { .. }) => self.forget(queue),
@@ -281,7 +289,7 @@ impl Ledger {
         }
     }
 
-    /// Whether the queue is among those that [wait](Self::waiting).
+    /// Returns whether the queue is [waiting](Self::waiting) for resources.
     #[must_use]
     pub fn is_awaited_by(&self, queue: &QueueName) -> bool {
         self.waiting.contains_key(queue)
@@ -352,7 +360,7 @@ impl Ledger {
         joins.insert(place);
     }
 
-    /// The queue waits no longer: it is granted, or has nothing to start.
+    /// Removes a queue from the waiting lists, because it got a grant or has no task to start.
     pub fn forget(&mut self, queue: &QueueName) {
         if let Some(waiting) = self.waiting.remove(queue) {
             let place = (waiting.since, queue.clone());
@@ -361,12 +369,12 @@ impl Ledger {
         }
     }
 
-    /// The one queue for which freed capacity is set aside, and what it needs: it waits longest,
-    /// for over [`STARVED_AFTER`], and what the running tasks will return can satisfy it.
+    /// Returns the queue for which freed capacity is set aside, with its demand. This is the queue
+    /// that has waited longest, if it has waited over [`STARVED_AFTER`] and its demand fits the
+    /// total capacity.
     #[must_use]
     pub fn starved(&self, now: Timestamp) -> Option<(&QueueName, Demand)> {
-        // Who waits for more than the capacity is passed over; there is such a one only after the
-        // capacity was lowered.
+        // A demand can exceed the capacity only if the capacity was lowered. Skip such queues.
         self.longest
             .iter()
             .take_while(|(since, _)| now.since(*since) > STARVED_AFTER)
@@ -374,8 +382,9 @@ impl Ledger {
             .find(|(_, demand)| self.could_ever(*demand).is_ok())
     }
 
-    /// The queues held at 52 for want of what tasks will return, longest first. They are to be
-    /// asked when capacity is freed; and while there is one, a task whose quantum is spent ends.
+    /// Returns the queues waiting for resources that running tasks will release, longest wait
+    /// first. Evaluate them when capacity is freed. While any queue waits, a task ends once its
+    /// quantum is used up.
     pub fn waiting(&self) -> impl Iterator<Item = &QueueName> {
         self.longest
             .iter()
@@ -383,22 +392,23 @@ impl Ledger {
             .map(|(_, queue)| queue)
     }
 
-    /// Whether a queue waits for fuel to start a further task.
+    /// Returns whether any queue is waiting for fuel to start an additional task.
     #[must_use]
     pub fn is_short_of_fuel(&self) -> bool {
         !self.short_of_fuel.is_empty()
     }
 
-    /// Whether any queue is held at 52 for want of what tasks will return.
+    /// Returns whether any queue is waiting for resources that running tasks will release.
     #[must_use]
     pub fn anyone_waits(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether the demand could be met by an idle host. One that could not is refused at load.
+    /// Checks that the demand fits the total capacity. A plugin whose demand does not is refused
+    /// when it is loaded.
     ///
     /// # Errors
-    /// The first resource of which the whole capacity is too little.
+    /// Returns the first resource whose total capacity is too small.
     pub fn could_ever(&self, demand: Demand) -> Result<(), Shortage> {
         let Resources {
             slots,
@@ -422,41 +432,41 @@ impl Ledger {
         }
     }
 
-    /// Sets the capacity. When lowered below what is in use, nothing is granted until tasks return.
+    /// Sets the capacity. If it is below current use, nothing is granted until enough tasks end.
     pub fn set_capacity(&mut self, capacity: Resources) {
         self.capacity = capacity;
     }
 
-    /// Sets the real memory that the machine has to spare, bytes; `None` when it is not known.
+    /// Sets the machine's available physical memory in bytes, or `None` if it is unknown.
     pub fn set_headroom(&mut self, headroom: Option<u64>) {
         self.headroom = headroom;
     }
 
-    /// The whole.
+    /// Returns the total capacity.
     #[must_use]
     pub fn capacity(&self) -> Resources {
         self.capacity
     }
 
-    /// What is granted.
+    /// Returns the sum of all reserved resources.
     #[must_use]
     pub fn in_use(&self) -> Resources {
         self.in_use
     }
 
-    /// What is not granted, set aside or not.
+    /// Returns the unreserved resources, including those set aside for a starved queue.
     #[must_use]
     pub fn free(&self) -> Resources {
         self.capacity.less(self.in_use)
     }
 
-    /// Grants outstanding: as many as tasks in process, at rest.
+    /// Returns the number of outstanding grants, normally one per running task.
     #[must_use]
     pub fn grants(&self) -> usize {
         self.grants.len()
     }
 
-    /// How often step 50 stopped at 52.
+    /// Returns how many reservations were refused, per resource.
     #[must_use]
     pub fn refused(&self) -> RefusalCounts {
         self.refused

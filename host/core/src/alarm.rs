@@ -1,8 +1,9 @@
-//! Alarms: what a person should know of without asking. Each is raised once and cleared once; a
-//! level has hysteresis, so that one that wavers does not fire at every change.
+//! The alarm rules for a queue. An alarm is raised once and cleared once. Thresholds have
+//! hysteresis, so a fluctuating value does not raise an alarm at every change.
 //!
-//! [`Watch::check_alarms`] is the rule for a queue: state, facts and now in, news out. Alarms of
-//! plugins and of the host need no rule: they are states that somebody else has decided.
+//! [`Watch::check_alarms`] takes a queue's state and the time, and returns the changes. Alarms
+//! about plugins and the host have no rule here, because they mirror states that are decided
+//! elsewhere.
 
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::names::QueueName;
@@ -19,40 +20,40 @@ pub mod progress;
 
 pub use list::Alarm;
 
-/// How long a start may be held for a reason that is an error before it is an alarm, milliseconds:
-/// what comes and goes while plugins are replaced is none.
+/// Milliseconds that an error may block task starts before an alarm is raised. The delay hides
+/// brief errors while a plugin is being replaced.
 pub const ERROR_GRACE: Millis = 10_000;
 
-/// How long a queue may wait for a worker without an alarm, milliseconds: one may be restarting.
+/// Milliseconds that a queue may wait for a worker before an alarm is raised. The delay lets a
+/// worker restart.
 const WORKER_GRACE: Millis = 30_000;
 
-/// The percent of max-depth to which a queue that was full must fall when nothing says another.
+/// The default percentage of `max-depth` at which the `queue-full` alarm clears.
 const FULL_AGAIN: u64 = 80;
 
-/// What became of an alarm.
+/// The result of evaluating one alarm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// It is raised; the text says what is.
+    /// The alarm is newly raised, with this description.
     Raised(String),
-    /// It stays raised; the text says what is now.
+    /// The alarm remains raised, with this updated description.
     Stands(String),
-    /// It is over.
+    /// The alarm is cleared.
     Cleared,
-    /// It was told and is over at once.
+    /// A one-time notification that leaves no alarm raised.
     Event(String),
 }
 
-/// One alarm's news.
+/// An alarm and the result of evaluating it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub alarm: Alarm,
-    /// What became of it.
     pub news: News,
 }
 
 impl Change {
-    /// Returns the news of an alarm that `was` raised or not, and is now raised with this text or
-    /// not.
+    /// Returns the change from an alarm's previous state (`was` raised or not) to its new state
+    /// (`raised` with a description, or not).
     #[must_use]
     pub fn between(alarm: Alarm, was: bool, raised: Option<String>) -> Option<Self> {
         let news = match (raised, was) {
@@ -65,48 +66,50 @@ impl Change {
     }
 }
 
-/// The two clocks that alarms go by.
+/// The current time on the two clocks that alarm rules use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// The time of day, which people set.
+    /// The wall-clock time, which an operator can change.
     pub time: Timestamp,
-    /// How long the host has been running, milliseconds, at least 1: nobody sets it, and it stands
-    /// still while the machine sleeps. How long nothing happened goes by it.
+    /// The host's monotonic uptime in milliseconds, at least 1. It pauses while the machine is
+    /// suspended. Periods of inactivity are measured with this clock.
     pub ran: Millis,
 }
 
-/// What a queue remembers for its alarms.
+/// The alarm state of one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     raised: u16,
-    /// Its messages waited when the host started, and that time is not yet in `carried`.
+    /// Whether messages were already waiting when the host started, and their waiting time has not
+    /// yet been added to `carried`.
     inherited: bool,
-    /// How long they had waited by then, in seconds; known once the queue is seen to be stuck.
+    /// Seconds that messages had waited before the host started. Set once the queue is found to be
+    /// stuck.
     carried: u32,
-    /// When a message was last got, or the queue last held none that counts, as [`Now::ran`]; zero
-    /// before the first look.
+    /// The uptime ([`Now::ran`]) when a message was last taken, or when the queue last had no
+    /// eligible message. Zero before the first check.
     got: Millis,
-    /// The caller's count of commits that took messages off, at the last look.
+    /// The caller's count of commits that removed messages, as of the last update.
     removals: u64,
 }
 
-/// What the rule looks at, beside the watch.
+/// The inputs of the alarm rules for one queue.
 #[derive(Clone, Copy, Debug)]
 pub struct AlarmInput<'a> {
     pub queue: &'a QueueName,
-    /// What the trigger rule sees of it.
+    /// The queue's state, as the trigger rule sees it.
     pub facts: Facts<'a>,
-    /// When the oldest message that counts was put; looked at where [`Watch::wants_oldest`].
+    /// The put time of the oldest eligible message. Needed only if [`Watch::wants_oldest`] is true.
     pub oldest: Option<Timestamp>,
-    /// A put was refused for want of room since the last look.
+    /// Whether a put was refused because the queue was full, since the last check.
     pub refused: bool,
-    /// Why the process table could not serve a start now, whether or not one was tried.
+    /// The reason why the queue's process could not be started now, even if no start was attempted.
     pub unserved: Option<&'a HoldReason>,
 }
 
 impl Watch {
-    /// Notes a change of the queue's counts, before it is added to `counts`. `removals` is a number
-    /// that grows whenever messages leave the queue for good; `ran` is [`Now::ran`].
+    /// Records a change in the queue's message counts. Call it before adding `change` to `counts`.
+    /// `removals` is a counter that grows whenever messages are removed, and `ran` is [`Now::ran`].
     pub fn notice(&mut self, counts: &Counts, change: &Counts, removals: u64, ran: Millis) {
         let taken = change.in_unit > 0 || change.leased > 0 || self.removals != removals;
         self.removals = removals;
@@ -116,7 +119,8 @@ impl Watch {
         }
     }
 
-    /// True when a change of the counts may raise or clear an alarm. Cheap: asked at each change.
+    /// Returns whether these counts could raise or clear an alarm. It is called on every change, so
+    /// it must be cheap.
     #[must_use]
     pub fn needs_check(
         &self,
@@ -132,7 +136,7 @@ impl Watch {
             || (depth > 0 && queue.is_dead_letter())
     }
 
-    /// True when an alarm of the queue is raised.
+    /// Returns whether any alarm is raised for the queue.
     #[must_use]
     pub fn is_raised(&self) -> bool {
         self.raised != 0
@@ -144,14 +148,15 @@ impl Watch {
         self.raised & alarm.bit() != 0
     }
 
-    /// Takes all raised alarms back, for a queue that is no more.
+    /// Clears and returns all raised alarms. Used when the queue is deleted.
     pub fn take_raised(&mut self) -> Vec<Alarm> {
         let raised = std::mem::take(&mut self.raised);
         let all = Alarm::ALL.iter().copied();
         all.filter(|alarm| raised & alarm.bit() != 0).collect()
     }
 
-    /// Notes that an alarm is raised, with what is, or is not. Also for those of other rules.
+    /// Raises an alarm with a description, or clears it with `None`, and returns the change. Rules
+    /// in other modules use it too.
     pub fn turn(&mut self, alarm: Alarm, raised: Option<String>) -> Option<Change> {
         let was = self.raised & alarm.bit() != 0;
         if was != raised.is_some() {
@@ -160,14 +165,16 @@ impl Watch {
         Change::between(alarm, was, raised)
     }
 
-    /// True when [`AlarmInput::oldest`] matters. A healthy queue's is never looked for.
+    /// Returns whether the next check needs [`AlarmInput::oldest`]. A healthy queue never needs
+    /// that lookup.
     #[must_use]
     pub fn wants_oldest(&self, seen: &AlarmInput<'_>, now: Now) -> bool {
         ((self.got == 0 || self.inherited) && is_stuck(seen, now.time))
             || self.is_overdue(&seen.facts, now)
     }
 
-    /// Whether nothing serves the queue, and nothing was got for longer than `alarm-oldest`.
+    /// Returns whether the queue has no task or consumer, and no message was taken for longer than
+    /// `alarm-oldest`.
     fn is_overdue(&self, facts: &Facts<'_>, now: Now) -> bool {
         let Some(limit) = facts.attributes.alarm_oldest else {
             return false;
@@ -178,16 +185,16 @@ impl Watch {
         self.got > 0 && self.idle(now) > limit && (is_futile || nothing_serves(facts, now.time))
     }
 
-    /// How long no message was got.
+    /// Returns the time since a message was last taken.
     fn idle(&self, now: Now) -> Millis {
         now.ran
             .saturating_sub(self.got)
             .saturating_add(Millis::from(self.carried) * 1_000)
     }
 
-    /// The rule. Costs the same whatever the queue holds; answers with nothing while all is well.
+    /// Evaluates the queue's alarm rules in constant time. Returns no changes for a healthy queue.
     pub fn check_alarms(&mut self, seen: &AlarmInput<'_>, now: Now) -> Vec<Change> {
-        // A queue that is full when the host starts was so before: who puts there is refused.
+        // A queue that is full at startup was already refusing puts before the restart.
         let mut refused = seen.refused;
         if self.got == 0 {
             self.got = now.ran;
@@ -195,7 +202,7 @@ impl Watch {
             let depth = unsigned(seen.facts.counts.depth());
             refused |= depth >= seen.facts.attributes.max_depth;
         }
-        // A queue that can be served is given its time after a start; one that cannot counts on.
+        // A restart resets the idle time, unless the queue is stuck.
         if let Some(put) = seen.oldest
             && self.inherited
             && is_stuck(seen, now.time)
@@ -237,7 +244,7 @@ impl Watch {
         }
         let put = seen.oldest?;
         let age = if put > now.time {
-            // The clock was set back since: it has waited at least as long as nothing was got.
+            // The clock was set back, so use the idle time as a lower bound.
             self.idle(now)
         } else {
             now.time.since(put)
@@ -245,8 +252,8 @@ impl Watch {
         let counted = seen.facts.counted();
         (age > limit).then(|| {
             format!(
-                "queue \"{}\": the oldest of {counted} waiting messages is {} old and nothing is \
-                 started for it",
+                "queue \"{}\": the oldest of {counted} waiting messages is {} old and no task has \
+                 been started",
                 seen.queue,
                 coarse(age)
             )
@@ -256,7 +263,7 @@ impl Watch {
     fn held_by_error(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
         let held = seen.facts.held.filter(|held| is_error(&held.reason));
         let reason = if self.raised & Alarm::HeldByError.bit() != 0 {
-            // Any change has the start tried afresh; that alone is no cure.
+            // Any change retries the start, which alone does not mean that the error is fixed.
             held.map(|held| &held.reason).or(seen.unserved)?
         } else {
             let held = held?;
@@ -264,7 +271,7 @@ impl Watch {
                 .time
                 .since(held.since)
                 .saturating_add(Millis::from(self.carried) * 1_000);
-            // Of a hold that began later than now, nobody knows for how long.
+            // If the clock was set back, the duration is unknown, so raise the alarm.
             (held.since > now.time || lasted >= ERROR_GRACE).then_some(&held.reason)?
         };
         let counted = seen.facts.counted();
@@ -298,7 +305,7 @@ impl Watch {
         let idle = self.idle(now);
         (interval > 0 && counted > 0 && idle >= interval).then(|| {
             format!(
-                "queue \"{}\": {} and none was got for {}",
+                "queue \"{}\": {} and none was taken for {}",
                 seen.queue,
                 waiting(counted),
                 coarse(idle)
@@ -314,7 +321,7 @@ fn waiting(counted: u64) -> String {
     }
 }
 
-/// Whether messages count, a start is to be thought of, and neither a task nor a consumer is there.
+/// Returns whether eligible messages need a task, but no task or consumer is active.
 fn nothing_serves(facts: &Facts<'_>, now: Timestamp) -> bool {
     facts.counted() > 0
         && facts.running == 0
@@ -330,12 +337,12 @@ fn is_gathering(facts: &Facts<'_>) -> bool {
         && facts.counted() < facts.attributes.trigger_depth
 }
 
-/// Whether `depth` is at least `percent` of `max`.
+/// Returns whether `depth` is at least `percent` of `max`.
 fn reaches(depth: u64, percent: u8, max: u64) -> bool {
     depth.saturating_mul(100) >= max.saturating_mul(u64::from(percent))
 }
 
-/// Whether `depth` is at most `percent` of `max`.
+/// Returns whether `depth` is at most `percent` of `max`.
 fn is_down_to(depth: u64, percent: u8, max: u64) -> bool {
     depth.saturating_mul(100) <= max.saturating_mul(u64::from(percent))
 }
@@ -357,14 +364,15 @@ fn depth_high(seen: &AlarmInput<'_>, was: bool) -> Option<String> {
     (above || stays).then(|| {
         let text = filled(seen);
         format!(
-            "queue \"{}\" has reached {high} % of its max-depth ({text}); over at {low} %",
+            "queue \"{}\" has reached {high} % of its max-depth ({text}); the alarm clears at \
+             {low} %",
             seen.queue
         )
     })
 }
 
-/// The pair of [`depth_high`], asked when that is over. It may be over because its level is another
-/// now, and then the queue has not run low.
+/// Describes the `depth-low` event, evaluated when [`depth_high`] clears. There is no event if that
+/// alarm cleared only because its threshold was changed.
 fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     let attributes = seen.facts.attributes;
     let low = attributes.alarm_depth_low?;
@@ -390,7 +398,7 @@ fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String>
     })
 }
 
-/// Whether a reason to hold a start does not go away by itself.
+/// Returns whether a hold reason persists until an operator acts.
 fn is_error(reason: &HoldReason) -> bool {
     matches!(
         reason,
@@ -401,7 +409,7 @@ fn is_error(reason: &HoldReason) -> bool {
     )
 }
 
-/// Whether messages wait for a task that will not start until a person acts.
+/// Returns whether messages are waiting for a task that cannot start until an operator acts.
 fn is_stuck(seen: &AlarmInput<'_>, now: Timestamp) -> bool {
     let facts = &seen.facts;
     let is_off = facts.control != Control::On && !facts.start_owed;
@@ -437,7 +445,7 @@ fn dead_letter(seen: &AlarmInput<'_>) -> Option<String> {
     })
 }
 
-/// A time of which nobody wants the last digits.
+/// Formats a duration, rounded down to hours, minutes or seconds according to its length.
 #[must_use]
 pub fn coarse(millis: Millis) -> String {
     const UNITS: [Millis; 3] = [3_600_000, 60_000, 1_000];

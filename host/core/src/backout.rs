@@ -1,8 +1,10 @@
-//! What becomes of a message after its attempt failed: again, later, elsewhere, or set aside.
+//! Decides what happens to a message after a failed attempt: retry now, retry later, move it to a
+//! backout or dead-letter queue, or park it.
 //!
-//! The one place where a message is charged. Nothing is ever deleted because a limit was reached:
-//! the last resort is to park. Refuses to do: move anything, or find out whether a queue has room.
-//! Neighbours: [`crate::unit_of_work`] carries the decision, [`crate::outcome`] says how it ended.
+//! This is the only place that charges a message, which means counting a failed attempt against it.
+//! No message is deleted because a limit was reached; the last resort is to park it. The module
+//! only decides. The caller checks whether queues have room, and [`crate::unit_of_work`] applies
+//! the decision.
 
 use std::collections::BTreeSet;
 
@@ -16,39 +18,40 @@ use crate::trigger::TaskId;
 use crate::trigger::gate::doubled;
 use crate::unit_of_work::{Disposition, Wait};
 
-/// What happened to a message in flight.
+/// The way in which an attempt to process a message failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// A charged failure: error, trap or limit.
+    /// The handler returned an error, trapped or exceeded a limit. This counts as a failed attempt.
     Failed {
-        /// How it ended.
+        /// The kind of failure.
         outcome: Outcome,
-        /// The wait the handler asked for, milliseconds.
+        /// The retry delay that the handler requested, in milliseconds.
         after: Option<Millis>,
-        /// The handler's words, or the trap's.
+        /// The handler's error message, or the description of the trap.
         detail: String,
         /// WebAssembly backtrace.
         backtrace: Option<String>,
     },
-    /// The handler refused it for good.
+    /// The handler rejected the message permanently, with this reason.
     Rejected(String),
-    /// The handler wants it again after so many milliseconds.
+    /// The handler deferred the message by this many milliseconds.
     Deferred(Millis),
-    /// An outside consumer gave it back.
+    /// An external consumer returned the message with a negative acknowledgement, with this reason.
     Nack(String),
-    /// An outside consumer's lease ended.
+    /// An external consumer's lease on the message expired.
     LeaseExpired,
-    /// The host ended uncleanly. Charged only when [`charged_by_interruption`] says so.
+    /// The host crashed while the message was in flight. [`charged_by_interruption`] decides
+    /// whether this counts as a failed attempt.
     Interrupted {
-        /// It was the only suspect in flight.
+        /// Whether this was the only in-flight message that an earlier crash had also interrupted.
         charged: bool,
     },
-    /// Back for no fault of its own: the host failed, or others in its unit did.
+    /// The message is not at fault, because the host or another message in its unit of work failed.
     Released,
 }
 
 impl Trouble {
-    /// What a call's end means for the message that was delivered; `None` when it went well.
+    /// Converts the result of a handler call into the failure of its message, or `None` on success.
     #[must_use]
     pub fn of(end: &CallEnd) -> Option<Self> {
         match end {
@@ -61,7 +64,7 @@ impl Trouble {
             }),
             CallEnd::Failed(Failure::Reject(reason)) => Some(Self::Rejected(reason.clone())),
             CallEnd::Failed(Failure::Defer(after)) => Some(Self::Deferred(*after)),
-            // A limit of ours that charges nobody (a state conflict) is no attempt.
+            // Some outcomes, such as a state conflict, do not count as a failed attempt.
             CallEnd::Stopped { outcome, .. } if !outcome.is_charged() => Some(Self::Released),
             CallEnd::Stopped {
                 outcome,
@@ -78,10 +81,10 @@ impl Trouble {
     }
 }
 
-/// Who failed on the message, for its dead-letter record.
+/// The handler and task that failed to process a message, for its dead-letter record.
 #[derive(Clone, Debug, Default)]
 pub struct Culprit {
-    /// The process definition; none for an outside consumer.
+    /// The process name, or `None` for an external consumer.
     pub process: Option<ProcessName>,
     /// Digest of the component version.
     pub digest: Option<String>,
@@ -90,51 +93,52 @@ pub struct Culprit {
     pub log_tail: Option<String>,
 }
 
-/// Which destinations exist and have room for the message now.
+/// Whether each possible destination of a failed message exists and has room for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// The queue's backout queue.
+    /// Whether the queue's backout queue can accept the message.
     pub backout_queue: bool,
-    /// The dead-letter queue.
+    /// Whether the dead-letter queue can accept the message.
     pub dead_letter_queue: bool,
 }
 
-/// One message to decide on.
+/// The inputs for deciding what happens to one failed message.
 #[derive(Clone, Copy, Debug)]
 pub struct Case<'a> {
-    /// The queue it was taken from.
+    /// The queue that the message was taken from.
     pub queue: &'a QueueName,
-    /// That queue's attributes.
+    /// The attributes of the message's queue.
     pub attributes: &'a QueueAttributes,
-    /// Its attempts as they were when it was taken.
+    /// The message's attempt counts before this attempt.
     pub attempts: Attempts,
-    /// Who failed on it.
+    /// The handler and task that failed.
     pub culprit: &'a Culprit,
-    /// Where it could go.
+    /// The destinations that can accept the message.
     pub room: Room,
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
-    /// Random bits for the jitter. One number for all messages of a unit that stay together.
+    /// Random bits for the retry jitter. Messages that must stay together use the same value.
     pub random: u64,
 }
 
-/// What becomes of the message.
+/// The action to take for a failed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Given back as it was; nothing is written.
+    /// Return the message to its queue unchanged, without a write.
     Release,
-    /// Settled in the failure's own commit.
+    /// Apply this disposition in the commit that records the failure.
     Settle(Disposition),
 }
 
 impl Decision {
-    /// True when a person must be told: the message is parked.
+    /// Returns whether the message is parked, which needs an operator's attention.
     #[must_use]
     pub fn is_parked(&self) -> bool {
         matches!(self, Self::Settle(Disposition::Park(_)))
     }
 
-    /// True when the message has left the counted set durably, which is progress for its queue.
+    /// Returns whether the message stops being eligible for now, which counts as progress for its
+    /// queue.
     #[must_use]
     pub fn is_progress(&self) -> bool {
         match self {
@@ -144,7 +148,7 @@ impl Decision {
     }
 }
 
-/// Decides what becomes of one message after its attempt failed.
+/// Decides what happens to one message after its attempt failed.
 #[must_use]
 pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
     let attempts = case.attempts;
@@ -181,7 +185,7 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
             )
         }
         Trouble::LeaseExpired => {
-            // It has waited its lease already.
+            // No retry delay, because the message already waited for the whole lease.
             let detail = "the consumer's lease ended before it settled the message";
             charge(
                 case,
@@ -201,15 +205,16 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
                 return Decision::Settle(Disposition::Requeue(attempts));
             }
             let reason = DeadLetterReason::Backout(Outcome::Interrupted);
-            let detail = "the host ended uncleanly again while this message was in hand";
-            // A delay would let the messages behind it pass, and its handler has not failed.
+            let detail = "the host crashed again while this message was in flight";
+            // A delay would let later messages overtake this one, although its handler has not
+            // failed.
             charge(case, attempts, reason, (detail, None), Delay::AtOnce)
         }
     }
 }
 
-/// Where a message goes whose failure is not held against it: it waits as for a retry, at least for
-/// `pause`, and keeps its attempts.
+/// Schedules a retry without counting a failed attempt. The message waits for the usual retry
+/// delay, but at least for `pause`.
 #[must_use]
 pub fn uncharged(
     case: &Case<'_>,
@@ -234,8 +239,8 @@ pub fn uncharged(
     }
 }
 
-/// Where a parked message goes, now that there may be room: it was charged and decided before.
-/// `None` when still nothing can take it.
+/// Returns the move of a parked message to a backout or dead-letter queue, or `None` if neither has
+/// room yet. The failed attempt was already counted.
 #[must_use]
 pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     let reason = DeadLetterReason::Backout(Outcome::BackedOut);
@@ -248,8 +253,8 @@ pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
 
 /// Returns the move that keeps a dead letter of `queue` past its expiry and marks it as expired.
 ///
-/// A handler must not take an expired message for work, so the dead letter leaves a backout queue
-/// that has one.
+/// A handler must not process an expired message. If `queue` has a handler, the message therefore
+/// moves to the dead-letter queue.
 #[must_use]
 pub fn keep_expired(
     queue: &QueueName,
@@ -272,7 +277,7 @@ pub fn keep_expired(
     }
 }
 
-/// What a dead-letter record tells of the last attempt: the words, and the backtrace.
+/// The error message and backtrace of the last attempt, for a dead-letter record.
 type Story<'a> = (&'a str, Option<&'a str>);
 
 enum Delay {
@@ -305,7 +310,7 @@ fn charge(
     }
     let wait = match delay {
         Delay::AtOnce => return Decision::Settle(Disposition::Requeue(attempts)),
-        // A handler may not put a message off for longer than it may defer one.
+        // Cap the requested delay at `defer-max-age`, as for a deferral.
         Delay::Retry(Some(after)) => after.min(case.attributes.defer_max_age),
         Delay::Retry(None) => {
             retry_delay(case.attributes.retry, attempts.backout_count, case.random)
@@ -319,14 +324,15 @@ fn charge(
     })
 }
 
-/// Whether so many charged attempts are the last. A threshold of 0 sets no limit.
+/// Returns whether the failed attempts have reached the backout threshold. A threshold of 0 means
+/// no limit.
 #[must_use]
 pub fn is_at_threshold(attempts: Attempts, threshold: u32) -> bool {
     threshold > 0 && attempts.backout_count >= threshold && !canary("threshold-ignored")
 }
 
-/// The delay before the attempt that follows the given number of charged ones: the initial delay,
-/// doubled with each, at most the maximum, varied by the jitter.
+/// Returns the retry delay after `backout_count` failed attempts: exponential backoff up to the
+/// maximum, with jitter.
 #[must_use]
 pub fn retry_delay(retry: Retry, backout_count: u32, random: u64) -> Millis {
     let plain = doubled(retry.initial, backout_count.saturating_sub(1), retry.max);
@@ -346,7 +352,7 @@ fn defer(case: &Case<'_>, after: Millis) -> Decision {
         let detail = "deferred for longer than defer-max-age";
         return leave(case, attempts, DeadLetterReason::Deferred, (detail, None));
     }
-    // A handler that defers by nothing would have the message back at once, for ever.
+    // A zero delay would redeliver the message in a busy loop.
     let wait = after.max(case.attributes.backoff.initial);
     let until = case.now.after(wait).min(last);
     Decision::Settle(Disposition::Later {
@@ -356,7 +362,8 @@ fn defer(case: &Case<'_>, after: Millis) -> Decision {
     })
 }
 
-/// To the backout queue, else to the dead-letter queue, else set aside. Never onto its own queue.
+/// Moves the message to the backout queue, or else to the dead-letter queue, or else parks it. A
+/// message is never moved to its own queue.
 fn leave(
     case: &Case<'_>,
     attempts: Attempts,
@@ -398,23 +405,23 @@ fn leave(
     })
 }
 
-/// Who is charged for a failed unit of work.
+/// The messages against which a failed unit of work counts as a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
-    /// The message that was delivered to the call; all others go back uncharged.
+    /// Only the message passed to the handler. The others are released without a failed attempt.
     Delivered,
-    /// Every message of the unit, and they stay together: the same delay, the same destination.
+    /// Every message in the unit. All get the same retry delay and the same destination.
     Whole,
-    /// Nobody: it is not known which one is to blame. The next units are limited to one message
-    /// until all of these are settled.
+    /// No message, because the cause is unknown. Later units are limited to one message each until
+    /// all of these messages are settled.
     Nobody,
 }
 
-/// Who is charged for a failed unit of `messages` got messages.
+/// Decides which messages are blamed for a failed unit of work that took `messages` messages.
 #[must_use]
 pub fn blame(messages: usize, style: Style, trigger: TriggerType) -> Blame {
     if style != Style::Trigger {
-        // The host delivers the messages one by one, so it knows.
+        // The host delivers messages one at a time, so it knows which one failed.
         Blame::Delivered
     } else if messages == 1 || trigger == TriggerType::Depth || canary("whole-unit-blamed") {
         Blame::Whole
@@ -423,8 +430,8 @@ pub fn blame(messages: usize, style: Style, trigger: TriggerType) -> Blame {
     }
 }
 
-/// Decides for a unit that is charged as a whole: the member with most attempts sets delay and
-/// destination for all, so they never part.
+/// Decides what happens to the messages of a unit that failed as a whole. The message with the most
+/// attempts determines the delay and destination of all, so that they stay together.
 #[must_use]
 pub fn after_failed_unit(
     case: &Case<'_>,
@@ -459,8 +466,9 @@ pub fn after_failed_unit(
         .collect()
 }
 
-/// Which of the messages in flight at an unclean end of the host are charged: the only suspect, if
-/// there is just one. The others become suspects.
+/// Returns, for each message in flight at a host crash, whether the crash counts as a failed
+/// attempt. A message that an earlier crash interrupted is a suspect, and is blamed only if it is
+/// the sole suspect.
 #[must_use]
 pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
     let is_suspect = |attempts: &Attempts| attempts.interrupted_count > 0;
@@ -475,31 +483,34 @@ pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
         .collect()
 }
 
-/// How many messages a queue's next unit may get (trigger style). In memory only: after a restart
-/// the messages of an unknown culprit are got together again, and fail again at worst.
+/// Limits a trigger-style handler to one message per unit of work while the cause of a failed unit
+/// is unknown. The state is not persisted; after a restart, the same messages at worst fail
+/// together again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitLimit {
-    /// Members of failed units that charged nobody; bounded by max-unit times max-tasks.
+    /// Unsettled messages from failed units in which no message was blamed. At most `max-unit`
+    /// times `max-tasks`.
     unsettled: BTreeSet<Sequence>,
 }
 
 impl UnitLimit {
-    /// A unit of several messages failed, and nobody was charged.
+    /// Records the messages of a failed unit in which no message was blamed.
     pub fn failed(&mut self, members: impl IntoIterator<Item = Sequence>) {
         self.unsettled.extend(members);
     }
 
-    /// A message was settled: committed, charged, moved, parked or removed.
+    /// Records that a message was committed, retried, moved, parked or removed.
     pub fn settled(&mut self, message: Sequence) {
         self.unsettled.remove(&message);
     }
 
-    /// The queue was cleared.
+    /// Resets the limit after the queue was cleared.
     pub fn clear(&mut self) {
         self.unsettled.clear();
     }
 
-    /// Most messages in the next unit, where `max_unit` is the most at other times.
+    /// Returns the maximum number of messages in the next unit: 1 while the limit applies,
+    /// otherwise `max_unit`.
     #[must_use]
     pub fn messages(&self, max_unit: u32) -> u32 {
         if self.unsettled.is_empty() {

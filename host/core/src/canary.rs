@@ -1,24 +1,24 @@
-//! Named faults that the simulator plants in the product, one at a time, to prove that it finds
-//! them. Without the feature `canaries` every check is the constant `false`.
+//! Canaries: named bugs that the simulator turns on in the product, one at a time, to prove that it
+//! detects them. Without the `canaries` feature, every check is the constant `false`.
 
 #[cfg(feature = "canaries")]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
 }
 
-/// Plants a fault in this thread, or removes it.
+/// Turns on the named canary for this thread, or turns it off with `None`.
 #[cfg(feature = "canaries")]
 pub fn plant(name: Option<&'static str>) {
     PLANTED.set(name);
 }
 
-/// Whether the fault of this name is planted in this thread.
+/// Returns whether the named canary is turned on for this thread.
 #[cfg(feature = "canaries")]
 pub fn canary(name: &str) -> bool {
     PLANTED.get() == Some(name)
 }
 
-/// Whether the fault of this name is planted: never, in this build.
+/// Returns `false`, because this build has no canaries.
 #[cfg(not(feature = "canaries"))]
 #[inline(always)]
 pub const fn canary(_name: &str) -> bool {

@@ -1,23 +1,24 @@
-//! The detail of a failure as a list shows it, and which failures have the same cause.
+//! Summarises failure details for lists, and groups failures that have the same cause.
 //!
 //! A detail is stored with a dead letter as one string, so the markers below are a stored format.
 //! The runtime writes them, and they must not be reworded.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// Longest summary, in characters.
+/// The maximum length of a summary, in characters.
 const MAX_SUMMARY: usize = 240;
 
-/// Precedes the end of a guest's standard error.
+/// The marker that precedes the tail of a guest's standard error in a failure detail.
 pub const LAST_WORDS: &str = "; its last words: ";
 
-/// Separates a denied allocation from the trap that followed it.
+/// The marker between a denied memory allocation and the trap that followed it.
 pub const THEN: &str = "; then it ";
 
-/// Starts the detail of a panic.
+/// The prefix of a failure detail that describes a panic.
 pub const PANIC: &str = "panicked or aborted";
 
-/// A detail with the handler's own words first. What every panic has in common is left out.
+/// Reorders a failure detail so that the handler's own output comes first, and drops the generic
+/// panic prefix.
 #[must_use]
 pub fn words_first(detail: &str) -> String {
     match detail.split_once(LAST_WORDS) {
@@ -30,7 +31,7 @@ pub fn words_first(detail: &str) -> String {
     }
 }
 
-/// The same in one line of bounded length.
+/// Returns the failure detail as [`words_first`] does, on one line and truncated.
 #[must_use]
 pub fn summary(detail: &str) -> String {
     let whole = words_first(detail);
@@ -42,7 +43,7 @@ pub fn summary(detail: &str) -> String {
     line
 }
 
-/// Rust prints a panic as thread, place, text.
+/// Reorders a Rust panic message so that its text comes before its source location.
 fn text_first(words: &str) -> String {
     let panic = words.strip_prefix("thread ").and_then(|rest| {
         let (_, rest) = rest.split_once(" panicked at ")?;
@@ -54,8 +55,8 @@ fn text_first(words: &str) -> String {
     )
 }
 
-/// Equal for failures that differ only in words with digits, such as ids and amounts. A place in
-/// the source and an HTTP status do tell causes apart. It may change between releases.
+/// Hashes a failure detail, ignoring words that contain digits, such as ids and amounts. Source
+/// locations and HTTP statuses are not ignored. The hash may change between releases.
 #[must_use]
 pub fn fingerprint(detail: &str) -> u64 {
     let mut hasher = DefaultHasher::new();

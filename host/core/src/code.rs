@@ -1,9 +1,8 @@
-//! The permanent codes of everything a user can be refused, in one list.
+//! The list of all error codes.
 //!
-//! A code is a promise: programs match on it, so it is never renamed nor used for another thing.
-//! Codes of outcomes and of reasons to hold are other lists: nobody is refused by them. Core knows
-//! no HTTP status and no exit code; [`Class`] says what a caller does next, and the outer crates
-//! translate it.
+//! Programs match on these codes, so a code is never renamed or reused. Task outcomes and hold
+//! reasons are not errors and have their own lists. This crate knows no HTTP status or exit code;
+//! the outer crates derive those from [`Class`].
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,22 +10,22 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What a caller does next.
+/// The category of an error, which tells the caller what to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// The object is not there: name another, or make it first.
+    /// The object does not exist. Create it, or name a different one.
     Absent,
-    /// The object is in another state than the caller assumed: look again, then decide.
+    /// The object is not in the state that the caller assumed. Read it again before retrying.
     Conflict,
-    /// Understood and not allowed now: change a definition, a grant or a limit, then repeat.
+    /// The request is valid but not allowed. Change a definition, grant or limit, then retry.
     Refused,
-    /// The request itself is wrong: correct it; repeating it is useless.
+    /// The request is malformed. Retrying it unchanged will fail again.
     Invalid,
-    /// Nothing is wrong with the request: repeat it later.
+    /// The failure is temporary. Retry the request later.
     Unavailable,
-    /// Stored data cannot be trusted: a person must act.
+    /// Stored data is damaged or unreadable, and an operator must act.
     Corrupt,
-    /// A fault of ours: report it.
+    /// The failure is a bug in oncue and should be reported.
     Internal,
 }
 
@@ -39,10 +38,10 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// Every code, in the order of the list.
+            /// All codes, in declaration order.
             pub const ALL: &[Code] = &[$(Code::$code,)+];
 
-            /// The code as it is written.
+            /// Returns the code in its kebab-case form.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -50,7 +49,7 @@ macro_rules! codes {
                 }
             }
 
-            /// What the caller does next.
+            /// Returns the code's category.
             #[must_use]
             pub const fn class(self) -> Class {
                 match self {
@@ -58,7 +57,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The sentence of the list, for documentation.
+            /// Returns the code's description, for documentation.
             #[must_use]
             pub const fn meaning(self) -> &'static str {
                 match self {
@@ -73,7 +72,7 @@ codes! {
     // Queues and messages.
     /// No queue of that name is defined.
     UnknownQueue = "unknown-queue", Absent;
-    /// The queue's home is another queue manager, and this is not forwarded.
+    /// The queue's home is another queue manager, and this operation is not forwarded.
     HomeElsewhere = "home-elsewhere", Conflict;
     /// The queue's home cannot be reached, and nothing was done.
     HomeUnreachable = "home-unreachable", Unavailable;
@@ -81,13 +80,13 @@ codes! {
     HomeDisputed = "home-disputed", Conflict;
     /// The queue is moving to another home, and nothing was done.
     QueueMoving = "queue-moving", Unavailable;
-    /// The queue cannot move to that home as things are.
+    /// The queue cannot be moved to that home in its current state.
     MoveRefused = "move-refused", Conflict;
     /// The queue holds as many messages as its max-depth allows.
     QueueFull = "queue-full", Refused;
     /// The queue still holds messages and may not be deleted without force.
     QueueNotEmpty = "queue-not-empty", Conflict;
-    /// A task, a lease or an outside reader is using the queue.
+    /// A task, a lease or an external consumer is using the queue.
     QueueInUse = "queue-in-use", Conflict;
     /// Puts to the queue are disabled by its definition.
     PutDisabled = "put-disabled", Refused;
@@ -99,45 +98,45 @@ codes! {
     InvalidMessage = "invalid-message", Invalid;
     /// No message of that id is on the queue.
     UnknownMessage = "unknown-message", Absent;
-    /// The message is parked and waits for a person to release or remove it.
+    /// The message is parked until an operator releases or removes it.
     MessageParked = "message-parked", Conflict;
-    /// The message is in a unit of work, a lease or a delay and cannot be touched now.
+    /// The message is in a unit of work, leased or delayed, so it cannot be changed now.
     MessageInUse = "message-in-use", Conflict;
-    /// The message was already put through as many handlers as the hop-limit allows.
+    /// The message has already passed through as many handlers as hop-limit allows.
     HopLimit = "hop-limit", Refused;
     /// The idempotency key was used before with another message.
     DuplicateKey = "duplicate-key", Conflict;
     /// The idempotency key is empty or too long.
     InvalidKey = "invalid-key", Invalid;
-    /// The browse cursor is not one that the manager gave out.
+    /// The browse cursor was not issued for this list.
     InvalidCursor = "invalid-cursor", Invalid;
     /// The unit of work has too many messages or too many bytes.
     UnitTooLarge = "unit-too-large", Refused;
-    /// The asked wait is longer than the manager allows.
+    /// The requested wait is longer than the manager allows.
     WaitTooLong = "wait-too-long", Invalid;
-    /// A dead letter does not name a place to which it could go back.
+    /// The dead letter does not name a queue that it can be redriven to.
     NoOrigin = "no-origin", Refused;
     // Leases.
-    /// No lease bears that token.
+    /// No lease has that token.
     UnknownLease = "unknown-lease", Absent;
     /// The lease ended before it was settled; the message is back on its queue.
     LeaseExpired = "lease-expired", Conflict;
-    /// So many leases are open that no other is given.
+    /// The limit on open leases is reached.
     TooManyLeases = "too-many-leases", Refused;
     // Definitions.
-    /// The definition has faults; all of them are listed.
+    /// The definition is invalid; the error lists all of its problems.
     InvalidDefinition = "invalid-definition", Invalid;
-    /// The name has characters or a length that names may not have.
+    /// The name has an invalid character or length.
     InvalidName = "invalid-name", Invalid;
-    /// The size, count or time cannot be read.
+    /// The size, count or duration cannot be parsed.
     InvalidQuantity = "invalid-quantity", Invalid;
-    /// Others changed definitions between the look at the changes and the order to make them.
+    /// The definitions changed between previewing the changes and applying them.
     DefinitionsChanged = "definitions-changed", Conflict;
-    /// Names that start with `oncue.` belong to the manager.
+    /// Names that start with `oncue.` are reserved for the manager.
     ReservedName = "reserved-name", Refused;
-    /// So many queues or processes are defined that no other is accepted.
+    /// The limit on defined queues or processes is reached.
     TooManyDefinitions = "too-many-definitions", Refused;
-    /// Something known but not built yet was asked for.
+    /// The request needs a feature that is not implemented.
     NotSupported = "not-supported", Refused;
     /// No process definition of that name exists.
     UnknownProcess = "unknown-process", Absent;
@@ -147,101 +146,102 @@ codes! {
     ProcessInUse = "process-in-use", Conflict;
     /// The queue names no process that could be started.
     NoProcess = "no-process", Refused;
-    /// The trigger type, get or the operator keeps the trigger from being set so.
+    /// The trigger cannot be set that way, because of its type, disabled gets or an operator's
+    /// setting.
     TriggerRefused = "trigger-refused", Refused;
-    /// A demand is larger than the whole capacity of the host, so it could never be met.
+    /// The task needs more than the host's total capacity, so it could never start.
     OverCapacity = "over-capacity", Refused;
     // Workers.
-    /// What the worker says of itself is past a bound, or uses a built-in label.
+    /// The worker's description exceeds a limit or uses a built-in label.
     InvalidWorker = "invalid-worker", Invalid;
     /// Another worker of that name is connected.
     WorkerNameTaken = "worker-name-taken", Conflict;
-    /// So many workers are connected, or drained, that no other is accepted.
+    /// The limit on connected or drained workers is reached.
     TooManyWorkers = "too-many-workers", Refused;
     /// No worker or host has that name.
     UnknownMachine = "unknown-machine", Absent;
     // Plugins.
     /// No plugin of that name is in the plugins directory.
     UnknownPlugin = "unknown-plugin", Absent;
-    /// The file is not a component that can run here.
+    /// The file is not a component that this host can run.
     PluginRefused = "plugin-refused", Refused;
-    /// The component fits none of the known worlds.
+    /// The component matches none of the supported worlds.
     WrongWorld = "wrong-world", Refused;
-    /// The manifest cannot be read or has faults; all of them are listed.
+    /// The manifest is unreadable or invalid; the error lists all of its problems.
     InvalidManifest = "invalid-manifest", Invalid;
-    /// The component could not be compiled within its bounds.
+    /// The component could not be compiled within the compiler's limits.
     CompileFailed = "compile-failed", Refused;
-    /// Plugins must be signed here, and there is no signature beside the file.
+    /// This host requires signed plugins, and the file has no signature file.
     SignatureMissing = "signature-missing", Refused;
-    /// The signature is of another file, or by no key that is accepted here.
+    /// The signature is for a different file, or was made with a key that this host does not trust.
     SignatureWrong = "signature-wrong", Refused;
     /// Another plugin already claims the queue.
     QueueClaimed = "queue-claimed", Conflict;
     /// No earlier good version of the plugin is kept.
     NoPreviousVersion = "no-previous-version", Conflict;
-    /// The plugin has no next version that could be promoted.
+    /// The plugin has no version in rollout to promote.
     NoRollout = "no-rollout", Conflict;
-    /// A file of the plugin was still being written or compiled when the wait for it ended.
+    /// A plugin file was still being written or compiled when the wait timed out.
     PluginLoading = "plugin-loading", Unavailable;
     // Tasks.
     /// No task of that id is recorded.
     UnknownTask = "unknown-task", Absent;
-    /// Nothing is kept of the task that could be run again.
+    /// The task has no recording that can be replayed.
     NoCase = "no-case", Conflict;
-    /// The handler was not granted what it asked for.
+    /// The handler does not have the grant that the call needs.
     NotGranted = "not-granted", Refused;
     /// Another unit of work changed the same state first.
     StateConflict = "state-conflict", Conflict;
-    /// The call is not allowed in this style or at this moment of a task.
+    /// The call is not allowed in this handler style or at this point in a task.
     NotInUnit = "not-in-unit", Invalid;
     // Store.
-    /// The disk or the store's own bound is full.
+    /// The disk is full, or the store has reached its size limit.
     StoreFull = "store-full", Unavailable;
-    /// More waits to be written than the store holds back; repeat the put later.
+    /// The store's write queue is full; retry the put later.
     StoreBusy = "store-busy", Unavailable;
-    /// No owner of the shared store answers. Nothing was done.
+    /// The shared store has no reachable owner. Nothing was done.
     StoreMoved = "store-moved", Unavailable;
     /// The store stopped writing after a failed write; restart the host.
     StoreStopped = "store-stopped", Unavailable;
-    /// The store's data fails its checks.
+    /// The store's data failed an integrity check.
     StoreCorrupt = "store-corrupt", Corrupt;
     /// The store's data was written by a version that this one cannot read.
     StoreVersion = "store-version", Corrupt;
     /// Another host has the data directory open.
     StoreInUse = "store-in-use", Conflict;
-    /// Whether the commit reached the disk is not known; repeat with the same idempotency key.
+    /// It is unknown whether the commit reached the disk; retry with the same idempotency key.
     CommitUnknown = "commit-unknown", Unavailable;
-    /// The task was overtaken by another owner, so its commit is not accepted.
+    /// Another host now owns the store, so the task's commit was rejected.
     Fenced = "fenced", Conflict;
     // Channels.
-    /// No channel leads to, or comes from, a queue manager of that name.
+    /// There is no channel to or from a queue manager of that name.
     UnknownChannel = "unknown-channel", Absent;
     /// Only a stopped channel can be reset.
     ChannelNotStopped = "channel-not-stopped", Conflict;
-    /// The other queue manager does not answer, or refuses this one.
+    /// The other queue manager does not respond, or refuses this one.
     ChannelFailed = "channel-failed", Refused;
 
     // Backups.
-    /// The host holds no backup of that id.
+    /// The host has no backup with that id.
     UnknownBackup = "unknown-backup", Absent;
-    /// The host holds as many backups as it can at a time.
+    /// The limit on concurrent backups is reached.
     TooManyBackups = "too-many-backups", Conflict;
-    /// The file is no backup, or is cut short or damaged.
+    /// The file is not a backup, or is truncated or damaged.
     BackupCorrupt = "backup-corrupt", Corrupt;
     /// The backup was written by a version that this one cannot read.
     BackupVersion = "backup-version", Corrupt;
-    /// A restore into the data directory was begun and has not ended.
+    /// A restore into the data directory was started but not finished.
     RestoreUnfinished = "restore-unfinished", Conflict;
     // Requests and the host.
-    /// More requests are in flight than the host serves at a time.
+    /// The limit on concurrent requests is reached.
     TooManyRequests = "too-many-requests", Unavailable;
     /// The request's body is larger than the host accepts.
     BodyTooLarge = "body-too-large", Refused;
-    /// The request's body is not the JSON that is expected here.
+    /// The request's body is not the expected JSON.
     InvalidJson = "invalid-json", Invalid;
     /// A parameter or header of the request is malformed or out of range.
     InvalidParameter = "invalid-parameter", Invalid;
-    /// The content type is not one that is accepted here.
+    /// The content type is not supported for this request.
     UnsupportedMediaType = "unsupported-media-type", Invalid;
     /// The event is not a well-formed CloudEvent.
     InvalidEvent = "invalid-event", Invalid;
@@ -249,13 +249,13 @@ codes! {
     NotFound = "not-found", Absent;
     /// The path exists, but not with this method.
     MethodNotAllowed = "method-not-allowed", Invalid;
-    /// The listener asks for a token, and the request has none or a wrong one.
+    /// The host requires a token, and the request's token is missing or invalid.
     NotAuthorized = "not-authorized", Refused;
-    /// The token has not the right that the request needs.
+    /// The token does not have the right that the request needs.
     NotPermitted = "not-permitted", Refused;
-    /// The identity or the address makes requests faster than the host allows.
+    /// The identity or address has exceeded its request rate limit.
     RateLimited = "rate-limited", Unavailable;
-    /// The request comes from a web page of another origin, or names a host that is not this one.
+    /// The request comes from a web page of another origin, or names a different host.
     ForeignOrigin = "foreign-origin", Refused;
     /// The request took longer than the host allows.
     TimedOut = "timed-out", Unavailable;
@@ -265,19 +265,20 @@ codes! {
     Unhealthy = "unhealthy", Unavailable;
     /// The host is starting and not ready yet.
     Starting = "starting", Unavailable;
-    /// No host answers at the address.
+    /// No host responds at the address.
     Unreachable = "unreachable", Unavailable;
-    /// A setting of the host is wrong.
+    /// A setting of the host is invalid.
     InvalidConfiguration = "invalid-configuration", Invalid;
-    /// No other host can take the store over now.
+    /// No other host can take over the store now.
     NoSuccessor = "no-successor", Conflict;
     /// The address cannot be listened on.
     AddressInUse = "address-in-use", Conflict;
-    /// A fault of the host itself.
+    /// An internal error in the host.
     Internal = "internal", Internal;
 }
 
-/// The text is not a code of this version; a client treats it by its HTTP status alone.
+/// The error for a code that this version does not know. A client should fall back on the HTTP
+/// status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the code is not one that this version knows; update oncue")]
 pub struct UnknownCode;

@@ -1,33 +1,34 @@
-//! Cursors of lists: where a page ended, as text that whoever asks for the next page gives back.
+//! Pagination cursors. A cursor records where a page ended, and the client sends it back to get the
+//! next page.
 //!
-//! A cursor carries a check over the list it belongs to and the place in it. So one that was cut,
-//! mistyped, or given out by another list is refused, where it would show some other part as if
-//! nothing were wrong. It guards against mistakes, not against people: a cursor opens nothing that
-//! the list itself does not show.
+//! A cursor includes a checksum of the list's identity and the position. A truncated or mistyped
+//! cursor, or one from another list, is therefore refused instead of returning the wrong page. The
+//! checksum is not a security measure, because a cursor reveals nothing that the list does not.
 
-/// What stands between place and check. It needs no encoding in an address, and no check has it.
+/// Separates the position from the checksum. It needs no escaping in a URL and never occurs in a
+/// checksum.
 const MARK: char = '~';
 
-/// A cursor for a place in a list. `list` names the list and what it was asked for; an empty place
-/// is fine.
+/// Creates a cursor for the position `place`, which may be empty. `list` identifies the list and
+/// its query parameters.
 #[must_use]
 pub fn seal(list: &[&str], place: &str) -> String {
     format!("{place}{MARK}{:08x}", check(list, place))
 }
 
-/// The place that [`seal`] put into a cursor of this list; `None` if it did not.
+/// Returns the position in a cursor, or `None` if [`seal`] did not create it for this list.
 #[must_use]
 pub fn open<'a>(list: &[&str], cursor: &'a str) -> Option<&'a str> {
     let (place, _) = cursor.rsplit_once(MARK)?;
-    // Written anew and compared, so that there is one text for each place.
+    // Rebuild and compare the cursor, so that each position has exactly one valid form.
     (seal(list, place) == cursor).then_some(place)
 }
 
-/// FNV-1a over all parts, each with its end, folded to 32 bits.
+/// Computes an FNV-1a hash of all parts, each followed by a terminator, reduced to 32 bits.
 fn check(list: &[&str], place: &str) -> u32 {
     const START: u64 = 0xcbf2_9ce4_8422_2325;
     const FACTOR: u64 = 0x0100_0000_01b3;
-    // No text has this byte: parts cannot run into each other.
+    // This byte never occurs in UTF-8, so it separates the parts unambiguously.
     const END: u8 = 0xff;
     let parts = list.iter().copied().chain([place]);
     let bytes = parts.flat_map(|part| part.bytes().chain([END]));

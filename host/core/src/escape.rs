@@ -1,24 +1,23 @@
-//! Text as the value or the end of the name of an HTTP header, or as a part of a URL: any text goes
-//! in and comes out as it was.
+//! Lossless percent-encoding of text for HTTP header values, header names and URLs.
 //!
-//! A header holds visible ASCII. Everything else, and `%` itself, is written as `%` and two
-//! hexadecimal digits of a byte of the UTF-8 form, as the HTTP binding of CloudEvents does. Which
-//! headers there are is not known here.
+//! A header can hold only visible ASCII. Other bytes, and `%` itself, are percent-encoded, as in
+//! the HTTP binding of CloudEvents.
 
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 
-/// What is escaped in a header's value.
+/// The characters that are escaped in a header value.
 const VALUE: &AsciiSet = &CONTROLS.add(b'%');
 
 /// All but letters, digits and the punctuation that is safe in URLs and header names alike.
 const PUNCTUATION: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// What is escaped in a path segment or a query value: all that RFC 3986 does not call unreserved.
+/// The characters that are escaped in a path segment or query value: all but the unreserved
+/// characters of RFC 3986.
 const URL_PART: &AsciiSet = &PUNCTUATION.remove(b'~');
 
-/// What is escaped in a header's name.
+/// The characters that are escaped in a header name.
 const NAME: &AsciiSet = &{
     let mut set = PUNCTUATION.add(b'A');
     let mut capital = b'B';
@@ -33,7 +32,7 @@ const NAME: &AsciiSet = &{
 #[must_use]
 pub fn encode(text: &str) -> String {
     let mut value = escape(text, VALUE);
-    // A space at an end would be trimmed on the way.
+    // HTTP trims leading and trailing spaces, so escape them.
     if value.ends_with(' ') {
         value.replace_range(value.len() - 1.., "%20");
     }
@@ -56,7 +55,7 @@ pub fn encode_url_part(text: &str) -> String {
     escape(text, URL_PART)
 }
 
-/// Escapes with lower-case digits, the only ones that a header's name can hold.
+/// Percent-encodes text with lower-case hex digits, because header names are lower-case.
 fn escape(text: &str, set: &'static AsciiSet) -> String {
     let mut escaped = String::with_capacity(text.len());
     for part in utf8_percent_encode(text, set) {
@@ -69,10 +68,10 @@ fn escape(text: &str, set: &'static AsciiSet) -> String {
     escaped
 }
 
-/// Reads a header value. A `%` that no two hexadecimal digits follow stands for itself.
+/// Decodes a header value. A `%` that is not followed by two hex digits is kept as it is.
 ///
 /// # Errors
-/// The fact and the cure, when the bytes are not UTF-8.
+/// Returns the problem and the fix if the result is not UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     if !bytes.contains(&b'%')
         && let Ok(text) = std::str::from_utf8(bytes)

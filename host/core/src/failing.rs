@@ -1,23 +1,25 @@
-//! When a queue counts as failing. The rule needs nothing from the path of a good message.
+//! The rule that decides whether a queue counts as failing. It adds no work for messages that
+//! succeed.
 
 use crate::time::{Millis, Timestamp};
 
-/// Failures are counted in [`SLOTS`] periods of this length: an hour.
+/// The length of one counting period. [`SLOTS`] periods make an hour.
 const SLOT: Millis = 300_000;
 const SLOTS: usize = 12;
 
 /// How long a failure counts as recent.
 pub const WINDOW: Millis = SLOT * SLOTS as u64;
 
-/// So many removals without a failure are a recovery, however many failed before.
+/// After this many removals without a failure, a queue has recovered, however many attempts failed
+/// before.
 const RECOVERED_AFTER: u64 = 100;
 
-/// Failed attempts of the last hour, to five minutes.
+/// A sliding count of failed attempts in the last hour, with a resolution of five minutes.
 #[derive(Clone, Debug, Default)]
 pub struct LastHour([(u64, u64); SLOTS]);
 
 impl LastHour {
-    /// Counts attempts that failed now.
+    /// Records failed attempts at time `now`.
     pub fn add(&mut self, attempts: u64, now: Timestamp) {
         let period = now.0 / SLOT;
         let slot = &mut self.0[(period % SLOTS as u64) as usize];
@@ -27,7 +29,7 @@ impl LastHour {
         slot.1 += attempts;
     }
 
-    /// Those of the hour before `now`.
+    /// Returns the number of failed attempts in the hour before `now`.
     #[must_use]
     pub fn count(&self, now: Timestamp) -> u64 {
         let recent = self
@@ -38,22 +40,22 @@ impl LastHour {
     }
 }
 
-/// What is known of a queue on which an attempt has failed.
+/// The recent history of a queue on which an attempt has failed.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence {
     /// Failed attempts of the last hour.
     pub attempts: u64,
-    /// A message waits for its next attempt.
+    /// Whether a message is waiting for a retry.
     pub is_retrying: bool,
-    /// It has messages or dead letters.
+    /// Whether the queue has messages or dead letters.
     pub has_work_left: bool,
-    /// Commits that took messages off it since the last failure.
+    /// The number of commits that removed messages from the queue since the last failure.
     pub removals_since: u64,
 }
 
 impl Evidence {
-    /// Whether it is failing still. Moving a dead letter is a removal too, so only more removals
-    /// than failures prove that messages get through.
+    /// Returns whether the queue is still failing. Moving a dead letter also counts as a removal,
+    /// so recovery needs more removals than failures.
     #[must_use]
     pub fn is_failing(self) -> bool {
         (self.attempts > 0 || self.is_retrying)

@@ -1,50 +1,50 @@
-//! Whose turn it is among the queues that are ready: deficit round robin on fuel burnt.
+//! Fair scheduling of ready queues, by deficit round robin on consumed fuel.
 //!
-//! A task's cost is known when it has ended, so a queue is served first and pays afterwards. It is
-//! passed over while it is in debt and another is not; each round pays every queue one quantum, and
-//! none saves up more. A round passes when a debtor was served, never because one was only asked.
-//! Refuses to do: measure fuel, know why a queue is ready. Neighbour: [`crate::admission`].
+//! A task's cost is known only when it ends, so a queue is served first and charged afterwards. A
+//! queue in debt is skipped while another ready queue is not in debt. Each round credits every
+//! queue one quantum, and no balance exceeds one quantum. Rounds advance only when a queue in debt
+//! is actually served.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::QueueName;
 
-/// What each queue is paid a round, units of fuel: about 0.1 s of work on one core.
+/// The fuel credited to each queue per round, about 0.1 s of work on one core.
 pub const ROUND_PAY: i64 = 500_000_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Account {
-    /// At most [`ROUND_PAY`]; zero or less is debt.
+    /// The fuel balance, at most [`ROUND_PAY`]. Zero or less means that the queue is in debt.
     balance: i64,
-    /// The round up to which the balance was paid.
+    /// The last round credited to the balance.
     round: u64,
 }
 
-/// Where a ready queue stands in line.
+/// The position of a ready queue in the scheduling order.
 #[derive(Clone, Copy, Debug)]
 struct LinePosition {
-    /// The round in which it is out of debt; 0 for one that is not in debt.
+    /// The round in which the queue's debt is paid off, or 0 if it has none.
     due: u64,
-    /// When it became ready.
+    /// The order in which the queue became ready.
     arrival: u64,
 }
 
-/// The ready queues and what each has burnt. Bounded by the number of queues.
+/// The ready queues and their fuel balances. Its size is bounded by the number of queues.
 #[derive(Debug, Default)]
 pub struct Fairness {
     ready: BTreeMap<QueueName, LinePosition>,
-    /// Ready and out of debt, by arrival.
+    /// Ready queues that are not in debt, in arrival order.
     solvent: BTreeSet<(u64, QueueName)>,
-    /// Ready and in debt, by the round in which they are out of it.
+    /// Ready queues that are in debt, ordered by the round in which the debt is paid off.
     debtors: BTreeSet<(u64, u64, QueueName)>,
-    /// Absent: paid in full.
+    /// The balance of each queue. A queue without an entry has a full balance.
     accounts: BTreeMap<QueueName, Account>,
     round: u64,
     arrivals: u64,
 }
 
 impl Fairness {
-    /// The queue wants to be served; a second wish before it is served changes nothing.
+    /// Marks a queue as ready. Does nothing if it is ready already.
     pub fn push(&mut self, queue: &QueueName) {
         if !self.ready.contains_key(queue) {
             self.arrivals += 1;
@@ -52,7 +52,7 @@ impl Fairness {
         }
     }
 
-    /// Whose turn it is. It leaves the line: push it again while it stays ready.
+    /// Removes and returns the next queue to serve. Push it again if it is still ready.
     #[expect(
         clippy::should_implement_trait,
         reason = "the line grows between two calls, so it is no iterator"
@@ -64,9 +64,10 @@ impl Fairness {
         Some(queue)
     }
 
-    /// A task of the queue has burnt so much fuel.
+    /// Charges a queue for the fuel that one of its tasks consumed.
     pub fn charge(&mut self, queue: &QueueName, fuel: u64) {
-        // A debtor was served, so nobody out of debt could use the capacity: rounds have passed.
+        // If a queue in debt was served, no other queue could use the capacity, so advance the
+        // rounds.
         self.pass_rounds(self.due(queue));
         let fuel = i64::try_from(fuel).unwrap_or(i64::MAX);
         let balance = self.balance(queue).saturating_sub(fuel);
@@ -82,13 +83,13 @@ impl Fairness {
         }
     }
 
-    /// The queue is gone.
+    /// Removes a deleted queue.
     pub fn forget(&mut self, queue: &QueueName) {
         self.accounts.remove(queue);
         self.leave(queue);
     }
 
-    /// What the queue may burn before it is passed over; zero or less is debt. Units of fuel.
+    /// Returns the fuel that the queue may consume before it is skipped. Zero or less means debt.
     #[must_use]
     pub fn balance(&self, queue: &QueueName) -> i64 {
         self.accounts.get(queue).map_or(ROUND_PAY, |account| {
@@ -100,19 +101,19 @@ impl Fairness {
         })
     }
 
-    /// How many queues are ready.
+    /// Returns the number of ready queues.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ready.len()
     }
 
-    /// True when none is.
+    /// Returns whether no queue is ready.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ready.is_empty()
     }
 
-    /// The round in which the queue is out of debt; 0 when it is.
+    /// Returns the round in which the queue's debt is paid off, or 0 if it has none.
     fn due(&self, queue: &QueueName) -> u64 {
         let balance = self.balance(queue);
         if balance > 0 {
@@ -140,7 +141,7 @@ impl Fairness {
         Some(place)
     }
 
-    /// Lets rounds pass up to `round`; whoever is out of debt by then lines up with the others.
+    /// Advances to `round`, and moves queues whose debt is paid off back into arrival order.
     fn pass_rounds(&mut self, round: u64) {
         self.round = self.round.max(round);
         while self

@@ -1,7 +1,8 @@
-//! The rules of homes: who may change one, what a move holds back, and when it switches.
+//! The rules for a queue's home, the queue manager that stores its messages: when the home may
+//! change, what a move blocks, and when it switches over.
 //!
-//! The old home takes every put until the switch, so there is one order, and it ships the messages
-//! in that order. In the switch nothing is put on either side, so nothing can overtake.
+//! The old home accepts all puts until the switch, and ships the messages in that order. During the
+//! switch neither side accepts puts, so no message can overtake another.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +12,11 @@ use crate::definition::{ProcessAttributes, QueueAttributes};
 use crate::names::{ManagerName, QueueName};
 use crate::quantity::{format_bytes, number_of};
 
-/// Messages of one part of a move.
+/// The number of messages shipped in one part of a move.
 pub const PART_MESSAGES: usize = 500;
 
 impl QueueAttributes {
-    /// The home, unless it is the manager named `own`.
+    /// Returns the queue's home if it is a manager other than `own`.
     #[inline]
     #[must_use]
     pub fn home_elsewhere(&self, own: &str) -> Option<&ManagerName> {
@@ -23,23 +24,23 @@ impl QueueAttributes {
     }
 }
 
-/// How far a move is: the first five at the old home, the others at the new one.
+/// The phase of a queue move. The first five occur at the old home, the last two at the new home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MovePhase {
-    /// Nothing is got, and the backlog is shipped.
+    /// Gets are blocked while the backlog is shipped.
     Copying,
-    /// Handlers that may put come to rest, on both sides.
+    /// Both sides wait for handlers that may put to the queue to finish.
     Pausing,
-    /// Nothing is put; the last messages and the idempotency keys are shipped.
+    /// Puts are blocked while the last messages and the idempotency keys are shipped.
     Switching,
-    /// The new home is told to serve. There is no way back.
+    /// The old home tells the new home to start serving. The move can no longer be cancelled.
     Opening,
-    /// The new home is told to give up.
+    /// The old home tells the new home to abandon the move.
     Cancelling,
-    /// Parts arrive, and puts still go to the old home.
+    /// Parts of the backlog are arriving, while puts still go to the old home.
     Receiving,
-    /// Nothing is put, and earlier puts reach the old home.
+    /// Puts are blocked until earlier puts have reached the old home.
     Flushing,
 }
 
@@ -49,13 +50,14 @@ impl MovePhase {
         matches!(self, Self::Receiving | Self::Flushing)
     }
 
-    /// Whether applications and channels must wait with their puts.
+    /// Returns whether puts from applications and channels must wait in this phase.
     #[must_use]
     pub const fn holds_puts(self) -> bool {
         matches!(self, Self::Switching | Self::Opening | Self::Flushing)
     }
 
-    /// Whether tasks of a process must wait. A call that was refused would be charged to a message.
+    /// Returns whether tasks of this process must wait in this phase. Otherwise a refused put or
+    /// get would count as a failed attempt.
     #[must_use]
     pub fn holds_process(self, process: &ProcessAttributes, queue: &QueueName) -> bool {
         let puts = || process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
@@ -63,31 +65,33 @@ impl MovePhase {
     }
 }
 
-/// One manager's side of a move.
+/// The state of a queue move at one of the two managers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Drawn by the old home.
+    /// A random id chosen by the old home.
     pub id: u64,
     pub other: ManagerName,
-    /// How many moves of the queue had ended at the new home before: it fences late requests.
+    /// The number of earlier moves of this queue that ended at the new home. It fences late
+    /// requests.
     pub turn: u64,
     pub phase: MovePhase,
-    /// Parts that this side has committed, and their messages.
+    /// The number of parts that this side has committed. `messages` counts the messages in them.
     pub parts: u64,
     pub messages: u64,
 }
 
-/// Decides when copying ends. Each round must halve the backlog, so puts cannot prolong it.
+/// Decides when the copying phase ends. Each round must halve the backlog, so new puts cannot
+/// prolong it indefinitely.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rounds {
-    /// The depth at the round's start.
+    /// The queue depth at the start of the round.
     depth: Option<u64>,
-    /// The count of shipped messages at which it ends.
+    /// The number of shipped messages at which the round ends.
     end: u64,
 }
 
 impl Rounds {
-    /// Asked after each part.
+    /// Returns whether copying should end. Call it after each shipped part.
     pub fn should_switch(&mut self, shipped: u64, depth: u64) -> bool {
         if depth <= PART_MESSAGES as u64 {
             return true;
@@ -102,8 +106,8 @@ impl Rounds {
     }
 }
 
-/// Something that holds a queue back or keeps it going at one manager, and that a move does not
-/// carry along. The new home must have it too. The names are permanent.
+/// A setting, such as a pause or a schedule, that a queue move does not copy and that the new home
+/// must therefore already have. The serialized names are permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Safeguard {
@@ -122,7 +126,7 @@ pub enum Safeguard {
 pub type Safeguards = BTreeSet<Safeguard>;
 
 impl Safeguard {
-    /// Returns whether it is an operator's order to stop, as opposed to lasting configuration.
+    /// Returns whether this is an operator's temporary stop rather than permanent configuration.
     #[must_use]
     pub const fn is_brake(self) -> bool {
         matches!(
@@ -131,7 +135,7 @@ impl Safeguard {
         )
     }
 
-    /// Returns how an operator sets it.
+    /// Returns the instruction that tells an operator how to set this safeguard.
     #[must_use]
     pub const fn instruction(self) -> &'static str {
         match self {
@@ -147,26 +151,28 @@ impl Safeguard {
     }
 }
 
-/// What a move must not undo. Managers of older releases neither send nor check this.
+/// The conditions that must also hold at the new home before a queue moves. Managers of older
+/// releases neither send nor check them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Precautions {
     pub safeguards: Safeguards,
-    /// The digest that serves at the old home, if a rollout or a rollback keeps a newer one back.
+    /// The digest of the active plugin version at the old home, if a rollout or rollback is holding
+    /// back a newer one.
     pub version: Option<String>,
-    /// Whether the plugin may find state at the new home that it has left there earlier.
+    /// Whether the operator allows the plugin to reuse state that it left at the new home earlier.
     pub reuses_state: bool,
 }
 
 impl Precautions {
-    /// Returns whether the queue must stay if the new home cannot check them.
+    /// Returns whether the move must be refused if the new home cannot check these conditions.
     #[must_use]
     pub fn are_essential(&self) -> bool {
         self.version.is_some() || self.safeguards.iter().any(|it| it.is_brake())
     }
 }
 
-/// What a queue needs of a new home.
+/// The requirements that a moving queue has of its new home.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Needs {
     pub depth: u64,
@@ -178,7 +184,8 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Everything that the queue lacks as it is defined there.
+    /// Returns an instruction for each requirement that the definition at the new home does not
+    /// meet.
     #[must_use]
     pub fn unmet(
         &self,
@@ -213,23 +220,25 @@ impl Needs {
     }
 }
 
-/// A change of `home` by a definition. `None` stands for this manager.
+/// A change to a queue's `home` attribute, with the facts needed to validate it. `None` means the
+/// local manager.
 #[derive(Clone, Copy, Debug)]
 pub struct HomeChange<'a> {
     pub before: Option<&'a ManagerName>,
     pub after: Option<&'a ManagerName>,
     pub is_moving: bool,
     pub depth: u64,
-    /// A channel leads to the home before.
+    /// Whether there is a channel to the previous home.
     pub is_connected: bool,
-    /// The queue has named this manager as its home, and a channel leads to the home after.
+    /// Whether the queue named this manager as its home, and there is a channel to the new home.
     pub could_move: bool,
-    /// Puts to the queue may wait for that channel, or a running task may have made some.
+    /// Whether puts to the queue may be waiting on the channel to the previous home, or in a
+    /// running task.
     pub has_puts_under_way: bool,
 }
 
 impl HomeChange<'_> {
-    /// Why it would strand or reorder messages.
+    /// Returns the reason to refuse the change, if it would strand or reorder messages.
     #[must_use]
     pub fn refusal(&self, queue: &QueueName, own: &str) -> Option<String> {
         Some(match (self.before, self.after) {

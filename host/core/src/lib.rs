@@ -1,8 +1,8 @@
-//! Queue semantics as values and functions: no I/O, no async, no clock, no lock.
+//! The queueing rules as pure values and functions, without I/O, async code, clocks or locks.
 //!
-//! The shell around it (`oncue-manager`) performs what is decided here. `now` is always an
-//! argument. Start at [`trigger`] for the rule and the steps, at [`unit_of_work`] for what a commit
-//! is, at [`definition`] for what operators set.
+//! `oncue-manager` carries out the decisions made here, and always passes the time as an argument.
+//! Start with [`trigger`] for when tasks start, [`unit_of_work`] for what a commit contains, and
+//! [`definition`] for the attributes that operators set.
 
 #![forbid(unsafe_code)]
 

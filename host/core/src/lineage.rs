@@ -1,4 +1,4 @@
-//! A message's lineage: the messages that led to it and came of it, and what happened to each.
+//! A message's lineage: its ancestors and descendants, and the events that happened to each.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,23 +7,23 @@ use crate::time::Timestamp;
 use crate::trigger::TaskId;
 use crate::unit_of_work::{Disposition, Wait};
 
-/// Messages of one lineage.
+/// The maximum number of messages in a lineage tree.
 pub const MAX_MESSAGES: usize = 200;
 
-/// What happened to a message after its put.
+/// The kinds of event that can happen to a message after its put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// A handler committed it.
     Handled,
     /// A consumer acknowledged it.
     Acknowledged,
-    /// An attempt failed, and another is to come.
+    /// An attempt failed, and the message will be retried.
     Failed,
     Deferred,
     DeadLettered(DeadLetterReason),
     Parked,
     Redriven,
-    /// A copy of it was put.
+    /// An operator resent a copy of the message.
     Resent,
     /// An operator removed it.
     Removed,
@@ -31,7 +31,8 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// The event of a settlement, if it is one. `removal` is what a removal means to the settler.
+    /// Returns the event that a disposition represents, if any. `removal` is the event to report if
+    /// the message is removed.
     #[must_use]
     #[inline]
     pub fn of(disposition: &Disposition, backout_count: u32, removal: Self) -> Option<Self> {
@@ -53,7 +54,7 @@ impl EventKind {
         }
     }
 
-    /// Whether the message is on no queue afterwards.
+    /// Returns whether the event removes the message for good.
     #[must_use]
     #[inline]
     pub fn is_end(self) -> bool {
@@ -63,7 +64,7 @@ impl EventKind {
         )
     }
 
-    /// Its permanent name.
+    /// Returns the event's permanent name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -80,7 +81,7 @@ impl EventKind {
         }
     }
 
-    /// Why it became a dead letter, in one word.
+    /// Returns the dead-letter reason as a keyword, if this is a dead-letter event.
     #[must_use]
     pub fn reason(self) -> Option<&'static str> {
         let Self::DeadLettered(reason) = self else {
@@ -91,7 +92,8 @@ impl EventKind {
     }
 }
 
-/// Something that happened, once or several times in a row. Time and task are those of the last.
+/// An event, possibly repeated several times in a row. `time` and `task` describe the last
+/// occurrence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event {
     pub kind: EventKind,
@@ -101,7 +103,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Something that happened once.
+    /// Creates an event that occurred once.
     #[must_use]
     #[inline]
     pub fn once(kind: EventKind, time: Timestamp, task: Option<TaskId>) -> Self {
@@ -114,17 +116,17 @@ impl Event {
     }
 }
 
-/// The relatives of a message.
+/// The ancestors and descendants of a message.
 #[derive(Debug, Default)]
 pub struct Tree {
-    /// Each with its depth, parents before their children.
+    /// Each message with its depth in the tree, parents before their children.
     pub messages: Vec<(MessageId, usize)>,
-    /// There are more than [`MAX_MESSAGES`].
+    /// Whether messages were left out because there are more than [`MAX_MESSAGES`].
     pub truncated: bool,
 }
 
-/// The tree that `id` is in, as far as it is connected by messages that are `shown`. Where it is
-/// too large, ancestors come first, then descendants, then the nearest other branches.
+/// Builds the lineage tree of `id` from the messages that `shown` accepts. If the tree is too
+/// large, it keeps ancestors first, then descendants, then the nearest other branches.
 pub fn tree(
     id: MessageId,
     parents: &BTreeMap<MessageId, MessageId>,

@@ -1,7 +1,5 @@
-//! A message: header, attempts and body. Its identity and its place in the order of arrival are one
-//! number.
-//!
-//! Neighbours: [`crate::queue`] counts messages, [`crate::unit_of_work`] moves them.
+//! A message: its header, attempt counts and body. One sequence number is both its identity and its
+//! position in arrival order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,31 +17,31 @@ pub const MAX_PRIORITY: u8 = 9;
 /// Number of priorities.
 pub const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 
-/// Arrival order within one store: assigned at the put, never used twice, not even by a put that
-/// was undone.
+/// A message's position in arrival order within one store. It is assigned at the put and never
+/// reused, even if the put is rolled back.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct Sequence(pub u64);
 
-/// The identity of a message: the store that first took it, and its sequence there.
+/// A message id, made of the store that first accepted the message and its sequence number there.
 ///
-/// Written as 24 lower-case hexadecimal digits: 8 of the origin, 16 of the sequence.
+/// It is written as 24 lower-case hexadecimal digits: 8 for the origin and 16 for the sequence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
-    /// Random number of the store, drawn when its data directory was made.
+    /// The store's random identifier, chosen when its data directory was created.
     pub origin: u32,
     /// Sequence within that store.
     pub sequence: Sequence,
 }
 
-/// Digits of a message id.
+/// The number of hexadecimal digits in a message id.
 const ID_DIGITS: usize = 24;
 
 impl fmt::Display for MessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Written by hand: each put's answer has it twice, and `{:016x}` costs ten times as much.
+        // Every put's response formats the id twice, and `{:016x}` is ten times slower than this.
         let mut digits = [0_u8; ID_DIGITS];
         let mut rest = u128::from(self.origin) << 64 | u128::from(self.sequence.0);
         for digit in digits.iter_mut().rev() {
@@ -60,9 +58,9 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// A text that is not a message id.
+/// The error for a string that is not a valid message id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("message id \"{0}\" is not 24 hexadecimal digits; copy it from the put's answer")]
+#[error("message id \"{0}\" is not 24 hexadecimal digits; copy it from the put's response")]
 pub struct MessageIdError(pub String);
 
 impl FromStr for MessageId {
@@ -98,67 +96,69 @@ impl<'de> Deserialize<'de> for MessageId {
     }
 }
 
-/// What the putter said of a message, and what the manager added at the put. Never changes
-/// afterwards, except that an [expired dead letter](DeadLetter::expired) loses its expiry.
+/// The metadata that the sender and the manager set when a message is put. It never changes, except
+/// that an [expired dead letter](DeadLetter::expired) loses its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// Identity, and place in the order of arrival.
+    /// The message's id, which also gives its position in arrival order.
     pub id: MessageId,
     /// Set by applications to tie a reply to its request.
     pub correlation_id: Option<String>,
-    /// Where a reply is wanted.
+    /// The queue that replies should be put to.
     pub reply_to: Option<QueueName>,
-    /// Messages of one group are never in two tasks at once, and keep their arrival order.
+    /// The message group. Messages of one group are processed one task at a time, in arrival order.
     pub group: Option<String>,
-    /// The putter's own number within the group; carried, not interpreted.
+    /// The sender's own sequence number within the group. The manager does not interpret it.
     pub group_sequence: Option<u32>,
-    /// 0 to [`MAX_PRIORITY`].
+    /// The priority, from 0 to [`MAX_PRIORITY`].
     pub priority: u8,
-    /// Survives a restart when true; else it lives in memory only.
+    /// Whether the message survives a restart. A non-persistent message is kept only in memory.
     pub persistent: bool,
     /// Media type of the body.
     pub content_type: Option<String>,
-    /// Free name and value pairs, in the putter's order.
+    /// Application-defined name-value pairs, in the sender's order.
     pub properties: Vec<(String, String)>,
     /// When the put was made.
     pub put_time: Timestamp,
-    /// After this the message no longer counts and is removed.
+    /// The time after which the message is no longer delivered and is removed.
     pub expires: Option<Timestamp>,
-    /// How many handlers stand between this message and an outside putter.
+    /// The number of handlers that the message's ancestors passed through since an external put.
     pub hop_count: u8,
-    /// Who put it: `process/NAME` for a handler, an identity or nothing for an application.
+    /// The sender: `process/NAME` for a handler, or the application's identity if it has one.
     pub put_by: Option<String>,
     /// Length of the body in bytes.
     pub size: u64,
 }
 
-/// What happened to a message since its put. Changes with each attempt.
+/// A message's delivery history. Unlike the header, it changes with each attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
-    /// Failed attempts charged to this message.
+    /// The number of failed attempts counted against this message.
     pub backout_count: u32,
-    /// Unclean ends of the host while this message was in flight. Above zero the message is a
-    /// *suspect*.
+    /// The number of host crashes while this message was in flight. A message with a non-zero count
+    /// is a *suspect*.
     pub interrupted_count: u32,
-    /// When it was first deferred, to bound the age of deferral. Cleared by a charged attempt.
+    /// When the message was first deferred, used to enforce `defer-max-age`. A failed attempt
+    /// clears it.
     pub deferred_since: Option<Timestamp>,
 }
 
-/// The dead-letter record: stands beside the body of a message in a backout or dead-letter queue.
+/// The record of why a message was moved to a backout or dead-letter queue, stored with the
+/// message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DeadLetter {
     /// How the last attempt ended (`trapped`, `rejected`, ...) or `hop-limit`.
     pub reason: DeadLetterReason,
-    /// The queue it was taken from: where a redrive puts it back.
+    /// The queue that the message came from, and to which a redrive returns it.
     pub queue: QueueName,
-    /// Name of the process definition that failed on it.
+    /// The name of the process that failed to handle the message.
     pub process: Option<String>,
-    /// Digest of the component version that failed on it.
+    /// The digest of the component version that failed to handle the message.
     pub digest: Option<String>,
-    /// Charged attempts.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// The guest's own words, or the trap's.
+    /// The handler's error message, or the description of the trap.
     pub detail: String,
     /// WebAssembly backtrace of a trap.
     pub backtrace: Option<String>,
@@ -166,7 +166,7 @@ pub struct DeadLetter {
     pub log_tail: Option<String>,
     /// The task that failed last.
     pub task: Option<String>,
-    /// When it was moved.
+    /// When the message became a dead letter.
     pub time: Timestamp,
     /// The message expired while it was a dead letter and was kept. A move with such a record
     /// removes the expiry from the message's header.
@@ -178,7 +178,7 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// The record of a message for `queue` on which no handler has failed.
+    /// Creates the record for a message that a channel could not deliver to `queue`.
     #[must_use]
     pub fn of_channel(
         reason: DeadLetterReason,
@@ -209,24 +209,25 @@ impl DeadLetter {
 pub enum DeadLetterReason {
     /// Its backout count reached the threshold; the outcome is that of the last attempt.
     Backout(Outcome),
-    /// A handler rejected it.
+    /// A handler rejected the message.
     Rejected,
-    /// An outside consumer gave it back (nack or expired lease) as often as the threshold allows.
+    /// External consumers nacked the message, or let its lease expire, until the backout threshold
+    /// was reached.
     Consumer,
-    /// It was deferred for longer than the queue's `defer-max-age`.
+    /// The message was deferred for longer than the queue's `defer-max-age`.
     Deferred,
-    /// It was put past the hop limit.
+    /// The message's put exceeded the hop limit.
     HopLimit,
-    /// A channel brought it, and its target did not take it.
+    /// The message arrived over a channel, and its destination queue did not accept it.
     Undeliverable,
-    /// The reset of a channel set it aside: it may have been delivered.
+    /// A channel reset set the message aside, because it may already have been delivered.
     InDoubt,
-    /// A channel brought it for a queue that its token does not cover.
+    /// The message arrived over a channel whose token has no right to the destination queue.
     NotPermitted,
 }
 
 impl DeadLetterReason {
-    /// The reason's word, and the outcome of the last attempt for a backout.
+    /// Returns the reason's keyword and, for a backout, the keyword of the last attempt's outcome.
     #[must_use]
     pub fn words(self) -> (&'static str, Option<&'static str>) {
         match self {
@@ -241,7 +242,8 @@ impl DeadLetterReason {
         }
     }
 
-    /// Every word that [`words`](Self::words) may give: reasons, then outcomes of a backout.
+    /// Returns all keywords that [`words`](Self::words) can produce: the reasons, then the
+    /// outcomes.
     pub fn every_word() -> impl Iterator<Item = &'static str> {
         let reasons = [
             Self::Backout(Outcome::Trapped),
@@ -266,22 +268,22 @@ impl DeadLetterReason {
     }
 }
 
-/// A body, whole in memory or left in the store because it is large.
+/// A message body, either loaded into memory or left in the store because it is large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// The bytes. Cloning shares them.
+    /// The body is in memory. Clones share the bytes.
     Whole(Bytes),
-    /// In the store, to be read by range.
+    /// The body is in the store, and can be read in ranges.
     Stored {
-        /// Whose body it is.
+        /// The sequence number of the message that the body belongs to.
         sequence: Sequence,
-        /// Bytes.
+        /// The length in bytes.
         size: u64,
     },
 }
 
 impl Body {
-    /// Length in bytes.
+    /// Returns the length in bytes.
     #[must_use]
     pub fn len(&self) -> u64 {
         match self {
@@ -290,7 +292,7 @@ impl Body {
         }
     }
 
-    /// True when there are no bytes.
+    /// Returns whether the body is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -303,16 +305,16 @@ impl From<Bytes> for Body {
     }
 }
 
-/// A message as a store hands it out.
+/// A message as it is returned by a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// What was said at the put.
+    /// The metadata set when the message was put.
     pub header: Header,
-    /// What happened since.
+    /// The message's failed and interrupted attempts.
     pub attempts: Attempts,
-    /// The bytes, or where they are.
+    /// The body, or a reference to it in the store.
     pub body: Body,
-    /// Present in a backout or dead-letter queue.
+    /// The dead-letter record, if the message is in a backout or dead-letter queue.
     pub dead_letter: Option<Box<DeadLetter>>,
 }
 

@@ -3,19 +3,20 @@
 
 use crate::message::{Body, DeadLetter, Message};
 
-/// Bytes of properties and dead-letter records at which a list of messages ends.
+/// A list of messages ends once their properties and dead-letter records total this many bytes.
 pub const MAX_LIST_METADATA: u64 = 4 << 20;
 
-/// Bytes of bodies loaded from disk at which a browse page ends.
+/// A browse page ends once the bodies loaded for it total this many bytes.
 pub const MAX_PAGE_BODIES: u64 = 32 << 20;
 
-/// Bytes that are kept of the names in a dead-letter record from outside this host.
+/// The maximum length of each name in an imported or received dead-letter record, in bytes.
 pub const MAX_RECORD_NAME: usize = 256;
 
-/// Bytes that are kept of its detail and of its backtrace.
+/// The maximum length of the detail and of the backtrace in an imported or received dead-letter
+/// record, in bytes.
 pub const MAX_RECORD_TEXT: usize = 8 << 10;
 
-/// Bytes that are kept of the end of its log.
+/// The maximum length of the log tail in an imported or received dead-letter record, in bytes.
 pub const MAX_RECORD_LOG: usize = 64 << 10;
 
 /// Returns the bytes of a message's properties and dead-letter record. Its other fields are short.
@@ -32,7 +33,8 @@ pub fn metadata_bytes(message: &Message) -> u64 {
     (properties + record) as u64
 }
 
-/// Returns how many of the messages fit [`MAX_LIST_METADATA`]. The one that reaches it is included.
+/// Returns how many of the messages fit in [`MAX_LIST_METADATA`], including the message that
+/// reaches the limit.
 pub fn fitting_metadata<'a>(messages: impl IntoIterator<Item = &'a Message>) -> usize {
     let mut bytes = 0;
     let has_room = |message: &&Message| {
@@ -43,7 +45,7 @@ pub fn fitting_metadata<'a>(messages: impl IntoIterator<Item = &'a Message>) -> 
     messages.into_iter().take_while(has_room).count()
 }
 
-/// The memory that a browse page holds so far.
+/// Tracks the memory used by a browse page while it is being filled.
 #[derive(Debug, Default)]
 pub struct PageSize {
     metadata: u64,
@@ -65,7 +67,7 @@ impl PageSize {
     }
 }
 
-/// Cuts the texts of a dead-letter record that comes from outside this host.
+/// Truncates the strings of an imported or received dead-letter record to their limits.
 pub fn truncate_record(record: &mut DeadLetter) {
     let keep_start = |text: &mut String, max| {
         text.truncate(text.floor_char_boundary(max));

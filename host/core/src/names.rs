@@ -1,9 +1,8 @@
-//! Names of queues, processes and plugins: checked once, then cheap to clone and compare.
+//! Validated names of queues, processes, plugins and other objects. They are cheap to clone and
+//! compare.
 //!
-//! A name that exists is valid; nothing else in the host checks again. This module does not decide
-//! who may use a reserved name: that is refused where a definition is made, not where a name is
-//! read, because the manager's own queues bear such names. Neighbours: `definition` reads names
-//! from manifests, `message` carries them.
+//! A name is validated once, when it is constructed. Reserved names are valid, because the
+//! manager's own queues have them; they are refused only when an object is defined.
 
 use std::borrow::{Borrow, Cow};
 use std::fmt;
@@ -16,13 +15,13 @@ use crate::code::Code;
 /// The longest name, in bytes (every allowed character is one byte).
 pub const MAX_NAME_LENGTH: usize = 128;
 
-/// Names that start so belong to the manager.
+/// The prefix of names that are reserved for the manager.
 pub const RESERVED_PREFIX: &str = "oncue.";
 
-/// How much of a refused name is repeated in the message, in characters.
+/// The maximum number of characters of an invalid name that an error message repeats.
 const SHOWN_LENGTH: usize = 64;
 
-/// Why a text is not a name. Its class is always [`Invalid`](crate::code::Class::Invalid).
+/// The error for a string that is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} name \"{text}\" {fact} [{code}]", fact = self.fact(), code = Code::InvalidName)]
 pub struct NameError {
@@ -40,14 +39,13 @@ enum Reason {
 }
 
 impl NameError {
-    /// The permanent code, always `invalid-name`.
+    /// Returns the error code, which is always `invalid-name`.
     #[must_use]
     pub fn code(&self) -> Code {
         Code::InvalidName
     }
 
-    /// What is wrong and what to do, without the object and the code: for use inside a longer
-    /// sentence.
+    /// Describes the problem and the fix without the name or code, for use in a longer message.
     #[must_use]
     pub fn fact(&self) -> String {
         let cure = format!("use 1 to {MAX_NAME_LENGTH} of A-Z a-z 0-9 . _ -");
@@ -72,7 +70,7 @@ fn check_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     check_remote_name(kind, text)
 }
 
-/// Only a queue's name may be two names with an `@` between them.
+/// Validates a `QUEUE@MANAGER` name. Only queue names may have this form.
 #[cold]
 fn check_remote_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     match text.split_once('@') {
@@ -83,7 +81,7 @@ fn check_remote_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     }
 }
 
-/// What is wrong with a text that is not a name.
+/// Builds the error that explains why `text` is not a valid name.
 #[cold]
 fn name_error(kind: &'static str, text: &str) -> NameError {
     let reason = if text.is_empty() {
@@ -107,7 +105,7 @@ fn name_error(kind: &'static str, text: &str) -> NameError {
     NameError { kind, text, reason }
 }
 
-/// Whether a character may stand in a name.
+/// Returns whether the character is allowed in a name.
 pub(crate) fn is_name_character(character: char) -> bool {
     u8::try_from(character).is_ok_and(is_name_byte)
 }
@@ -123,23 +121,24 @@ macro_rules! name_type {
         pub struct $name(SmolStr);
 
         impl $name {
-            /// Checks a text: 1 to 128 of `A-Z a-z 0-9 . _ -`, case-sensitive, not `.` nor `..`.
+            /// Validates a name: 1 to 128 of `A-Z a-z 0-9 . _ -`, but not `.` or `..`. Names are
+            /// case-sensitive.
             ///
             /// # Errors
-            /// [`NameError`], with the first fault.
+            /// Returns a [`NameError`] for the first problem.
             pub fn new(text: &str) -> Result<Self, NameError> {
                 check_name($kind, text)?;
                 Ok(Self(SmolStr::new(text)))
             }
 
-            /// The name as text.
+            /// Returns the name as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// Whether the name belongs to the manager (it starts with `oncue.`). Such a name can
-            /// be used, but not defined by a manifest or an operator.
+            /// Returns whether the name starts with `oncue.`. Such names can be used, but only the
+            /// manager can define them.
             #[must_use]
             pub fn is_reserved(&self) -> bool {
                 self.0.starts_with(RESERVED_PREFIX)
@@ -202,7 +201,7 @@ macro_rules! name_type {
 }
 
 name_type!(
-    /// The name of a queue; `orders@berlin` is one of the queue manager `berlin`.
+    /// The name of a queue. `orders@berlin` names the queue `orders` at the manager `berlin`.
     QueueName,
     "queue"
 );
@@ -217,12 +216,12 @@ name_type!(
     "plugin"
 );
 name_type!(
-    /// What a machine has, and `runs-on` asks for.
+    /// A label of a machine, which a process can require with `runs-on`.
     Label,
     "label"
 );
 name_type!(
-    /// The name of what the handlers of some queues call.
+    /// The name of a target: an external service that the handlers of some queues call.
     TargetName,
     "target"
 );
@@ -243,45 +242,45 @@ impl From<&QueueName> for TargetName {
     }
 }
 
-/// Where replies to handlers' requests go when the request names no reply queue.
+/// The default queue for replies to handlers' requests.
 const REPLIES: &str = "oncue.replies";
 
-/// Where messages go that cannot be handled and have no backout queue of their own.
+/// The queue for failed messages whose queue has no backout queue.
 const DEAD_LETTER: &str = "oncue.dead-letter";
 
 impl QueueName {
-    /// The dead-letter queue, `oncue.dead-letter`.
+    /// Returns the name of the dead-letter queue, `oncue.dead-letter`.
     #[must_use]
     pub fn dead_letter() -> Self {
         Self(SmolStr::new_static(DEAD_LETTER))
     }
 
-    /// The queue of replies to handlers' requests, `oncue.replies`.
+    /// Returns the name of the default reply queue, `oncue.replies`.
     #[must_use]
     pub fn replies() -> Self {
         Self(SmolStr::new_static(REPLIES))
     }
 
-    /// The same name in memory of its own. A name of more than 23 bytes counts its holders in one
-    /// place; threads that clone names at a great rate each use their own.
+    /// Returns a copy with its own allocation. Names over 23 bytes are reference-counted, so
+    /// threads that clone a name very often use separate copies to avoid contention.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self(SmolStr::new(self.as_str()))
     }
 
-    /// Whether it names a manager, be it this one.
+    /// Returns whether the name has an `@MANAGER` part, even if that is the local manager.
     #[must_use]
     pub fn is_remote(&self) -> bool {
         self.0.contains('@')
     }
 
-    /// The manager that it names.
+    /// Returns the `@MANAGER` part of the name, if there is one.
     #[must_use]
     pub fn manager(&self) -> Option<ManagerName> {
         Some(ManagerName(SmolStr::new(self.0.split_once('@')?.1)))
     }
 
-    /// The name without a manager.
+    /// Returns the name without its `@MANAGER` part.
     #[must_use]
     pub fn local(&self) -> Self {
         self.0
@@ -289,13 +288,13 @@ impl QueueName {
             .map_or_else(|| self.clone(), |(queue, _)| Self(SmolStr::new(queue)))
     }
 
-    /// The queue of this name at that manager.
+    /// Returns the name of this queue at the given manager.
     #[must_use]
     pub fn at(&self, manager: &ManagerName) -> Self {
         Self(SmolStr::new(format!("{}@{manager}", self.local())))
     }
 
-    /// Whether this is the dead-letter queue.
+    /// Returns whether this is the dead-letter queue.
     #[must_use]
     pub fn is_dead_letter(&self) -> bool {
         self.as_str() == DEAD_LETTER
@@ -303,7 +302,7 @@ impl QueueName {
 }
 
 impl From<&PluginName> for ProcessName {
-    /// A plugin's process bears the plugin's name; both follow one rule, so this cannot fail.
+    /// A plugin's process has the plugin's name. Both follow the same rules, so this cannot fail.
     fn from(plugin: &PluginName) -> Self {
         Self(plugin.0.clone())
     }

@@ -1,49 +1,50 @@
-//! How a task, or a message in it, ended. Guest failure, host failure and refusal are told apart
-//! here, because only the first is an attempt.
+//! The ways in which a task or a handler call can end. Only failures of the guest count as failed
+//! attempts; host failures do not.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
-/// How a task ended, and how a message in it ended.
+/// The way in which a task, or the processing of one message, ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
     /// The unit of work is durable.
     Committed,
-    /// The handler undid its unit itself.
+    /// The handler rolled back its unit of work.
     BackedOut,
-    /// The task ended well and took nothing.
+    /// The task ended without error, but took no message.
     NoProgress,
     /// The handler asked for another attempt.
     Retry,
-    /// The handler refused the message for good.
+    /// The handler rejected the message permanently.
     Rejected,
-    /// The handler asked for the message later; not an attempt.
+    /// The handler deferred the message. This does not count as a failed attempt.
     Deferred,
-    /// Back on the queue, uncharged, for no fault of the message.
+    /// The message was returned to its queue without a failed attempt, because it was not at fault.
     Released,
     /// The guest trapped: panic, unreachable, out of bounds, exit.
     Trapped,
-    /// The guest burnt its fuel.
+    /// The guest ran out of fuel.
     OutOfFuel,
     /// The guest trapped after memory or table growth was denied.
     OverMemory,
     /// The guest ran past its deadline.
     PastDeadline,
-    /// Too many puts, or too large a one, trapped the guest.
+    /// The guest was stopped for making too many puts, or too large a put.
     OutputLimit,
-    /// A call into the host was refused for its size or number.
+    /// The guest was stopped because its host calls were too large or too many.
     HostCallLimit,
     /// The guest held too many resource handles.
     HandleLimit,
-    /// A state key that the unit read was changed by another before the commit.
+    /// Another unit of work changed a state key that this unit had read.
     StateConflict,
-    /// The host ended uncleanly with the task running.
+    /// The host crashed while the task was running.
     Interrupted,
     /// The task could not be started.
     StartFailed,
-    /// The host is stopping, or the requester gave way.
+    /// The task was cancelled because the host is stopping, or to free a waiting requester's
+    /// resources.
     Cancelled,
 }
 
@@ -70,7 +71,7 @@ impl Outcome {
         Self::Cancelled,
     ];
 
-    /// The permanent name.
+    /// Returns the outcome's permanent name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -95,7 +96,8 @@ impl Outcome {
         }
     }
 
-    /// True when the guest is to blame, so the message in flight is charged an attempt.
+    /// Returns whether the outcome is the guest's fault, and so counts as a failed attempt for its
+    /// message.
     #[must_use]
     pub const fn is_charged(self) -> bool {
         matches!(
@@ -112,14 +114,14 @@ impl Outcome {
         )
     }
 
-    /// True when an operator looking for trouble wants to see it.
+    /// Returns whether the outcome is shown to operators as a failure.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         self.is_charged() || matches!(self, Self::Rejected | Self::Interrupted | Self::StartFailed)
     }
 
-    /// Whether a task with this end and so many failed messages is among the failed ones: also one
-    /// that was broken off after a failure.
+    /// Returns whether a task with this outcome is listed as failed. That includes a task that was
+    /// cut short after one of its messages failed.
     #[must_use]
     pub const fn fails_task(self, failed_messages: u64) -> bool {
         let is_broken_off = matches!(self, Self::Released | Self::Cancelled | Self::StateConflict);
@@ -127,19 +129,19 @@ impl Outcome {
     }
 }
 
-/// What a handler may answer instead of ok (the `failure` variant of the WIT world).
+/// An error that a handler returns. It corresponds to the `failure` variant in WIT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    /// Another attempt, charged; after `after` milliseconds, else after the queue's own delay.
+    /// Retry the message, counting a failed attempt.
     Retry {
-        /// The guest's words.
+        /// The handler's error message.
         reason: String,
-        /// Milliseconds, or the queue's retry delay.
+        /// The delay in milliseconds, or `None` for the queue's retry delay.
         after: Option<Millis>,
     },
-    /// To the backout queue at once.
+    /// Move the message to the backout queue immediately.
     Reject(String),
-    /// Again after so many milliseconds, uncharged.
+    /// Deliver the message again after this many milliseconds, without counting a failed attempt.
     Defer(Millis),
 }
 
@@ -150,16 +152,16 @@ pub enum CallEnd {
     Ok,
     /// The handler returned a failure.
     Failed(Failure),
-    /// The sandbox ended the guest.
+    /// The sandbox stopped the guest.
     Stopped {
-        /// Which limit or trap.
+        /// The limit that was exceeded, or the kind of trap.
         outcome: Outcome,
-        /// The trap in one sentence.
+        /// A one-sentence description of the trap.
         detail: String,
         /// WebAssembly backtrace, innermost frame first.
         backtrace: Option<String>,
     },
-    /// The host could not run it. Never charges a message.
+    /// The host could not run the handler. This never counts as a failed attempt.
     HostFailed(String),
 }
 

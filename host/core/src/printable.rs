@@ -1,9 +1,10 @@
-//! Text on its way to a terminal, a log or an export: nothing in it acts, and no password shows.
+//! Sanitises text for terminals, logs and exports, by escaping control characters and masking
+//! passwords.
 
 use std::borrow::Cow;
 
-/// Whether a terminal would obey the character instead of showing it: controls, line separators,
-/// and those that turn the direction of what follows, so that a reader sees another text.
+/// Returns whether a terminal would interpret the character instead of showing it. This covers
+/// control characters, line separators and bidirectional overrides.
 #[must_use]
 pub fn is_active(character: char) -> bool {
     character.is_control()
@@ -13,11 +14,11 @@ pub fn is_active(character: char) -> bool {
         )
 }
 
-/// Escapes the active characters that JSON lets stand. They occur inside strings only, so a parser
-/// reads the same value from the result.
+/// Escapes the [active](is_active) characters that JSON allows unescaped. They occur only inside
+/// strings, so the parsed value is unchanged.
 #[must_use]
 pub fn escape_json(json: &str) -> Cow<'_, str> {
-    // Below the space there is only the layout: inside strings the serializer escapes those.
+    // The serializer has escaped ASCII controls in strings, so any that remain are whitespace.
     let needs_escape = |character: char| character > '~' && is_active(character);
     if !json.contains(needs_escape) {
         return Cow::Borrowed(json);
@@ -33,8 +34,8 @@ pub fn escape_json(json: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// A URL with `***` for its user, password and query. It need not be well formed: the ones in error
-/// messages are not, and passwords hold any character.
+/// Replaces the user, password and query of a URL with `***`. It also handles malformed URLs, which
+/// occur in error messages, and passwords with any characters.
 #[must_use]
 pub fn mask_url(url: &str) -> String {
     let start = match url.split_once("://") {

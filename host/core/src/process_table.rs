@@ -1,6 +1,7 @@
-//! The process table, asked at steps 60 and 62: process name to definition to component version.
+//! The process table, which maps a process name to its definition and component version (trigger
+//! steps 60 and 62).
 //!
-//! Refuses to do: load, compile or keep components. The plugin side tells it their state.
+//! It does not load or compile components. The plugin loader reports their state to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,45 +13,45 @@ use crate::definition::{ProcessAttributes, ProcessDefinition, Style};
 use crate::names::{PluginName, ProcessName};
 use crate::trigger::hold::HoldReason;
 
-/// One version of a plugin. Plugins of the same bytes have the same digest and share nothing but
-/// compiled code, so a digest alone never names a version.
+/// One version of a plugin. Plugins with identical bytes have the same digest but share only
+/// compiled code, so a digest alone does not identify a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentVersion {
-    /// The plugin it came with; also the namespace of its state.
+    /// The plugin's name, which is also the namespace of its state.
     pub plugin: PluginName,
     /// SHA-256 of the component, 64 lower-case hexadecimal digits.
     pub digest: String,
-    /// How it is called: never [`Style::Auto`], which is settled when it is loaded.
+    /// The handler style. It is never [`Style::Auto`], which is resolved at load time.
     pub style: Style,
 }
 
-/// What is known of a process definition's component.
+/// The load state of a process's component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ComponentState {
-    /// No such file.
+    /// The component's file does not exist.
     Missing,
-    /// It is being loaded and compiled, and no earlier version is there.
+    /// The component is being compiled, and there is no earlier version to use.
     Compiling,
-    /// It was refused, and no earlier version is there; the text says why.
+    /// The component was refused for this reason, and there is no earlier version to use.
     Quarantined(String),
-    /// It can be started, and a task of it needs so much.
+    /// The component is ready, and each of its tasks needs these resources.
     Ready(ComponentVersion, Demand),
 }
 
-/// One process definition.
+/// A process definition with its current state.
 #[derive(Clone, Debug)]
 pub struct ProcessEntry {
-    /// The definition in its layers.
+    /// The layered definition.
     pub definition: ProcessDefinition,
-    /// The values that hold.
+    /// The effective attribute values.
     pub attributes: Arc<ProcessAttributes>,
     pub component: ComponentState,
-    /// An operator paused it.
+    /// Whether an operator has paused the process.
     pub paused: bool,
 }
 
 impl ProcessEntry {
-    /// An entry whose component is not known yet.
+    /// Creates an entry whose component has not been found yet.
     #[must_use]
     pub fn new(definition: ProcessDefinition) -> Self {
         let attributes = Arc::new(definition.resolve());
@@ -68,7 +69,8 @@ impl ProcessEntry {
         self.definition = definition;
     }
 
-    /// What step 50 reserves; step 62 exchanges it when the version's own demand differs.
+    /// Returns the resources to reserve for a task. The reservation is adjusted later if the
+    /// component version needs different amounts.
     #[must_use]
     pub fn demand(&self) -> Demand {
         Demand {
@@ -77,10 +79,11 @@ impl ProcessEntry {
         }
     }
 
-    /// Step 62: the component version to start, and what a task of it needs.
+    /// Returns the component version to start and the resources that it needs (trigger step 62).
     ///
     /// # Errors
-    /// `component-missing`, `component-compiling` or `component-quarantined`.
+    /// Returns the hold reason `component-missing`, `component-compiling` or
+    /// `component-quarantined`.
     pub fn version(&self, name: &ProcessName) -> Result<(&ComponentVersion, Demand), HoldReason> {
         let component = || self.attributes.component_for(name);
         match &self.component {
@@ -99,49 +102,49 @@ pub struct ProcessTable {
 }
 
 impl ProcessTable {
-    /// The entry of a name.
+    /// Returns the entry of the named process.
     #[must_use]
     pub fn get(&self, name: &ProcessName) -> Option<&ProcessEntry> {
         self.entries.get(name)
     }
 
-    /// The entry of a name, to change it. Queues bound to it must have their holds cleared and be
-    /// asked afterwards.
+    /// Returns the entry of the named process for modification. Afterwards, clear the holds of its
+    /// queues and evaluate them again.
     pub fn get_mut(&mut self, name: &ProcessName) -> Option<&mut ProcessEntry> {
         self.entries.get_mut(name)
     }
 
-    /// Adds or replaces an entry, and answers with the one before.
+    /// Adds or replaces an entry, and returns the previous one.
     pub fn insert(&mut self, name: ProcessName, entry: ProcessEntry) -> Option<ProcessEntry> {
         self.entries.insert(name, entry)
     }
 
-    /// Removes an entry. Queues that name it are held at 60 from now on.
+    /// Removes an entry. Queues bound to it can no longer start tasks.
     pub fn remove(&mut self, name: &ProcessName) -> Option<ProcessEntry> {
         self.entries.remove(name)
     }
 
-    /// Every entry, by name.
+    /// Iterates over all entries in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&ProcessName, &ProcessEntry)> {
         self.entries.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of processes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// True when there is none.
+    /// Returns whether no process is defined.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Step 60: the process entry that a queue names.
+    /// Looks up the process that a queue is bound to (trigger step 60).
     ///
     /// # Errors
-    /// `no-process` when the queue names none, or one that is not defined.
+    /// Returns the hold reason `no-process` if the queue names no process, or an undefined one.
     pub fn bound<'a>(
         &'a self,
         process: Option<&'a ProcessName>,

@@ -1,12 +1,12 @@
-//! Sizes, counts and times as people write them: `64 MiB`, `10 G`, `250ms`, `never`.
+//! Parses and formats sizes, counts and durations, such as `64 MiB`, `10 G`, `250ms` and `never`.
 //!
-//! What `format_*` writes, `parse_*` reads back as exactly the same number. Fractions, negative
-//! numbers and a bare number as a time are refused: each has more than one reading. Ranges are the
-//! callers' business. Neighbour: `definition`, and the parsers of flags and of HTTP queries.
+//! Each `parse_*` function reads the output of the matching `format_*` function as exactly the same
+//! number. Fractions, negative numbers and durations without a unit are refused as ambiguous.
+//! Callers check ranges.
 
 use crate::code::Code;
 
-/// A unit and what one of it is worth.
+/// A unit's suffix and its multiplier.
 type Unit = (&'static str, u64);
 
 /// Binary units, largest first.
@@ -34,17 +34,17 @@ const TIME: [Unit; 5] = [
     ("ms", 1),
 ];
 
-/// The word for a time that never comes.
+/// The keyword for an unlimited duration.
 pub(crate) const NEVER: &str = "never";
 
 const SIZE_CURE: &str =
     "write a whole number, alone or with K, M, G, T (thousands) or KiB, MiB, GiB, TiB (1024s)";
 const TIME_CURE: &str = "write a whole number with ms, s, m, h or d, such as \"250ms\" or \"5m\"";
 
-/// How much of a refused text is repeated in the message, in characters.
+/// The maximum number of characters of an invalid value that an error message repeats.
 const SHOWN_LENGTH: usize = 40;
 
-/// Why a text is not a size or a time.
+/// The error for a string that is not a valid size or duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{text}\" {fact} [{code}]", fact = self.fact(), code = Code::InvalidQuantity)]
 pub struct QuantityError {
@@ -71,14 +71,13 @@ impl QuantityError {
         }
     }
 
-    /// The permanent code, always `invalid-quantity`.
+    /// Returns the error code, which is always `invalid-quantity`.
     #[must_use]
     pub fn code(&self) -> Code {
         Code::InvalidQuantity
     }
 
-    /// What is wrong and what to do, without the object and the code: for use inside a longer
-    /// sentence.
+    /// Describes the problem and the fix without the value or code, for use in a longer message.
     #[must_use]
     pub fn fact(&self) -> String {
         let cure = self.cure;
@@ -87,7 +86,7 @@ impl QuantityError {
             Reason::Fraction => format!("has a fraction; {cure}"),
             Reason::UnknownUnit(unit) => format!("has the unknown unit \"{unit}\"; {cure}"),
             Reason::MissingUnit => format!("has no unit; {cure}"),
-            Reason::TooLarge => format!("is past {}; {cure}", u64::MAX),
+            Reason::TooLarge => format!("is larger than {}; {cure}", u64::MAX),
         }
     }
 }
@@ -99,7 +98,7 @@ fn cut(text: &str) -> String {
         .collect()
 }
 
-/// Splits into the number and the text of the unit.
+/// Splits a quantity into its number and its unit suffix.
 fn split<'a>(text: &'a str, cure: &'static str) -> Result<(u64, &'a str), QuantityError> {
     let trimmed = text.trim();
     let end = trimmed
@@ -212,13 +211,31 @@ pub fn format_millis(millis: u64) -> String {
     }
 }
 
+/// Formats a measured duration for reading, in its two largest units: `250ms`, `3s`, `15m 29s`.
+#[must_use]
+pub fn format_duration(millis: u64) -> String {
+    let mut rest = millis;
+    let mut parts = TIME.iter().map(|(unit, worth)| {
+        let count = rest / worth;
+        rest %= worth;
+        (count, unit)
+    });
+    match (parts.find(|(count, _)| *count > 0), parts.next()) {
+        (None, _) => "0s".to_owned(),
+        (Some((count, unit)), Some((more @ 1.., smaller))) if *smaller != "ms" => {
+            format!("{count}{unit} {more}{smaller}")
+        }
+        (Some((count, unit)), _) => format!("{count}{unit}"),
+    }
+}
+
 /// Writes milliseconds, or `never` for `None`.
 #[must_use]
 pub fn format_millis_or_never(millis: Option<u64>) -> String {
     millis.map_or_else(|| NEVER.to_owned(), format_millis)
 }
 
-/// So many things, in words: "1 message", "3 messages".
+/// Formats a count with a singular or plural noun, such as "1 message" or "3 messages".
 #[must_use]
 pub fn number_of(count: u64, thing: &str) -> String {
     let ending = if count == 1 { "" } else { "s" };
@@ -264,8 +281,8 @@ mod tests {
         size("1.5 GiB", Err("has a fraction"));
         size("64 MB", Err("unknown unit \"MB\""));
         size("64 mib", Err("unknown unit \"mib\""));
-        size("18446744073709551616", Err("is past"));
-        size("16777216 TiB", Err("is past"));
+        size("18446744073709551616", Err("is larger than"));
+        size("16777216 TiB", Err("is larger than"));
     }
 
     #[test]
@@ -281,7 +298,7 @@ mod tests {
         time("0", Err("has no unit"));
         time("5 parsecs", Err("unknown unit \"parsecs\""));
         time("never", Err("does not start with a number"));
-        time("99999999999999999d", Err("is past"));
+        time("99999999999999999d", Err("is larger than"));
         let maybe = |text, wanted| check(parse_millis_or_never, text, wanted);
         maybe("never", Ok(None));
         maybe("10m", Ok(Some(600_000)));
@@ -316,6 +333,12 @@ mod tests {
             prop::sample::select(vec![1_u64, 1000, 1024, 60_000, 1 << 20]),
         );
         prop_oneof![any::<u64>(), round.prop_map(|(n, unit)| n * unit)]
+    }
+
+    #[test]
+    fn measured_durations_have_at_most_two_units() {
+        let shown = [0, 250, 3_400, 929_291, 3_600_500, 90_000_000].map(format_duration);
+        assert_eq!(shown, ["0s", "250ms", "3s", "15m 29s", "1h", "1d 1h"]);
     }
 
     proptest! {

@@ -1,7 +1,7 @@
-//! The queue table, asked at step 60: everything the manager knows of a queue, by its name.
+//! The queue table, which holds the manager's state of each queue by name (trigger step 60).
 //!
-//! Messages are the store's; here are their counts, which the store reports as differences. One
-//! loop owns the table. Refuses to do: decide anything; [`crate::trigger`] reads it and decides.
+//! The store holds the messages, and reports changes in their counts. Only the manager's loop owns
+//! the table, and [`crate::trigger`] makes the decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,32 +20,34 @@ use crate::trigger::rule::{Facts, unsigned};
 #[derive(Clone, Debug)]
 pub struct QueueEntry {
     pub name: QueueName,
-    /// The definition in its layers.
+    /// The layered definition.
     pub definition: QueueDefinition,
-    /// The values that hold.
+    /// The effective attribute values.
     pub attributes: Arc<QueueAttributes>,
-    /// Its state of triggering.
+    /// The queue's trigger state.
     pub gate: Gate,
-    /// What it holds.
+    /// The number of messages in each state.
     pub counts: SparseCounts,
-    /// Unselective gets of outside consumers that wait now.
+    /// The number of external gets without a selector that are waiting for a message.
     pub waiting_inputs: u32,
-    /// When the last outside consumer closed it for input.
+    /// When the last external consumer became inactive.
     pub last_input_closed: Option<Timestamp>,
-    /// An operator paused it.
+    /// Whether an operator has paused the queue.
     pub paused: bool,
-    /// Put time of the oldest message that counts; kept by the caller for depth with a max-wait.
+    /// The put time of the oldest eligible message. The caller updates it for depth triggers with a
+    /// maximum wait.
     pub oldest_counted: Option<Timestamp>,
-    /// When the next waiting message falls due or lease ends; kept by the caller, else `None`.
+    /// When the next delayed message is due or the next lease ends. The caller updates it.
     pub next_due: Option<Timestamp>,
-    /// The code of the reason at the last question, kept by the caller; `None` when it fired.
+    /// The hold reason from the last trigger evaluation, or `None` if the trigger fired. The caller
+    /// updates it.
     pub reason: Option<&'static str>,
-    /// What its alarms remember; kept by the caller.
+    /// The queue's alarm state. The caller updates it.
     pub watch: Watch,
 }
 
 impl QueueEntry {
-    /// An empty queue.
+    /// Creates the entry of a new, empty queue.
     #[must_use]
     pub fn new(name: QueueName, definition: QueueDefinition) -> Self {
         let attributes = Arc::new(definition.resolve());
@@ -53,7 +55,7 @@ impl QueueEntry {
         Self::with_gate(name, definition, attributes, gate)
     }
 
-    /// A queue after a restart, with its control record; its counts come by [`Self::apply`].
+    /// Recreates a queue's entry after a restart. Its counts are added with [`Self::apply`].
     #[must_use]
     pub fn restore(name: QueueName, definition: QueueDefinition, record: ControlRecord) -> Self {
         let attributes = Arc::new(definition.resolve());
@@ -91,7 +93,7 @@ impl QueueEntry {
         self.definition = definition;
     }
 
-    /// Adds a difference that the store reported.
+    /// Adds a change in counts that the store reported.
     pub fn apply(&mut self, difference: &Counts, now: Timestamp) {
         let had = self.counts.leased_open;
         self.counts += difference;
@@ -100,27 +102,27 @@ impl QueueEntry {
         }
     }
 
-    /// A start owed by a depth trigger lapses when nothing is left.
+    /// Cancels a depth trigger's outstanding task start if the queue is empty.
     pub fn lapse_if_empty(&mut self) {
         if self.counts.depth() <= 0 {
             self.gate.lapse(self.attributes.rearm);
         }
     }
 
-    /// True when no message, task or start is to be thought of: until something happens to the
-    /// queue, the rule cannot fire, whatever happens elsewhere.
+    /// Returns whether the queue has no messages, tasks or outstanding starts. Its trigger cannot
+    /// fire until the queue itself changes.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.counts.is_zero() && self.gate.is_idle()
     }
 
-    /// Messages that count.
+    /// Returns the number of messages that are eligible to fire the trigger.
     #[must_use]
     pub fn counted(&self) -> u64 {
         unsigned(self.counts.counted(self.attributes.trigger_priority))
     }
 
-    /// What keeps the queue from being served because an operator paused it.
+    /// Returns the pause that applies to this queue, if any: of the host, the queue or its process.
     #[must_use]
     pub fn paused_by(&self, host: &HostState, processes: &ProcessTable) -> Option<PausedBy> {
         let process = || processes.get(self.attributes.process.as_ref()?);
@@ -135,7 +137,7 @@ impl QueueEntry {
         }
     }
 
-    /// What the rule looks at.
+    /// Collects the inputs of the trigger rule for this queue.
     #[must_use]
     pub fn facts<'a>(&'a self, host: &HostState, processes: &ProcessTable) -> Facts<'a> {
         Facts {
@@ -159,42 +161,42 @@ impl QueueEntry {
     }
 }
 
-/// Every queue by name. An idle one is to cost little: what equals another's is shared with it.
+/// All queues by name. Equal definitions are shared, so that idle queues use little memory.
 #[derive(Clone, Debug, Default)]
 pub struct QueueTable {
-    // Boxed: nodes of the tree are half empty when names come in order.
+    // Boxed, because B-tree nodes stay half empty when names are inserted in order.
     entries: BTreeMap<QueueName, Box<QueueEntry>>,
     layers: Pool<QueuePatch>,
     attributes: Pool<QueueAttributes>,
 }
 
 impl QueueTable {
-    /// The entry of a name.
+    /// Returns the entry of the named queue.
     #[must_use]
     pub fn get(&self, name: &QueueName) -> Option<&QueueEntry> {
         self.entries.get(name).map(Box::as_ref)
     }
 
-    /// The entry of a name, to change it.
+    /// Returns the entry of the named queue for modification.
     pub fn get_mut(&mut self, name: &QueueName) -> Option<&mut QueueEntry> {
         self.entries.get_mut(name).map(Box::as_mut)
     }
 
-    /// Adds or replaces an entry under its own name, and answers with the one before.
+    /// Adds or replaces an entry, and returns the previous one.
     pub fn insert(&mut self, mut entry: QueueEntry) -> Option<QueueEntry> {
         self.share(&mut entry);
         let before = self.entries.insert(entry.name.clone(), Box::new(entry));
         before.map(|before| *before)
     }
 
-    /// Has an entry share what equals another's. Done by [`Self::insert`].
+    /// Interns the entry's definition and attributes. [`Self::insert`] does this automatically.
     pub fn share(&mut self, entry: &mut QueueEntry) {
         self.layers.share(&mut entry.definition.base);
         self.layers.share(&mut entry.definition.overlay);
         self.attributes.share(&mut entry.attributes);
     }
 
-    /// Replaces the definition of a queue that is there.
+    /// Replaces the definition of an existing queue.
     pub fn define(&mut self, name: &QueueName, definition: QueueDefinition) {
         if let Some(entry) = self.entries.get_mut(name) {
             entry.define(definition);
@@ -209,29 +211,29 @@ impl QueueTable {
         self.entries.remove(name).map(|entry| *entry)
     }
 
-    /// Every entry, by name.
+    /// Iterates over all entries in name order.
     pub fn iter(&self) -> impl Iterator<Item = &QueueEntry> {
         self.entries.values().map(Box::as_ref)
     }
 
-    /// Every entry, to change it.
+    /// Iterates mutably over all entries in name order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut QueueEntry> {
         self.entries.values_mut().map(Box::as_mut)
     }
 
-    /// Every name, in order.
+    /// Returns all queue names in order.
     #[must_use]
     pub fn names(&self) -> Vec<QueueName> {
         self.entries.keys().cloned().collect()
     }
 
-    /// How many queues there are.
+    /// Returns the number of queues.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// True when there is none.
+    /// Returns whether no queue is defined.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()

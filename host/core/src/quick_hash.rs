@@ -1,6 +1,7 @@
-//! A quick hash for what no sender chooses: sequences, numbers and owners, which the store or the
-//! manager counts, and names, which operators define.
+//! Fast hash maps for keys that clients cannot choose, such as sequence numbers, owner ids and
+//! names defined by operators.
 //!
-//! Not for idempotency keys, groups or correlation ids: a sender could make those collide.
+//! Do not use them for idempotency keys, groups or correlation ids, because a client could cause
+//! collisions.
 
 pub use rustc_hash::{FxHashMap as QuickMap, FxHashSet as QuickSet};

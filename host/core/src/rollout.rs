@@ -1,8 +1,9 @@
-//! A rollout: a plugin's next version gets a share of the messages beside the current one. Here is
-//! which version gets a message, and when the next one is promoted or taken back.
+//! Canary rollouts, in which a plugin's next version gets a share of the messages. This module
+//! decides which version gets a message, and when the next version is promoted or rolled back.
 //!
-//! A message that the next version fails goes to the current one. That comparison on the same input
-//! tells a bad version from a bad message; the rates of both tell it from a flaky service.
+//! A message that fails on the next version is retried on the current one. That comparison
+//! distinguishes a bad version from a bad message, and the two failure rates distinguish it from a
+//! flaky service.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +15,12 @@ use crate::quantity::{format_millis, number_of};
 use crate::time::Millis;
 use crate::trigger::TaskId;
 
-/// Groups that are remembered as returned to the current version. At this number all are.
+/// The maximum number of groups tracked as moved back to the current version. At this limit, all
+/// groups stay on the current version.
 const MAX_RETURNED_GROUPS: usize = 1024;
 
-/// Standard deviations by which two failure rates must differ. The test is repeated after every
-/// failure, so the usual two would often take back a good version.
+/// The number of standard deviations by which the two failure rates must differ. The test is
+/// repeated after every failure, so the usual 2 would often roll back a good version.
 const DEVIATIONS: f64 = 3.0;
 
 /// The `rollout.*` attributes of a process.
@@ -26,11 +28,12 @@ const DEVIATIONS: f64 = 3.0;
 pub struct Policy {
     /// Percent of the messages that the next version gets.
     pub share: u8,
-    /// Messages that it must handle to be promoted.
+    /// The number of messages that the next version must handle before it is promoted.
     pub messages: u32,
-    /// How long it must run to be promoted; none: a person promotes it.
+    /// How long the next version must run before it is promoted. With `None`, only an operator
+    /// promotes it.
     pub time: Option<Millis>,
-    /// Regressions at which it is taken back.
+    /// The number of regressions at which the next version is rolled back.
     pub failures: u32,
 }
 
@@ -45,14 +48,14 @@ impl Default for Policy {
     }
 }
 
-/// One of the two versions.
+/// Identifies the current or the next version in a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Side {
     Current,
     Next,
 }
 
-/// What is assigned to a version as a whole: a group, or a message without one.
+/// The hash that assigns a message group, or an ungrouped message, to one version.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
     hash: u64,
@@ -60,13 +63,13 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// The same on every host and in every release. With the next version's digest in it, each
-    /// rollout picks other groups.
+    /// Computes a message's ticket. It is stable across hosts and releases, and includes the next
+    /// version's digest so that each rollout picks different groups.
     #[must_use]
     pub fn new(digest: &str, group: Option<&str>, id: MessageId) -> Self {
         let sequence = id.sequence.0.to_le_bytes();
         let key = group.map_or(&sequence[..], str::as_bytes);
-        // FNV-1a, written out because the hashers at hand promise no stable results.
+        // FNV-1a, implemented here because the available hashers do not promise stable results.
         let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         let hash = digest
             .as_bytes()
@@ -80,16 +83,16 @@ impl Ticket {
     }
 }
 
-/// The calls of one version for the messages of its own share.
+/// Statistics of one version's calls for the messages assigned to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calls {
-    /// Those that ended ok.
+    /// The number of successful calls.
     pub handled: u64,
-    /// Those that were stopped, or answered retry, reject or defer.
+    /// The number of calls that trapped, hit a limit, or returned retry, reject or defer.
     pub failed: u64,
-    /// Fuel that all of them burnt.
+    /// The total fuel consumed by all calls.
     pub fuel: u64,
-    /// Microseconds that all of them took.
+    /// The total duration of all calls, in microseconds.
     pub micros: u64,
 }
 
@@ -102,7 +105,7 @@ impl Calls {
         self.micros = self.micros.saturating_add(micros);
     }
 
-    /// How many there were.
+    /// Returns the total number of calls.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.handled + self.failed
@@ -113,40 +116,41 @@ impl Calls {
     }
 }
 
-/// A failure of the next version on a message that the current one then handled. It leaves out the
-/// handler's words, which not everybody may read who sees plugins.
+/// A failure of the next version on a message that the current version then handled. It omits the
+/// handler's error text, because not everyone who may see plugins may read that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regression {
     pub task: TaskId,
     pub outcome: Outcome,
 }
 
-/// What a rollout has shown so far. Kept over a restart.
+/// The statistics of a rollout so far. They survive a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tally {
     pub current: Calls,
     pub next: Calls,
-    /// How many [`Regression`]s there were.
+    /// The number of [`Regression`]s so far.
     pub regressions: u64,
     pub last_regression: Option<Regression>,
-    /// How long the next version has had a share.
+    /// How long the next version has been receiving messages.
     pub time: Millis,
     returned_groups: BTreeSet<u64>,
 }
 
-/// What follows from a tally.
+/// The decision about a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing yet, and what is waited for.
+    /// Continue the rollout. The string says what it is waiting for.
     Wait(String),
     Promote,
-    /// With the reason.
+    /// Roll the next version back, for this reason.
     TakeBack(String),
 }
 
 impl Tally {
-    /// Who is called first. A larger share only ever moves tickets to the next version.
+    /// Returns the version that gets a message first. Raising `share` only ever moves messages to
+    /// the next version.
     #[must_use]
     pub fn side(&self, share: u8, ticket: Ticket) -> Side {
         let returned = &self.returned_groups;
@@ -159,7 +163,8 @@ impl Tally {
         }
     }
 
-    /// The current version took over a message of the next one's share: its group stays there.
+    /// Keeps a message's group on the current version from now on, after that version took over one
+    /// of its messages.
     pub fn return_group(&mut self, ticket: Ticket) {
         if ticket.is_group && self.returned_groups.len() < MAX_RETURNED_GROUPS {
             self.returned_groups.insert(ticket.hash);
@@ -173,7 +178,7 @@ impl Tally {
         self.return_group(ticket);
     }
 
-    /// Whether the next version is promoted, taken back, or goes on.
+    /// Decides whether to promote the next version, roll it back or continue.
     #[must_use]
     pub fn verdict(&self, policy: &Policy) -> Verdict {
         let regressions = || {
@@ -187,8 +192,8 @@ impl Tally {
         let is_worse = self.next.failure_rate() > self.current.failure_rate();
         Verdict::Wait(match policy.time {
             _ if policy.share == 0 => "a share: rollout.share is 0".to_owned(),
-            _ if self.regressions > 0 && is_worse => format!("a person: {}", regressions()),
-            None => "a person: rollout.time is never".to_owned(),
+            _ if self.regressions > 0 && is_worse => format!("an operator: {}", regressions()),
+            None => "an operator: rollout.time is never".to_owned(),
             Some(_) if missing > 0 => number_of(missing, "more message"),
             Some(time) if self.time < time => {
                 let left = (time - self.time).next_multiple_of(1000);
@@ -198,7 +203,7 @@ impl Tally {
         })
     }
 
-    /// Whether chance does not explain the next version's failures: a two-proportion z-test.
+    /// Returns whether the next version fails significantly more often, by a two-proportion z-test.
     fn is_clearly_worse(&self) -> bool {
         let Self { current, next, .. } = self;
         if current.failed == 0 {

@@ -1,12 +1,12 @@
-//! Times at which the queue manager itself puts a message: a cron expression in a time zone, as
-//! arithmetic on the calendar. What time it is, is an argument.
+//! Cron schedules on which the queue manager puts a message. The current time is always an
+//! argument.
 //!
-//! When a clock is turned forward, a fixed time in the hour that is left out falls on its end; when
-//! it is turned back, a fixed time in the hour that comes twice falls on the first. Expressions
-//! that repeat within the hour or every hour go by elapsed time and run in both.
+//! When daylight saving skips an hour, a fixed time in that hour runs at its end. When an hour
+//! repeats, a fixed time runs only in the first. Expressions that run hourly or more often follow
+//! elapsed time, and run in both.
 //!
-//! Days follow Vixie cron: when day of month or day of week begins with `*`, a day must match both
-//! fields; otherwise either is enough.
+//! Days follow Vixie cron: if day of month or day of week begins with `*`, a day must match both
+//! fields. Otherwise it must match either.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -22,39 +22,41 @@ mod position;
 
 pub use position::Position;
 
-/// Times counted one by one of those that were missed; more are said to be as many.
+/// The maximum number of missed runs that are counted. More are reported as this number.
 pub const MAX_MISSED: u64 = 1_000;
 
-/// How late a put may be and still be in time, milliseconds.
+/// How many milliseconds late a scheduled put may be without counting as missed.
 pub const IN_TIME: Millis = 60_000;
 
-/// Fields of an expression with seconds.
+/// The number of fields in a cron expression that includes seconds.
 const MAX_FIELDS: usize = 6;
 
-/// Fields at its end that name the date.
+/// The number of trailing cron fields that specify the date.
 const DATE_FIELDS: usize = 3;
 
-/// Years in which an expression must name a day: every calendar comes round in them.
+/// The years searched to check that an expression matches some day. They include every possible
+/// calendar.
 const YEARS: &str = "2000-2099";
 
-/// Starts of the look for the last time that is due, when the one before is too long ago.
+/// Successively shorter windows in which to find the latest due run, when too many runs were missed
+/// to count.
 const LOOK_BACK: [Millis; 3] = [86_400_000, 3_600_000, 600_000];
 
-/// What becomes of times that were missed while the host was down or paused.
+/// The policy for runs that were missed while the host was down or paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Missed {
-    /// One message for all of them.
+    /// Put one message for all missed runs.
     #[default]
     Once,
-    /// None.
+    /// Put no message for missed runs.
     Skip,
 }
 
 impl Missed {
-    /// The words, in the order of the documentation.
+    /// Each keyword with its value, in documentation order.
     pub const WORDS: &[(&'static str, Self)] = &[("once", Self::Once), ("skip", Self::Skip)];
 
-    /// The word for it.
+    /// Returns the policy's keyword.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -75,10 +77,10 @@ pub enum Overlap {
 }
 
 impl Overlap {
-    /// The words, in the order of the documentation.
+    /// Each keyword with its value, in documentation order.
     pub const WORDS: &[(&'static str, Self)] = &[("allow", Self::Allow), ("skip", Self::Skip)];
 
-    /// Returns the word for it.
+    /// Returns the policy's keyword.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -88,31 +90,32 @@ impl Overlap {
     }
 }
 
-/// What is put when. An expression that cannot be read or never falls due is none.
+/// A schedule: when to put a message, and its content. The expression is always valid and matches
+/// some time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Schedule {
     /// The cron expression: minute, hour, day of month, month, day of week, with seconds before
     /// them if there are six.
     pub cron: String,
-    /// In whose clock.
+    /// The time zone in which the expression is evaluated.
     pub zone: Tz,
-    /// What becomes of times that were missed.
+    /// The policy for missed runs.
     pub missed: Missed,
     /// What happens while the previous run's message is still on the queue.
     pub overlap: Overlap,
     /// The message's body.
     pub body: String,
-    /// Its content type.
+    /// The message's content type.
     pub content_type: Option<String>,
-    /// Its properties, beside those that tell of the schedule.
+    /// The message's properties, in addition to those that the scheduler adds.
     pub properties: BTreeMap<String, String>,
 }
 
 impl Schedule {
-    /// Reads an expression, with the time zone behind it if one is named.
+    /// Parses a cron expression, optionally followed by a time zone.
     ///
     /// # Errors
-    /// The fact and the cure, as they follow after the text in a sentence.
+    /// Returns the problem and the fix, phrased to follow the attribute's name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let (last, before) = fields
@@ -121,7 +124,7 @@ impl Schedule {
         let nickname = fields.first().is_some_and(|first| first.starts_with('@'));
         match zone(last) {
             Ok(zone) if !before.is_empty() => Self::new(&before.join(" "), zone),
-            // What cannot be a field must be meant as a zone.
+            // If the last word is not a valid cron field either, report it as a bad time zone.
             Err(why) if last.contains('/') && last.contains(char::is_lowercase) => {
                 Self::new(text, Tz::UTC).or(Err(why))
             }
@@ -130,12 +133,12 @@ impl Schedule {
         }
     }
 
-    /// A schedule of an empty message.
+    /// Creates a schedule that puts an empty message.
     ///
     /// # Errors
-    /// As [`Self::parse`].
+    /// The same as [`Self::parse`].
     pub fn new(cron: &str, zone: Tz) -> Result<Self, String> {
-        // Stored as the word that every version can read.
+        // Store `@daily`, which every release can read.
         let is_midnight = cron.trim().eq_ignore_ascii_case("@midnight");
         let cron = if is_midnight { "@daily" } else { cron };
         let schedule = Self {
@@ -151,7 +154,7 @@ impl Schedule {
         Ok(schedule)
     }
 
-    /// The times, ready to be asked.
+    /// Compiles the expression, so that run times can be computed.
     #[must_use]
     pub fn timetable(&self) -> Timetable {
         let cron = parse_cron(&self.cron).expect("a schedule's expression was read before");
@@ -164,7 +167,7 @@ impl Schedule {
         }
     }
 
-    /// Whether day of month and day of week both leave days out, and a day has to match both.
+    /// Returns whether both day of month and day of week are restricted, and a day must match both.
     #[must_use]
     pub fn needs_both_days(&self) -> bool {
         let fields: Vec<&str> = self.cron.split_whitespace().collect();
@@ -178,17 +181,19 @@ impl Schedule {
     }
 }
 
-/// Reads a time zone's name.
+/// Parses the name of a time zone.
 ///
 /// # Errors
-/// The fact and the cure, as they follow after the text in a sentence.
+/// Returns the problem and the fix, phrased to follow the attribute's name.
 pub fn zone(name: &str) -> Result<Tz, String> {
     Tz::from_str(name).map_err(|_unknown| {
-        format!("names \"{name:.60}\", which is no time zone; use one like Europe/Berlin, or UTC")
+        format!(
+            "names \"{name:.60}\", which is not a time zone; use one like Europe/Berlin, or UTC"
+        )
     })
 }
 
-/// Which of the fields day of month and day of week a day has to match.
+/// Whether a day must match both the day-of-month and day-of-week fields, or either.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Days {
     Both,
@@ -203,7 +208,7 @@ fn parser(year: Year, days: Days) -> CronParser {
         .build()
 }
 
-/// Fields of an expression with seconds, with what may stand there.
+/// The name and allowed values of each cron field, starting with seconds.
 const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("second", "0 to 59"),
     ("minute", "0 to 59"),
@@ -213,28 +218,28 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("day of week", "0 to 7, or SUN to SAT"),
 ];
 
-/// Words that stand for a whole expression.
+/// The shorthand expressions, as error messages list them.
 const NICKNAMES: &str = "@yearly, @annually, @monthly, @weekly, @daily, @midnight or @hourly";
 
-/// Why an expression cannot be read: which of its fields, where it is one alone.
+/// Explains why a cron expression is invalid, naming the field if one alone is at fault.
 fn fault(text: &str) -> String {
     const CURE: &str = "write minute, hour, day of month, month and day of week, such as \
-                        0 6 * * MON-FRI, and a time zone behind them unless it is UTC";
+                        0 6 * * MON-FRI, and a time zone after them unless it is UTC";
     let fields: Vec<&str> = text.split_whitespace().collect();
     if text.eq_ignore_ascii_case("@reboot") {
-        return "names no time of the calendar; have what starts the host put the message"
+        return "is not a calendar time; put the message from the script that starts the host"
             .to_owned();
     }
     if text.starts_with('@') {
-        return format!("is no cron expression (\"{text:.60}\" is not known); use {NICKNAMES}");
+        return format!("is not a cron expression (\"{text:.60}\" is not known); use {NICKNAMES}");
     }
     let Some(names) = FIELDS.get(MAX_FIELDS.saturating_sub(fields.len())..) else {
-        return format!("is no cron expression; {CURE}");
+        return format!("is not a cron expression; {CURE}");
     };
     if names.len() + 1 < MAX_FIELDS || fields.len() > MAX_FIELDS {
         let count = fields.len();
         let fields = if count == 1 { "field" } else { "fields" };
-        return format!("is no cron expression (it has {count} {fields}); {CURE}");
+        return format!("is not a cron expression (it has {count} {fields}); {CURE}");
     }
     let wrong = names.iter().enumerate().find(|(place, _)| {
         let alone = (0..names.len()).map(|at| match fields.get(at) {
@@ -248,10 +253,10 @@ fn fault(text: &str) -> String {
     });
     match wrong.and_then(|(place, name)| Some((name, fields.get(place)?))) {
         Some(((name, range), field)) => format!(
-            "is no cron expression ({name} is \"{field:.60}\"; use {range}, *, a-b, a list with \
+            "is not a cron expression ({name} is \"{field:.60}\"; use {range}, *, a-b, a list with \
              commas, or steps such as */5); {CURE}"
         ),
-        None => format!("is no cron expression; {CURE}"),
+        None => format!("is not a cron expression; {CURE}"),
     }
 }
 
@@ -259,8 +264,8 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     match fields[..] {
         [.., of_month, _, of_week] if of_month.starts_with('*') || of_week.starts_with('*') => {
-            // Where no day can match both, either counts: a store may hold such a schedule, and a
-            // stored definition that cannot be read keeps its host from starting.
+            // If no day matches both fields, accept either. A store may already hold such a
+            // schedule, and an unreadable definition would keep the host from starting.
             parse_with(text, Days::Both).or_else(|_never| parse_with(text, Days::Either))
         }
         _ => parse_with(text, Days::Either),
@@ -278,37 +283,37 @@ fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
         MAX_FIELDS => "",
         _ => "0 ",
     };
-    // Within some years: the search for a day that never comes would be a long one.
+    // Limit the years, because searching for a day that never occurs would take very long.
     let bounded = parser(Year::Required, days)
         .parse(&format!("{seconds}{text} {YEARS}"))
         .map_err(refused)?;
     let start = DateTime::UNIX_EPOCH.with_timezone(&Tz::UTC);
     if bounded.find_next_occurrence(&start, true).is_err() {
-        return Err("names a day that never comes; correct the day or the month".to_owned());
+        return Err("names a date that does not exist; correct the day or the month".to_owned());
     }
     Ok(cron)
 }
 
-/// What is due.
+/// A scheduled run that is due, with the number of earlier runs that were missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DueTime {
-    /// The last time that is due.
+    /// The latest scheduled time that has passed.
     pub at: Timestamp,
-    /// Times before it that were due too; [`MAX_MISSED`] stands for as many or more.
+    /// The number of earlier runs that were also due, capped at [`MAX_MISSED`].
     pub missed: u64,
 }
 
-/// The times of a schedule.
+/// A compiled schedule that computes run times.
 #[derive(Clone, Debug)]
 pub struct Timetable {
     cron: Cron,
     zone: Tz,
-    /// None of second, minute and hour begins with `*`.
+    /// Whether the schedule names fixed times of day, meaning that no time field begins with `*`.
     has_fixed_times: bool,
 }
 
 impl Timetable {
-    /// The first time after `after`; `None` past the end of the calendar.
+    /// Returns the first run time after `after`, or `None` if the calendar has none.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let after = self.local(after)?;
@@ -316,8 +321,8 @@ impl Timetable {
         u64::try_from(next.timestamp_millis()).ok().map(Timestamp)
     }
 
-    /// What is due at `now`, when the last time done was `last`. The work is bounded, however long
-    /// ago that was.
+    /// Returns the run that is due at `now`, given that the previous run was at `last`. It takes
+    /// bounded time however long ago that was.
     #[must_use]
     pub fn due(&self, last: Timestamp, now: Timestamp) -> Option<DueTime> {
         let first = self.next(last).filter(|first| *first <= now)?;
@@ -336,7 +341,7 @@ impl Timetable {
             })
     }
 
-    /// From `first`, which is due, to the last that is; `None` when there are too many.
+    /// Counts the due runs from `first` up to `now`. Returns `None` if there are none or too many.
     fn count(&self, first: Timestamp, now: Timestamp) -> Option<DueTime> {
         let mut due = DueTime {
             at: first,
@@ -355,7 +360,7 @@ impl Timetable {
         None
     }
 
-    /// A time as the clock of the zone shows it, with the offset.
+    /// Formats a time as RFC 3339 in the schedule's time zone.
     #[must_use]
     pub fn written(&self, at: Timestamp) -> String {
         self.local(at).map(|at| at.to_rfc3339()).unwrap_or_default()
@@ -367,7 +372,7 @@ impl Timetable {
     }
 }
 
-/// A moment as the clocks of a zone show it: `Mon 2026-02-02 06:00:00 CET`.
+/// Formats a time in the given zone, such as `Mon 2026-02-02 06:00:00 CET`.
 #[must_use]
 pub fn on_clocks_of(zone: Tz, at: Timestamp) -> Option<String> {
     let local = zone

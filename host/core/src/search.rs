@@ -1,26 +1,28 @@
-//! Looking for a text in messages, whatever its case, and the part of a body that a list shows.
+//! Case-insensitive text search in messages, and previews of message bodies for lists.
 
 use crate::message::Message;
 
-/// Longest text to look for, in characters.
+/// The maximum length of a search text, in characters.
 pub const MAX_SEARCH: usize = 200;
 
-/// Characters of a preview.
+/// The maximum length of a preview, in characters.
 const PREVIEW_LENGTH: usize = 120;
 
-/// Bytes of a body that a preview is made from.
+/// The number of body bytes read to build a preview.
 pub const PREVIEW_BYTES: usize = 1024;
 
-/// Bytes that a preview shows before a match.
+/// The number of bytes that a preview shows before a match.
 const LEAD: usize = 24;
 
-/// A text to look for.
+/// A search text, normalised to lower case.
 #[derive(Clone, Debug)]
 pub struct SearchText(String);
 
 impl SearchText {
+    /// Creates a search text.
+    ///
     /// # Errors
-    /// The fact and the cure, for a text that is empty or too long.
+    /// Returns the problem and the fix if the text is empty or too long.
     pub fn new(text: &str) -> Result<Self, String> {
         match text.chars().count() {
             1..=MAX_SEARCH => Ok(Self(fold_case(text))),
@@ -28,7 +30,8 @@ impl SearchText {
         }
     }
 
-    /// Whether it stands in a message's fields, properties or dead-letter record.
+    /// Returns whether the text occurs in a message's header fields, properties or dead-letter
+    /// record.
     #[must_use]
     pub fn is_in_fields(&self, message: &Message) -> bool {
         let header = &message.header;
@@ -49,7 +52,8 @@ impl SearchText {
             })
     }
 
-    /// A preview around its first match in `part`, which begins at `offset` of a body.
+    /// Searches `part`, which starts at `offset` in a body, and returns a preview around the first
+    /// match.
     #[must_use]
     pub fn find(&self, part: &[u8], offset: u64) -> Option<String> {
         let text = String::from_utf8_lossy(part);
@@ -71,7 +75,7 @@ impl SearchText {
 
 fn fold_case(text: &str) -> String {
     let lower = text.to_lowercase();
-    // The one letter whose lower case depends on its neighbours.
+    // Sigma is the only letter whose lower case depends on its position in a word.
     if lower.contains('ς') {
         lower.replace('ς', "σ")
     } else {
@@ -79,7 +83,8 @@ fn fold_case(text: &str) -> String {
     }
 }
 
-/// The offset in `text` of an offset in its lower case, whose letters may have other lengths.
+/// Maps a byte offset in the lower-case form of `text` back to `text`. Lower-casing can change byte
+/// lengths.
 fn unfolded(text: &str, folded_at: usize) -> usize {
     let mut folded = 0;
     let found = text.char_indices().find(|(_, letter)| {
@@ -89,7 +94,8 @@ fn unfolded(text: &str, folded_at: usize) -> usize {
     found.map_or(0, |(at, _)| at)
 }
 
-/// The start of a body of `size` bytes in one line; `None` when it is not text.
+/// Returns a one-line preview of a body from its first bytes, or `None` if it is not text. `size`
+/// is the body's full length.
 #[must_use]
 pub fn preview(start: &[u8], size: u64) -> Option<String> {
     let start = &start[..start.len().min(PREVIEW_BYTES)];

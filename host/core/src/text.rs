@@ -1,8 +1,7 @@
-//! The one place where the bytes of a file that a person wrote become text.
+//! Decodes all text files that users write, such as manifests and settings.
 //!
-//! UTF-8 and UTF-16 are read, with or without a byte order mark: that covers what editors and the
-//! shells of Windows save. Line ends are left to each format's parser. Nothing is opened here, and
-//! message bodies never pass through.
+//! It accepts UTF-8 and UTF-16, with or without a byte order mark, which covers Windows editors and
+//! shells. Each format's parser handles line endings. Message bodies are never decoded here.
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -11,15 +10,15 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::quantity::format_bytes;
 
-/// Where bytes stop being text, and why.
+/// The error for bytes that are not valid text, with the position of the first problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column} {fact}")]
 pub struct NotText {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column, from 1, in characters.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// The cause and the cure.
+    /// The problem and the fix.
     pub fact: &'static str,
 }
 
@@ -29,7 +28,8 @@ impl From<NotText> for io::Error {
     }
 }
 
-/// The encoding that the first bytes tell of, and the length of the byte order mark.
+/// Detects the encoding from the first bytes, and returns it with the length of the byte order
+/// mark.
 fn sniff(bytes: &[u8]) -> (&'static Encoding, usize) {
     Encoding::for_bom(bytes).unwrap_or(match bytes {
         [1..=127, 0, 1..=127, 0, ..] => (UTF_16LE, 0),
@@ -38,8 +38,8 @@ fn sniff(bytes: &[u8]) -> (&'static Encoding, usize) {
     })
 }
 
-/// The length of the byte order mark before UTF-8, 0 if there is none; `None` when the bytes begin
-/// with the mark of UTF-16. For input that is streamed and cannot be decoded as a whole.
+/// Returns the length of a leading UTF-8 byte order mark, 0 if there is none, or `None` if the
+/// input starts with a UTF-16 mark. Use it for streamed input.
 #[must_use]
 pub fn utf8_start(bytes: &[u8]) -> Option<usize> {
     let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
@@ -49,12 +49,12 @@ pub fn utf8_start(bytes: &[u8]) -> Option<usize> {
 /// Decodes a whole file.
 ///
 /// # Errors
-/// The first place that is not text.
+/// Returns the position of the first invalid byte sequence or NUL.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let (encoding, mark) = sniff(bytes);
     let (text, is_malformed) = encoding.decode_without_bom_handling(&bytes[mark..]);
     let (offset, fact) = if let Some(offset) = text.find('\0') {
-        (offset, "holds a NUL, which no text does; save it as UTF-8")
+        (offset, "contains a NUL byte; save it as UTF-8")
     } else if is_malformed {
         let offset = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
         (offset, "is not UTF-8; save it as UTF-8")
@@ -65,15 +65,15 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     Err(NotText { line, column, fact })
 }
 
-/// Decodes Latin-1 as Windows extends it, for formats that are older than Unicode. `None` when the
-/// bytes are binary or marked as something else.
+/// Decodes Windows-1252, for formats that predate Unicode. Returns `None` if the bytes contain a
+/// NUL or a byte order mark.
 #[must_use]
 pub fn decode_latin1(bytes: &[u8]) -> Option<Cow<'_, str>> {
     (Encoding::for_bom(bytes).is_none() && !bytes.contains(&0))
         .then(|| WINDOWS_1252.decode_without_bom_handling(bytes).0)
 }
 
-/// Line and column of a byte offset, both from 1.
+/// Returns the line and column of a byte offset, both starting at 1.
 #[must_use]
 pub fn position(text: &str, offset: usize) -> (usize, usize) {
     let before = &text[..text.floor_char_boundary(offset)];
@@ -81,10 +81,10 @@ pub fn position(text: &str, offset: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// All bytes of a source that has at most `limit` of them.
+/// Reads a source of at most `limit` bytes to its end.
 ///
 /// # Errors
-/// The source's own, or `FileTooLarge`: a part never passes for the whole.
+/// Returns the source's error, or `FileTooLarge` rather than truncating.
 pub fn read_bytes(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(limit + 1).read_to_end(&mut bytes)?;
@@ -96,19 +96,19 @@ pub fn read_bytes(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a source that has at most `limit` bytes.
+/// Reads and decodes a source of at most `limit` bytes.
 ///
 /// # Errors
-/// Those of [`read_bytes`] and of [`decode`].
+/// Returns the errors of [`read_bytes`] and [`decode`].
 pub fn read_text(source: impl Read, limit: u64) -> io::Result<String> {
     Ok(decode(&read_bytes(source, limit)?)?.into_owned())
 }
 
-/// The same for PEM, as bytes. Comments around its blocks may be in any encoding, so what is not
-/// text is left for the parser to judge.
+/// Reads a PEM file, converting it to UTF-8 if possible. Comments outside its blocks may use any
+/// encoding, so undecodable input is returned unchanged for the PEM parser.
 ///
 /// # Errors
-/// Those of [`read_bytes`].
+/// Returns the errors of [`read_bytes`].
 pub fn read_pem(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let bytes = read_bytes(source, limit)?;
     let decoded = decode(&bytes).map(|text| text.into_owned().into_bytes());

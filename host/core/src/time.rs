@@ -1,4 +1,4 @@
-//! Points in time as plain values. Core never asks what time it is: `now` is always an argument.
+//! Timestamps and durations. This crate never reads a clock; the time is always an argument.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,33 +13,34 @@ pub type Millis = u64;
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The time `millis` later; saturates at the end of time instead of wrapping.
+    /// Returns the time `millis` later, saturating instead of wrapping.
     #[must_use]
     pub fn after(self, millis: Millis) -> Self {
         Self(self.0.saturating_add(millis))
     }
 
-    /// Milliseconds from `earlier` to `self`, zero when `earlier` is later.
+    /// Returns the milliseconds from `earlier` to `self`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Millis {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// How far the wall clock is ahead of a host's steady time, in milliseconds: the sum of the steps
-/// by which it was set. Zero on a host whose clock was never set.
+/// The offset of the wall clock from the host's steady (monotonic) time, in milliseconds. It is the
+/// sum of all clock steps, and zero if the clock was never changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Skew(pub i64);
 
 impl Skew {
-    /// The skew at which `steady` is shown as `wall`.
+    /// Returns the skew that maps the steady time `steady` to the wall-clock time `wall`.
     #[must_use]
     pub fn between(steady: Timestamp, wall: Timestamp) -> Self {
         Self(wall.0.wrapping_sub(steady.0).cast_signed())
     }
 
-    /// What the wall clock shows at a steady time. The end of time, which means never, stays.
+    /// Converts a steady time to wall-clock time. The maximum timestamp means "never" and is
+    /// unchanged.
     #[must_use]
     pub fn to_wall(self, steady: Timestamp) -> Timestamp {
         match steady.0 {
@@ -48,7 +49,7 @@ impl Skew {
         }
     }
 
-    /// The steady time at which the wall clock shows `wall`.
+    /// Converts a wall-clock time to steady time.
     #[must_use]
     pub fn to_steady(self, wall: Timestamp) -> Timestamp {
         Self(self.0.saturating_neg()).to_wall(wall)

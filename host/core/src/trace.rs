@@ -1,34 +1,33 @@
-//! Trace contexts of the W3C: which trace a message belongs to, and after what in it.
+//! W3C Trace Context for messages.
 //!
-//! A message carries its context as the properties [`PARENT`] and [`STATE`]. Reading is strict and
-//! never an error: a context that cannot be understood is none, because a put must not fail for
-//! what only watches it.
+//! A message carries its context in the properties [`PARENT`] and [`STATE`]. Parsing is strict, but
+//! an invalid context is ignored, because tracing must never make a put fail.
 
 use std::fmt;
 
-/// The property, and the header, that holds the context.
+/// The name of the property and HTTP header that hold the trace context.
 pub const PARENT: &str = "traceparent";
 
-/// The property, and the header, that holds what tracing systems add to it.
+/// The name of the property and HTTP header that hold vendor-specific trace state.
 pub const STATE: &str = "tracestate";
 
-/// Longest state that is carried, in bytes.
+/// The maximum length of a propagated `tracestate`, in bytes.
 pub const MAX_STATE: usize = 512;
 
-/// Entries that a state may have.
+/// The maximum number of entries in a `tracestate`.
 const MAX_STATE_ENTRIES: usize = 32;
 
-/// Length of a context of version 0, in bytes.
+/// The length of a version 0 `traceparent`, in bytes.
 const LENGTH: usize = 55;
 
-/// The flag that says: whoever put this recorded it.
+/// The trace flag that marks the parent span as sampled.
 const SAMPLED: u8 = 1;
 
-/// A trace: sixteen bytes, never all zero.
+/// A 16-byte trace id, never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceId(pub u128);
 
-/// A step in a trace: eight bytes, never all zero.
+/// An 8-byte span id, never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SpanId(pub u64);
 
@@ -44,19 +43,19 @@ impl fmt::Display for SpanId {
     }
 }
 
-/// A place in a trace.
+/// A parsed `traceparent`: the trace, the parent span and the sampling decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceContext {
     pub trace: TraceId,
-    /// The step that this comes from.
+    /// The parent span.
     pub span: SpanId,
-    /// That step was recorded.
+    /// Whether the parent span was sampled.
     pub sampled: bool,
 }
 
 impl TraceContext {
-    /// Reads a `traceparent`; `None` when it is not one. A later version is read as far as this one
-    /// goes.
+    /// Parses a `traceparent`, or returns `None` if it is invalid. Extra fields of later versions
+    /// are ignored.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = text.as_bytes();
@@ -84,14 +83,14 @@ impl TraceContext {
         })
     }
 
-    /// The context that properties carry, if they carry one.
+    /// Returns the trace context in a message's properties, if there is a valid one.
     #[must_use]
     pub fn of(properties: &[(String, String)]) -> Option<Self> {
         let (_, value) = properties.iter().find(|(name, _)| name == PARENT)?;
         Self::parse(value)
     }
 
-    /// The same trace, from another step on.
+    /// Returns this context with a different parent span.
     #[must_use]
     pub fn at(self, span: SpanId) -> Self {
         Self { span, ..self }
@@ -106,19 +105,19 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// The state that properties carry.
+/// Returns the `tracestate` in a message's properties, if there is one.
 #[must_use]
 pub fn state_of(properties: &[(String, String)]) -> Option<&str> {
     let found = properties.iter().find(|(name, _)| name == STATE);
     found.map(|(_, value)| value.as_str())
 }
 
-/// Whether a text may stand as a `tracestate`.
+/// Returns whether the text is a valid `tracestate`.
 #[must_use]
 pub fn is_state(text: &str) -> bool {
     let entry = |entry: &str| {
         let entry = entry.trim_matches([' ', '\t']);
-        // An empty entry is allowed, and says nothing.
+        // The specification allows empty entries.
         entry.is_empty()
             || entry
                 .split_once('=')
@@ -143,7 +142,7 @@ fn is_state_value(value: &str) -> bool {
     !value.is_empty() && value.len() <= 256 && value.bytes().all(known) && !value.ends_with(' ')
 }
 
-/// Lower-case hexadecimal digits.
+/// Parses lower-case hexadecimal digits.
 fn hex(digits: &[u8]) -> Option<u128> {
     let mut value = 0;
     for digit in digits {

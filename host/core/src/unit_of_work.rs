@@ -1,8 +1,7 @@
-//! A unit of work as a value: what one commit asks of a store, all or nothing.
+//! A unit of work: the changes that one commit applies to a store atomically.
 //!
-//! Who builds it: the manager, for a task, for an outside application, or for itself. Who applies
-//! it: a store, atomically, in the order of submission. This file decides nothing; see
-//! [`crate::backout`] for what becomes of a message after a failure.
+//! The manager builds units for tasks, for external applications and for itself. A store applies
+//! them in submission order. [`crate::backout`] decides what happens to a message after a failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +13,8 @@ use crate::message::{Attempts, DeadLetter, Header, MessageId, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 
-/// Whoever holds messages taken from a queue: one per open unit of work. The store's fence: a unit
-/// that settles a message which its owner no longer holds is refused whole.
+/// Identifies the open unit of work that holds some taken messages. It acts as a fencing token: a
+/// store refuses any unit that settles a message which its owner no longer holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OwnerId(pub u64);
@@ -25,117 +24,117 @@ pub struct OwnerId(pub u64);
 #[serde(transparent)]
 pub struct Revision(pub u64);
 
-/// What one commit does. An empty unit commits trivially.
+/// The changes that one commit applies atomically. An empty unit is valid.
 #[derive(Clone, Debug, Default)]
 pub struct Unit {
-    /// Who holds the messages in `settles`. `None` only when there are none.
+    /// The owner that holds the messages in `settles`. It may be `None` only if there are none.
     pub owner: Option<OwnerId>,
-    /// What becomes of taken messages.
+    /// The outcome for each message that the unit took.
     pub settles: Vec<Settle>,
     /// New messages.
     pub puts: Vec<Put>,
-    /// State keys that the unit read, with the revision it saw: commit applies only if all still
-    /// hold.
+    /// The state keys that the unit read, with their revisions. The commit fails if any has
+    /// changed.
     pub reads: Vec<StateRead>,
     /// State keys that the unit changes. The last write of a key wins.
     pub writes: Vec<StateWrite>,
-    /// Definitions and flags: opaque rows by kind and name.
+    /// Changes to definitions and flags, which the store treats as opaque records.
     pub records: Vec<RecordChange>,
-    /// A task record to keep, as an opaque row.
+    /// A task record to store.
     pub task: Option<TaskRow>,
-    /// Which task records stay, of all that are there after this unit.
+    /// The retention limits to apply to task records after this unit.
     pub keep_tasks: Option<KeepTasks>,
-    /// What an idempotency key held by an earlier commit means: for an application the first put's
-    /// id is the answer; for a handler, which was already told another id, it is a conflict.
+    /// Whether an already used idempotency key fails the unit. An application simply gets the first
+    /// put's id, but a handler has already been given a different id.
     pub key_taken_is_conflict: bool,
-    /// Refuse the unit when too much waits for the store already: for applications, which can be
-    /// told to come again. Others hold what they would commit in memory anyway.
+    /// Whether to refuse the unit if the store's write queue is full. Applications can retry later;
+    /// other callers would keep the data in memory anyway.
     pub refuse_when_busy: bool,
-    /// The units that it follows, if it was made before they were known to be durable: it is
-    /// applied only if all of them were.
+    /// The chain of earlier, pipelined units. This unit is applied only if all of them were.
     pub chain: Option<Chain>,
-    /// What a queue brings along from another store.
+    /// Extra message state and keys of a queue that is being moved from another store.
     pub adopted: Option<Box<Adopted>>,
 }
 
 impl Unit {
-    /// True when an earlier unit of its chain was refused: this one must be, too.
+    /// Returns whether an earlier unit of the chain was refused, so that this one must be refused
+    /// too.
     #[must_use]
     pub fn is_undone(&self) -> bool {
         self.chain.as_ref().is_some_and(Chain::is_cut)
     }
 }
 
-/// Units of work that follow each other: submitted in order, before the earlier ones are known to
-/// be durable. A store applies them in that order, and once it has refused one it refuses every
-/// later one. Each unit carries the chain, so a store needs no table of them.
+/// Links pipelined units of work, which are submitted before their predecessors are durable. A
+/// store applies them in order, and after refusing one it refuses all later ones. Each unit carries
+/// the chain, so the store needs no table of chains.
 ///
-/// Two chains are never compared: clones are the same chain, [`Chain::default`] is a new one.
+/// Clones refer to the same chain, and [`Chain::default`] creates a new one.
 #[derive(Clone, Debug, Default)]
 pub struct Chain(Arc<AtomicBool>);
 
 impl Chain {
-    /// True once a unit of it was refused.
+    /// Returns whether a unit of this chain has been refused.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 
-    /// A unit of it was refused, or its answer is not known. There is no way back.
+    /// Marks the chain as permanently broken, because a unit was refused or its result is unknown.
     pub fn cut(&self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-/// What becomes of one taken message.
+/// The settlement of one message that a unit of work took.
 #[derive(Clone, Debug)]
 pub struct Settle {
-    /// The queue it was taken from.
+    /// The queue that the message was taken from.
     pub queue: QueueName,
     pub sequence: Sequence,
-    /// What becomes of it.
+    /// The action to apply to the message.
     pub disposition: Disposition,
 }
 
-/// What becomes of a taken message when the unit commits. To give it back unchanged is not here:
-/// that is `Store::release`, which writes nothing.
+/// The action that a commit applies to a taken message. To return a message unchanged, use
+/// `Store::release`, which writes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Disposition {
-    /// Gone: its effects are in this unit.
+    /// Remove the message, because it has been processed.
     Remove,
-    /// Back on its queue at once, with new attempts.
+    /// Return the message to its queue immediately, with updated attempt counts.
     Requeue(Attempts),
-    /// Back on its queue at `until`.
+    /// Return the message to its queue after a wait.
     Later {
-        /// When it is free again.
+        /// When the message becomes available again.
         until: Timestamp,
-        /// Why it waits.
+        /// The reason for the wait.
         wait: Wait,
-        /// New attempts.
+        /// The updated attempt counts.
         attempts: Attempts,
     },
-    /// Handed to an outside consumer until `until`; survives a restart.
+    /// Lease the message to an external consumer. The lease survives a restart.
     Lease {
         /// When the lease ends.
         until: Timestamp,
-        /// What the consumer settles it by.
+        /// The token with which the consumer acknowledges or returns the message.
         token: LeaseToken,
-        /// True when it was got by id or correlation id: such a lease does not hold the queue open
-        /// for input.
+        /// Whether the message was selected by id or correlation id. Such a lease does not count as
+        /// an active consumer for the trigger.
         selective: bool,
-        /// New attempts.
+        /// The updated attempt counts.
         attempts: Attempts,
     },
-    /// To another queue, with a record beside the body. Keeps its identity.
+    /// Move the message to another queue, keeping its id.
     Move {
-        /// The backout or dead-letter queue.
+        /// The destination queue.
         to: QueueName,
-        /// Why. `None` for a redrive, which also resets the attempts.
+        /// The dead-letter record to attach, or `None` for a redrive.
         record: Option<Box<DeadLetter>>,
-        /// New attempts.
+        /// The updated attempt counts.
         attempts: Attempts,
     },
-    /// Set aside: nothing could take it. It holds its group.
+    /// Park the message, because no backout queue can accept it. It blocks its group.
     Park(Attempts),
 }
 
@@ -143,16 +142,16 @@ pub enum Disposition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Wait {
-    /// Put with a delay.
+    /// The message was put with a delay.
     Delay,
-    /// A failed attempt.
+    /// The message is waiting for a retry after a failed attempt.
     Retry,
     /// Deferred by the handler.
     Defer,
 }
 
-/// What an outside consumer settles a leased message by. Random, so it cannot be guessed; unique,
-/// so it fences.
+/// The token with which a consumer settles a leased message. It is random and unique per lease, so
+/// it cannot be guessed or reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LeaseToken(pub u128);
@@ -161,29 +160,29 @@ pub struct LeaseToken(pub u128);
 #[derive(Clone, Debug)]
 pub struct Put {
     pub queue: QueueName,
-    /// Its header; the id comes from `Store::next_id`.
+    /// The message's header. Its id comes from `Store::next_id`.
     pub header: Header,
     pub body: Bytes,
-    /// Not to be taken before this.
+    /// The earliest time at which the message may be delivered.
     pub due: Option<Timestamp>,
-    /// Present when the message is born in a dead-letter queue (hop limit).
+    /// The dead-letter record, if the message is put directly as a dead letter, for example at the
+    /// hop limit.
     pub dead_letter: Option<Box<DeadLetter>>,
-    /// Makes a repeat harmless.
+    /// The idempotency key that makes a repeated put harmless.
     pub key: Option<IdempotencyKey>,
-    /// Refuse the unit when the queue already holds so many messages. `None` for the manager's own
-    /// puts.
+    /// The queue depth at which the unit is refused. `None` for the manager's own puts.
     pub max_depth: Option<u64>,
 }
 
-/// A key under which a put happens once.
+/// An idempotency key. A repeated put with the same key creates no second message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
-    /// The putter's text; unique within the queue.
+    /// The key chosen by the sender. It is scoped to the queue.
     pub key: String,
-    /// Digest of queue, body and what matters of the header; `None` compares nothing (a request's
-    /// own key).
+    /// A digest of the queue, body and relevant header fields, to detect reuse for a different
+    /// message. `None` skips that check, as for the keys of handlers' requests.
     pub body_digest: Option<[u8; 32]>,
-    /// Until when the store remembers it.
+    /// The time until which the store remembers the key.
     pub until: Timestamp,
 }
 
@@ -194,16 +193,18 @@ pub struct UsedKey {
     pub id: MessageId,
 }
 
-/// What puts cannot express of a queue that comes from another store.
+/// The state of a queue moved from another store that ordinary puts cannot express.
 #[derive(Clone, Debug, Default)]
 pub struct Adopted {
-    /// One for each of the unit's puts, in their order. It replaces the put's `due`.
+    /// The delivery state of each of the unit's puts, in the same order. It overrides the put's
+    /// `due`.
     pub pasts: Vec<Past>,
-    /// They replace keys of the same text. Those of an undefined queue are dropped.
+    /// Idempotency keys to import. They replace equal keys, and are dropped if their queue is not
+    /// defined.
     pub keys: Vec<(QueueName, UsedKey)>,
 }
 
-/// What has happened to a message in another store.
+/// The delivery state that a moved message had in its previous store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Past {
     pub attempts: Attempts,
@@ -214,17 +215,17 @@ pub struct Past {
 /// A state key that the unit read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateRead {
-    /// Whose state: the plugin's name.
+    /// The name of the plugin that owns the state.
     pub namespace: String,
     pub key: String,
-    /// What was there: `None` when the key was absent.
+    /// The revision that was read, or `None` if the key was absent.
     pub revision: Option<Revision>,
 }
 
 /// A state key that the unit writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateWrite {
-    /// Whose state: the plugin's name.
+    /// The name of the plugin that owns the state.
     pub namespace: String,
     pub key: String,
     /// The new value; `None` deletes.
@@ -242,7 +243,7 @@ pub enum RecordKind {
     Control,
     /// A process definition.
     Process,
-    /// What the manager remembers of a plugin: pinned digest, last good versions.
+    /// A plugin's pinned digest and last good versions.
     Plugin,
     /// Host-wide flags (paused).
     Host,
@@ -251,40 +252,40 @@ pub enum RecordKind {
 /// One definition row to write or delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordChange {
-    /// What it is.
+    /// The kind of record.
     pub kind: RecordKind,
-    /// Its name within the kind.
+    /// The record's name, unique within its kind.
     pub name: String,
     /// The new row; `None` deletes.
     pub value: Option<Bytes>,
 }
 
-/// How much is kept of task records. One unit drops up to [`KeepTasks::MAX_DROPPED`] of them, the
-/// oldest first; the rest is for the next one.
+/// The retention limits for task records. One unit deletes at most [`KeepTasks::MAX_DROPPED`] of
+/// the oldest records, and later units delete the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepTasks {
-    /// Bytes of rows; the newest one stays however long it is.
+    /// The maximum total size in bytes. The newest record is always kept.
     pub bytes: u64,
     /// Records with lower ids are dropped.
     pub from: u64,
 }
 
 impl KeepTasks {
-    /// Records that one unit drops at most.
+    /// The maximum number of task records that one unit deletes.
     pub const MAX_DROPPED: usize = 1_000;
 }
 
-/// A task record to keep. How many are kept, [`KeepTasks`] says.
+/// A task record to store. [`KeepTasks`] limits how many are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskRow {
-    /// Task ids grow with time.
+    /// The task id. Ids increase over time.
     pub id: u64,
     /// The record, encoded by the manager.
     pub value: Bytes,
 }
 
-/// What a commit answers: one id per put, in order. For a repeat under an idempotency key it is the
-/// first's id.
+/// The result of a successful commit, with one message id per put, in order. A duplicate put gets
+/// the id of the original.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// Number of the commit; also the revision of what it wrote.
@@ -293,11 +294,11 @@ pub struct Receipt {
     pub puts: Vec<PutAnswer>,
 }
 
-/// What became of one put.
+/// The result of one put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PutAnswer {
     /// The message's id.
     pub id: MessageId,
-    /// True when an earlier put under the same key already made it.
+    /// Whether this put was a duplicate of an earlier put with the same idempotency key.
     pub repeated: bool,
 }

@@ -1,31 +1,31 @@
-//! What the ledger counts, and what can be short.
+//! The resources that the ledger tracks, and the shortages that it reports.
 
 use serde::{Deserialize, Serialize};
 
 use crate::trigger::hold::HoldReason;
 
-/// What a task needs besides its slot.
+/// The memory and fuel that a task needs in addition to a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Demand {
-    /// Bytes.
+    /// Memory in bytes.
     pub memory: u64,
     /// Units of fuel.
     pub fuel: u64,
 }
 
-/// An amount of all that the ledger counts.
+/// An amount of task slots, memory and fuel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// Task slots.
     pub slots: u32,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory: u64,
     /// Units of fuel.
     pub fuel: u64,
 }
 
 impl Resources {
-    /// One task of such a demand.
+    /// Returns the resources of one task with this demand.
     #[must_use]
     pub const fn of(demand: Demand) -> Self {
         Self {
@@ -35,7 +35,7 @@ impl Resources {
         }
     }
 
-    /// Raised where needed, so that at least one such task fits.
+    /// Returns these resources, increased where necessary to fit one task with this demand.
     #[must_use]
     pub fn at_least(self, demand: Demand) -> Self {
         Self {
@@ -63,34 +63,34 @@ impl Resources {
     }
 }
 
-/// Which resource lacked (step 52).
+/// The resource that was short when a reservation was refused (trigger step 52).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Shortage {
     /// Every slot is taken.
     Slots {
-        /// How many there are.
+        /// The total number of slots.
         slots: u32,
     },
-    /// Too little memory in the ledger.
+    /// The ledger has too little unreserved memory.
     Memory {
-        /// Bytes.
+        /// Bytes requested.
         wanted: u64,
-        /// Bytes left for this queue.
+        /// Bytes available to this queue.
         free: u64,
     },
-    /// Too little fuel in the ledger.
+    /// The ledger has too little unreserved fuel.
     Fuel {
-        /// Units of fuel.
+        /// Units of fuel requested.
         wanted: u64,
-        /// Units of fuel left for this queue.
+        /// Units of fuel available to this queue.
         free: u64,
     },
-    /// Too little memory on the machine, whatever the ledger says. Sets nothing aside and ends no
-    /// task's quantum, because no task's return is known to cure it.
+    /// The machine has too little physical memory, although the ledger has room. Ending a task may
+    /// not help, so this shortage sets no capacity aside and preempts no task.
     Headroom {
-        /// Bytes.
+        /// Bytes requested.
         wanted: u64,
-        /// Bytes.
+        /// Bytes of physical memory available.
         free: u64,
     },
 }
@@ -106,16 +106,16 @@ impl From<Shortage> for HoldReason {
     }
 }
 
-/// How often step 50 stopped at 52, by the resource that lacked first.
+/// Counts of refused reservations, by the first resource that was short.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RefusalCounts {
-    /// For want of a slot.
+    /// Refusals because no slot was free.
     pub slots: u64,
-    /// For want of memory in the ledger.
+    /// Refusals because the ledger had too little memory.
     pub memory: u64,
-    /// For want of fuel.
+    /// Refusals because the ledger had too little fuel.
     pub fuel: u64,
-    /// For want of real memory.
+    /// Refusals because the machine had too little physical memory.
     pub headroom: u64,
 }
 

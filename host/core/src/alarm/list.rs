@@ -1,18 +1,18 @@
-//! Every alarm with its name and its cure.
+//! The list of alarms, each with its name and a suggested fix.
 
 macro_rules! alarms {
     ($($(#[$doc:meta])* $alarm:ident = $name:literal, $cure:literal;)+) => {
-        /// Every alarm.
+        /// The kinds of alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Alarm {
             $($(#[$doc])* $alarm,)+
         }
 
         impl Alarm {
-            /// All of them, in the order of the documentation.
+            /// All alarms, in the order in which the manual lists them.
             pub const ALL: &[Self] = &[$(Self::$alarm),+];
 
-            /// The permanent name.
+            /// Returns the alarm's permanent name.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -30,30 +30,30 @@ macro_rules! alarms {
 }
 
 alarms! {
-    /// The oldest message that counts is old, and nothing serves the queue.
+    /// The oldest eligible message is older than `alarm-oldest`, and no task or consumer is active.
     OldestWaiting = "oldest-waiting",
-        "ask oncue explain {name} what holds it; alarm-oldest sets the age";
-    /// Messages wait, and none was got for the service interval.
+        "run oncue explain {name} to see why; alarm-oldest sets the age limit";
+    /// Messages are waiting, and none was taken within the service interval.
     ServiceInterval = "service-interval",
-        "see what its tasks do (oncue tasks --queue {name}), or whether its consumers are gone";
+        "check its tasks (oncue tasks --queue {name}) and whether its consumers are running";
     /// The queue is nearly full.
     DepthHigh = "depth-high",
         "drain it faster (max-tasks), or raise max-depth; alarm-depth-high sets the level";
-    /// It was nearly full and is no longer. News that nobody need act on.
+    /// The queue has drained after being nearly full. This is only a notification.
     DepthLow = "depth-low",
-        "nothing: puts have room again";
+        "no action is needed; the queue has room again";
     /// A put was refused because the queue is full.
     QueueFull = "queue-full",
-        "drain it or raise max-depth; its putters are being refused";
-    /// A start is held for a reason that does not go away by itself.
+        "drain it or raise max-depth; puts are being refused";
+    /// An error that needs an operator prevents tasks from starting.
     HeldByError = "held-by-error",
-        "ask oncue explain {name}; bind a process, or bring its component in order";
-    /// Messages are set aside because nothing could take them.
+        "run oncue explain {name}; bind a process to the queue, or fix its plugin";
+    /// Failed messages are parked because no backout or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
         "make room in the dead-letter queue, or name a backout queue";
-    /// Dead letters wait to be looked at.
+    /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
-        "look at them (oncue dlq list, oncue dlq show), then redrive or discard them";
+        "inspect them (oncue dlq list, oncue dlq show), then redrive or discard them";
     /// Dead letters from this queue wait in the dead-letter queue or in a backout queue.
     QueueDeadLetters = "queue-dead-letters",
         "see why they failed (oncue dlq list --from {name}), then redrive or discard them";
@@ -69,86 +69,90 @@ alarms! {
         "enable put, make room or raise max-message-length (oncue queue show {name})";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
-        "enable put, or make room in the queue; it is tried again until the next time is due";
-    /// A plugin was refused.
+        "enable put, or make room in the queue; the put is retried until the next scheduled time";
+    /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
-        "see oncue plugin show {name} for the reason, and drop a version that is in order";
-    /// A plugin was built with a toolchain version that the host's guard does not fit.
+        "see oncue plugin show {name} for the reason, and deploy a corrected version";
+    /// A plugin was built with a toolchain version for which the host cannot detect lost work.
     UnguardedToolchain = "unguarded-toolchain",
         "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
-    /// The store does not write.
+    /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes, for a shared store also the database's; after a disk error \
          check the disk and restart the host; if the store is missing, put it back or restore a \
          backup";
-    /// The store has met damage since the host started.
+    /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
          repair --accept-loss";
-    /// The tokens file is there and cannot be used.
+    /// The tokens file exists but cannot be read or parsed.
     TokensUnusable = "tokens-unusable",
-        "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
+        "fix the owner, permissions or content of tokens.toml; the host rereads it automatically";
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
-        "check that the clock is right, and have a time service slew it; over after an hour";
+        "check that the clock is right, and let a time service adjust it gradually; this clears \
+         after an hour";
     /// A schedule puts to a queue for which no task could be started.
     ScheduleUnserved = "schedule-unserved",
-        "ask oncue explain {name}; bind a process, or set trigger to none if applications get \
+        "run oncue explain {name}; bind a process, or set trigger to none if applications get \
          its messages";
-    /// Most messages for a target fail, and its queues wait.
+    /// A target's circuit breaker is open because most calls fail, so its queues wait.
     CircuitOpen = "circuit-open",
-        "see why (oncue tasks --failed); it ends when a probe succeeds, and oncue target probe \
-         {name} tries now";
-    /// Messages wait, and no machine fits their process.
+        "see why (oncue tasks --failed); the circuit closes when a probe succeeds; to probe now, \
+         run oncue target probe {name}";
+    /// Messages are waiting, and no machine meets the requirements of their process.
     NoWorker = "no-worker",
         "start a worker that fits, undo a drain, or change runs-on; oncue explain {name} says what \
          each machine lacks";
-    /// A worker has gone without stopping in order.
+    /// A worker disappeared without a clean shutdown.
     WorkerLost = "worker-lost",
-        "start it again, or mend its line to the host; over after an hour, or when it is drained";
-    /// A channel has stopped by itself.
+        "start it again, or fix its connection to the host; this clears after an hour, or when \
+         the worker is drained";
+    /// A channel stopped because of an error.
     ChannelStopped = "channel-stopped",
-        "oncue explain {name} says what is at risk; mend the cause and start the channel, or \
+        "oncue explain {name} says what is at risk; fix the cause and start the channel, or \
          reset it";
-    /// A channel's tries have failed for a minute.
+    /// A channel has been failing to deliver for a minute.
     ChannelRetrying = "channel-retrying",
-        "oncue explain {name} says why; its messages wait, and it goes on by itself";
+        "oncue explain {name} says why; its messages are kept, and delivery resumes automatically";
     /// A channel's receiver has reported dead letters within the last hour.
     ChannelDeadLetters = "channel-dead-letters",
-        "at the receiving queue manager, look at them (oncue dlq list), fix the cause and redrive \
+        "at the receiving queue manager, inspect them (oncue dlq list), fix the cause and redrive \
          them; until then, later messages of their groups become dead letters too";
-    /// A move to another home has not got on for a minute.
+    /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
-        "ask oncue queue home {name} at the old home; mend what it names, or cancel the move; \
-         if it knows of none, end it here with --force";
-    /// Two queue managers hold a queue, or each names the other as its home.
+        "run oncue queue home {name} at the old home and fix the cause it reports, or cancel the \
+         move; if it reports no move, end the move here with --force";
+    /// Two queue managers both claim a queue, or each names the other as its home.
     HomeDisputed = "home-disputed",
-        "choose one home, and name it to oncue queue move {name} --force at each, that one \
-         first";
+        "choose one home, then run oncue queue move {name} --force with that home at each queue \
+         manager, starting with the chosen one";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
-        "check the database and the network; hosts go on by themselves when it answers";
+        "check the database and the network; the hosts resume automatically when it responds";
     /// No other host could take over the shared store.
     NoFollower = "no-follower",
-        "start another host on this store, or see what holds the followers: oncue hosts";
-    /// A follower runs and cannot take over.
+        "start another host on this store, or run oncue hosts to see why the followers are not \
+         ready";
+    /// A follower is running but is too far behind to take over.
     HostLagging = "host-lagging",
-        "read that host's log; check its disk, its load and its line to the database";
-    /// A host has vanished without stopping in order.
+        "read that host's log; check its disk, its load and its connection to the database";
+    /// A host disappeared without a clean shutdown.
     HostSilent = "host-silent",
-        "start it again, or mend its line to the database; it is forgotten after an hour";
+        "start it again, or fix its connection to the database; it is removed from the list after \
+         an hour";
     /// A running host could not forward requests to another.
     HostUnreachable = "host-unreachable",
         "check advertise, the certificate, ca-file and auth of both hosts, and the network";
     /// Running hosts share a name.
     DuplicateHostName = "duplicate-host-name",
         "restart one of them with another host-name";
-    /// An owner lost the store within the last hour.
+    /// An unplanned failover happened within the last hour.
     UnplannedTakeover = "unplanned-takeover",
-        "find the cause in the logs of the last owner and the database; over after an hour";
+        "find the cause in the logs of the last owner and the database; this clears after an hour";
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
-        "mend the file or the disk of that host; its log has all causes";
+        "fix the file or the disk on that host; its log lists the causes";
     /// A host would not serve properly as the owner of the shared store.
     HostUnfit = "host-unfit",
         "fix the cause on that host; until then it takes over last, and hands over when it can";
@@ -164,18 +168,18 @@ alarms! {
          pg_replication_slots; the hosts' database user must own the tables";
 }
 
-/// In the text of a cure, the queue or the plugin that the alarm is about.
+/// The placeholder in a suggested fix for the name of the queue or plugin.
 const NAME: &str = "{name}";
 
 impl Alarm {
-    /// What to do about it, when it is about the queue or the plugin of that name. An alarm of the
-    /// host names nothing.
+    /// Returns the suggested fix for this alarm on the named queue or plugin. Alarms about the host
+    /// ignore `name`.
     #[must_use]
     pub fn cure(self, name: &str) -> String {
         self.cure_of_any().replace(NAME, name)
     }
 
-    /// A person must act: nothing else ends it.
+    /// Returns whether the alarm stays raised until an operator acts.
     #[must_use]
     pub const fn needs_a_person(self) -> bool {
         matches!(
@@ -193,7 +197,7 @@ impl Alarm {
         )
     }
 
-    /// Its place in a [`Watch`]. Zero for an alarm whose state is kept elsewhere.
+    /// Returns the alarm's bit in a [`Watch`], or zero if its state is kept elsewhere.
     pub(super) const fn bit(self) -> u16 {
         match self {
             Self::Quarantined

@@ -1,4 +1,4 @@
-//! News of alarms on its way to one queue: in order, bounded, and damped when an alarm flaps.
+//! A bounded, ordered buffer of alarm notices for one alarm queue. It rate-limits flapping alarms.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,31 +6,33 @@ use bytes::Bytes;
 
 use crate::time::{Millis, Timestamp};
 
-/// Notices that wait for the queue; the oldest gives way to one more.
+/// The maximum number of buffered notices. When the buffer is full, the oldest is dropped.
 pub const MAX_WAITING: usize = 1_000;
 
-/// Notices of one alarm in a [`PERIOD`]. Of further ones the last is sent when the period is over.
+/// The maximum number of notices per alarm in one [`PERIOD`]. Of any further notices, only the last
+/// is sent, when the period ends.
 pub const MAX_IN_PERIOD: usize = 6;
 
-/// Milliseconds.
+/// The length of the rate-limiting period, in milliseconds.
 pub const PERIOD: Millis = 600_000;
 
-/// An alarm was raised or cleared.
+/// A message saying that an alarm was raised or cleared.
 #[derive(Clone, Debug)]
 pub struct Notice {
-    /// The alarm and what it is about.
+    /// Identifies the alarm and the object that it is about.
     pub key: String,
     pub body: Bytes,
 }
 
-/// What one queue has yet to be given.
+/// The notices that have yet to be put to one alarm queue.
 #[derive(Debug, Default)]
 pub struct Outbox {
     waiting: VecDeque<Notice>,
-    /// Notices in this period, and the one held back: at most an entry for each alarm there can be.
+    /// For each alarm, the number of notices in this period and the latest notice held back. The
+    /// number of possible alarms bounds its size.
     recent: BTreeMap<String, (usize, Option<Notice>)>,
     period_ends: Timestamp,
-    /// Notices that were left out since the queue was last told so.
+    /// The number of notices dropped since the last report of dropped notices.
     pub omitted: u64,
 }
 
@@ -48,19 +50,19 @@ impl Outbox {
         }
     }
 
-    /// Takes the oldest notices.
+    /// Removes and returns up to `most` of the oldest notices.
     pub fn take(&mut self, most: usize, now: Timestamp) -> Vec<Notice> {
         self.end_period(now);
         self.waiting.drain(..most.min(self.waiting.len())).collect()
     }
 
-    /// Returns how many notices wait for the queue, without those that damping holds back.
+    /// Returns the number of buffered notices, excluding those held back by the rate limit.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Takes back notices that could not be put.
+    /// Returns notices to the front of the buffer after their put failed.
     pub fn put_back(&mut self, notices: Vec<Notice>) {
         for notice in notices.into_iter().rev() {
             self.waiting.push_front(notice);

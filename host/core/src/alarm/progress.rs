@@ -18,16 +18,16 @@ const FAILING_GRACE: Millis = 30_000;
 /// How long a failed message that expired keeps `queue-failing` raised on an empty queue.
 const EXPIRY_MEMORY: Millis = 3_600_000;
 
-/// The state of a queue at one check.
+/// The state of a queue at one alarm check.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     pub queue: &'a QueueName,
     pub facts: Facts<'a>,
     /// An attempt has failed since the last check.
     pub has_failed: bool,
-    /// Applications get messages from the queue, so they are expected to go on.
+    /// Whether applications get messages from the queue, and so are expected to continue.
     pub has_consumers: bool,
-    /// Another alarm reports why the queue's messages wait.
+    /// Whether another alarm already reports why the queue's messages are waiting.
     pub is_explained: bool,
     /// `no-progress` was raised when the host last ran.
     pub was_stalled: bool,
@@ -36,9 +36,9 @@ pub struct Observation<'a> {
 /// What has happened on a queue since its last success. Times are [`Now::ran`](super::Now::ran).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stall {
-    /// Since when the queue has had work to complete.
+    /// The time since which the queue has had work to complete.
     pending_since: Option<Millis>,
-    /// Since when no other alarm has explained that.
+    /// The time since which no other alarm has explained the pending work.
     unexplained_since: Option<Millis>,
     first_failure: Option<Millis>,
     /// When a message last expired after failed attempts.
@@ -48,7 +48,7 @@ pub struct Stall {
 }
 
 impl Stall {
-    /// Returns whether there is nothing to remember.
+    /// Returns whether no stall is being tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

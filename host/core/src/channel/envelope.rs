@@ -1,32 +1,33 @@
-//! How a message waits on a transmission queue: its target, group and delay are its last
-//! properties. So neither a group nor a delay holds it back here; both take effect at the target.
+//! The envelope of a message on a transmission queue. The message's destination, group and delay
+//! are stored as its last properties, so the group and delay take effect only at the destination.
 
 use crate::message::Header;
 use crate::names::QueueName;
 use crate::time::Timestamp;
 use crate::unit_of_work::Put;
 
-/// The first property of an envelope. No putter may set it, so none can forge what follows it.
+/// The property that names the destination queue and starts the envelope. Clients may not set it,
+/// so they cannot forge an envelope.
 pub const TARGET: &str = "oncue-transmit-to";
 const GROUP: &str = "oncue-transmit-group";
-/// Milliseconds from the put time.
+/// The property that holds the delay, in milliseconds from the put time.
 const DELAY: &str = "oncue-transmit-delay";
 const KEY: &str = "oncue-transmit-key";
 const STRAY: &str = "oncue-transmit-stray";
 
-/// What an envelope says beside the header.
+/// The routing data that a message carries while it is on a transmission queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// With its manager.
+    /// The destination, as `QUEUE@MANAGER`.
     pub to: QueueName,
     pub due: Option<Timestamp>,
-    /// The idempotency key, if the target is to know it.
+    /// The idempotency key, if the destination should check it too.
     pub key: Option<String>,
-    /// It stood on its queue already, at a manager that is not the home.
+    /// Whether the message was already on its queue at a manager that is not the queue's home.
     pub is_stray: bool,
 }
 
-/// Addresses a put to a queue of another manager.
+/// Wraps a put in an envelope addressed to a queue of another manager.
 pub fn seal(put: &mut Put, to: &QueueName) {
     let header = &mut put.header;
     let delay = put
@@ -45,7 +46,7 @@ pub fn seal(put: &mut Put, to: &QueueName) {
     }
 }
 
-/// Lets the idempotency key of a sealed put travel with it.
+/// Adds the put's idempotency key to its envelope.
 pub fn enclose_key(put: &mut Put) {
     let key = put
         .key
@@ -54,21 +55,21 @@ pub fn enclose_key(put: &mut Put) {
     put.header.properties.extend(key);
 }
 
-/// Marks a sealed put; see [`Envelope::is_stray`].
+/// Sets [`Envelope::is_stray`] in the put's envelope.
 pub fn mark_stray(put: &mut Put) {
     put.header
         .properties
         .push((STRAY.to_owned(), String::new()));
 }
 
-/// Where a message on a transmission queue goes, if it has an envelope.
+/// Returns the destination in a message's envelope, if it has one.
 #[must_use]
 pub fn target(header: &Header) -> Option<QueueName> {
     let (_, to) = header.properties.iter().rfind(|(name, _)| name == TARGET)?;
     to.parse().ok()
 }
 
-/// Takes the envelope off a header, if it has one.
+/// Removes the envelope from a header and returns it, if there is one.
 pub fn open(header: &mut Header) -> Option<Envelope> {
     let start = header
         .properties
@@ -93,7 +94,8 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
     Some(envelope)
 }
 
-/// Before a message gets another id: its reply must still name the id that its putter was told.
+/// Copies a request's id to its correlation id before the message gets a new id, so that the reply
+/// still names the id that the client received.
 pub fn keep_correlation(header: &mut Header) {
     if header.reply_to.is_some() && header.correlation_id.is_none() {
         header.correlation_id = Some(header.id.to_string());

@@ -1,7 +1,8 @@
-//! The numbering of a channel: what each end remembers, and what the sender makes of an answer.
+//! Batch numbering on a channel: the state of each end, and how the sender interprets a response.
 //!
-//! The receiver has one rule: it commits a batch only if it stands exactly where the batch says
-//! that it does. It always answers where it stands, and the sender alone judges that.
+//! The receiver commits a batch only if its last committed batch is the one that the new batch
+//! names as its predecessor. It always responds with its current position, and only the sender
+//! interprets that position.
 
 pub mod envelope;
 pub mod pace;
@@ -13,31 +14,33 @@ use crate::message::{MessageId, Sequence};
 use crate::names::ManagerName;
 use crate::time::Timestamp;
 
-/// Names a batch. The default stands before the first.
+/// Identifies a batch on a channel. The default value is the position before the first batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Of the sending store.
+    /// The origin number that identifies the sending store.
     pub origin: u32,
     pub number: u64,
-    /// Drawn for each batch, since a copy of a data directory uses numbers again.
+    /// A random value per batch, needed because a copy of a data directory reuses batch numbers.
     pub nonce: u64,
 }
 
-/// Where a receiver stands with one sender.
+/// A receiver's position in the batches of one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// Of the receiving store.
+    /// The origin number that identifies the receiving store.
     pub origin: u32,
-    /// The last batch that it committed.
+    /// The last batch that the receiver committed.
     pub last: Position,
-    /// From this member on it took nothing of that batch: a target was full, or no more was sent.
+    /// The first message of the last batch that the receiver did not accept, because its
+    /// destination was full or it was not sent. Later messages were not accepted either.
     pub cut_at: Option<MessageId>,
-    /// How many members of that batch became dead letters. Older receivers do not report it.
+    /// The number of messages in the last batch that became dead letters. Older receivers do not
+    /// report it.
     #[serde(default)]
     pub dead_letters: u64,
 }
 
-/// A batch that may have been sent and is not confirmed.
+/// A batch that may have been sent but has not been confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InDoubt {
     pub position: Position,
@@ -45,24 +48,24 @@ pub struct InDoubt {
     pub since: Timestamp,
 }
 
-/// Why a channel has stopped. The words are permanent.
+/// The reason why a channel stopped. The serialized names are permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StopCause {
     Operator,
-    /// Another queue manager answers at the URL.
+    /// A different queue manager responds at the channel's URL.
     WrongManager,
-    /// The receiver has bound the sender's name to another identity.
+    /// The receiver has registered the sender's name for a different identity.
     NameTaken,
-    /// This store was restored or repaired.
+    /// The sending store was restored or repaired.
     SenderRestored,
-    /// The receiving store was restored, repaired or made anew.
+    /// The receiving store was restored, repaired or recreated.
     ReceiverRestored,
-    /// The receiver has batches of another store of this name.
+    /// The receiver has batches from a different store that uses this sender's name.
     OtherSender,
-    /// The receiver has batches that this store does not remember.
+    /// The receiver has batches that the sending store has no record of.
     SenderBehind,
-    /// The receiver lacks batches that it had confirmed.
+    /// The receiver is missing batches that it had confirmed.
     Gap,
 }
 
@@ -82,22 +85,22 @@ impl StopCause {
     }
 }
 
-/// A channel's stop.
+/// The record of why and when a channel stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Stop {
     pub cause: StopCause,
-    /// What follows "stopped" in a sentence: fact, risk and cure.
+    /// A description of the cause, the risk and the fix, phrased to follow the word "stopped".
     pub detail: String,
     pub since: Timestamp,
-    /// The answer that did not fit. A reset accepts this one and no other.
+    /// The receiver's position that caused the stop. A reset accepts only this position.
     pub seen: Option<Standing>,
-    /// Waiting messages below it may have been delivered.
+    /// Waiting messages with a lower sequence number may already have been delivered.
     pub doubtful_below: Sequence,
 }
 
 impl Stop {
-    /// A stop that casts no doubt on the numbers.
+    /// Creates a stop record for a cause that does not affect batch numbering.
     #[must_use]
     pub fn new(cause: StopCause, detail: String, since: Timestamp) -> Self {
         Self {
@@ -110,25 +113,26 @@ impl Stop {
     }
 }
 
-/// The two stores between which numbers count.
+/// The origin numbers of the sending and receiving stores. Batch numbers are valid only for this
+/// pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origins {
     pub sender: u32,
     pub receiver: u32,
 }
 
-/// What a sender remembers. Durable.
+/// The persistent state of a channel's sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Progress {
-    /// Known from the first answer on.
+    /// The origins of both stores, known after the first response.
     pub origins: Option<Origins>,
     pub confirmed: Position,
     pub in_doubt: Option<InDoubt>,
     pub stop: Option<Stop>,
     /// Confirmed messages that became dead letters at the receiver.
     pub dead_letters: u64,
-    /// When the receiver last reported one.
+    /// When the receiver last reported a dead letter.
     pub last_dead_letter: Option<Timestamp>,
     /// Whether a refused message has ever become a dead letter at the sender. Only then can a group
     /// be blocked there.
@@ -136,18 +140,18 @@ pub struct Progress {
     pub has_set_aside: bool,
 }
 
-/// What an answer means.
+/// The result of comparing a receiver's position with the sender's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The receiver has what it confirmed, and no more.
+    /// The receiver has exactly the batches that it confirmed.
     InStep,
-    /// It has the batch in doubt too.
+    /// The receiver has also committed the batch that was in doubt.
     Delivered,
     Mismatch(StopCause),
 }
 
 impl Progress {
-    /// Judges an answer for the sending store of that origin.
+    /// Compares the receiver's position with this state. `origin` identifies the sending store.
     #[must_use]
     pub fn judge(&self, origin: u32, theirs: &Standing) -> Finding {
         let last = theirs.last;
@@ -170,8 +174,8 @@ impl Progress {
         Finding::Mismatch(cause)
     }
 
-    /// Whether messages that wait here may have been sent in a past that this store has lost. A
-    /// receiver that was restored itself can show that too.
+    /// Returns whether waiting messages may already have been sent before this store lost part of
+    /// its history. This can be true even if the receiver was restored too.
     #[must_use]
     pub fn doubts_backlog(&self, cause: StopCause, theirs: &Standing) -> bool {
         let last = theirs.last;
@@ -185,8 +189,8 @@ impl Progress {
             .is_some_and(|batch| batch.position == position)
     }
 
-    /// Goes on from where the receiver stands. A batch in doubt that still fits there is kept, so
-    /// that it arrives once.
+    /// Continues from the receiver's position. A batch in doubt that is consistent with that
+    /// position is kept, so that it arrives exactly once.
     pub fn accept(&mut self, origin: u32, theirs: &Standing) {
         self.origins = Some(Origins {
             sender: origin,
@@ -198,14 +202,14 @@ impl Progress {
         }
     }
 
-    /// A mismatch for people: what happened, what is at risk, and the choice.
+    /// Describes a mismatch to an operator: what happened, what is at risk and how to continue.
     #[must_use]
     pub fn describe(&self, cause: StopCause, peer: &ManagerName, theirs: &Standing) -> String {
         let (here, there) = (self.confirmed.number, theirs.last.number);
         let fact = match cause {
             StopCause::SenderRestored => "this store has a new origin: it was restored or repaired",
             StopCause::ReceiverRestored => {
-                "the receiving store has a new origin: it was restored, made anew, or repaired, \
+                "the receiving store has a new origin: it was restored, recreated or repaired, \
                  which may have dropped any batch"
             }
             StopCause::OtherSender => {

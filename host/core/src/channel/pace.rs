@@ -1,52 +1,57 @@
-//! What a sender learns from tries that fail. None of it is durable.
+//! The adjustments that a channel's sender makes after failed deliveries. They are not persisted.
 
 use super::Position;
 use crate::message::Sequence;
 use crate::names::QueueName;
 
-/// How many messages the way carries at once. A proxy's limit or a slow line would else refuse the
-/// same batch for ever.
+/// An adaptive limit on the number of messages per request. Without it, a proxy's size limit or a
+/// slow connection could fail the same batch forever.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchSize {
-    /// `None` while the channel's attribute holds.
+    /// The reduced limit, or `None` while the channel's `batch` attribute applies.
     fitting: Option<usize>,
     failed: Option<Position>,
 }
 
 impl BatchSize {
-    /// The most messages of the next request; `most` is the channel's attribute.
+    /// Returns the maximum number of messages in the next request. `most` is the channel's `batch`
+    /// attribute.
     #[must_use]
     pub fn limit(&self, most: u32) -> usize {
         self.fitting.unwrap_or(usize::MAX).min(most as usize)
     }
 
-    /// A batch was not answered. A question was answered between two tries of the same one, so
-    /// the second failure is not that of the link.
+    /// Records that a batch got no response, and halves the limit if the same batch has failed
+    /// before. A status query succeeds between two attempts, so a repeated failure points to the
+    /// batch and not the connection.
     pub fn failed(&mut self, batch: Position, messages: usize) {
         if self.failed.replace(batch) == Some(batch) || self.fitting.is_some() {
             self.fitting = Some((messages / 2).max(1));
         }
     }
 
-    /// Grows slowly, since each failure costs a delay.
+    /// Raises the limit after a successful delivery. It grows slowly, because each failure costs a
+    /// retry delay.
     pub fn delivered(&mut self, most: u32) {
         let grown = self.fitting.map(|fitting| fitting + fitting / 8 + 1);
         self.fitting = grown.filter(|grown| *grown < most as usize);
     }
 }
 
-/// How often each target was found full. Retries that are used up stay so for all members of that
-/// batch, or two full targets in turn would let one message pass for each round of retries.
+/// Counts how often each destination queue was found full. Once a destination's retries are used
+/// up, that holds for the rest of the batch. Otherwise two full destinations would take turns, and
+/// only one message would pass per round of retries.
 #[derive(Clone, Debug, Default)]
 pub struct FullTargets {
-    /// At most one entry for each of those members.
+    /// The count per destination, with at most one entry per message of the batch.
     times: Vec<(QueueName, u32)>,
-    /// The last of them.
+    /// The last message of the batch that the counts apply to.
     through: Option<Sequence>,
 }
 
 impl FullTargets {
-    /// The target of the first message of a batch, whose members are `first` to `last`, is full.
+    /// Records that the destination of a batch's first message is full. The batch spans `first` to
+    /// `last`.
     pub fn found(&mut self, target: QueueName, first: Sequence, last: Sequence) {
         if self.through < Some(first) {
             (self.times, self.through) = (Vec::new(), Some(last));
@@ -57,7 +62,7 @@ impl FullTargets {
         }
     }
 
-    /// The targets that get no more retries in a batch that begins with `first`.
+    /// Returns the destinations that have no retries left for a batch starting at `first`.
     #[must_use]
     pub fn used_up(&self, first: Sequence, retries: u32) -> Vec<QueueName> {
         let times = self.times.iter().filter(|_| self.through >= Some(first));
@@ -65,7 +70,8 @@ impl FullTargets {
         used_up.map(|(target, _)| target.clone()).collect()
     }
 
-    /// A batch has arrived, up to a message for `cut_at`. That target gets its retries again.
+    /// Records that a batch was delivered up to a message for the queue `cut_at`, and resets that
+    /// destination's retries.
     pub fn delivered(&mut self, cut_at: Option<&QueueName>, retries: u32) {
         match cut_at {
             Some(cut_at) => self

@@ -1,34 +1,34 @@
-//! What the attributes of queues and of processes have in common: one list of each makes the
-//! patch, its reader and writer, the merging of layers and the table for documentation.
+//! Shared machinery for queue, process and channel attributes. One attribute list generates the
+//! patch type, its parser and serializer, the merging of layers and the reference table.
 
 use super::fault::{Fault, Reader, nearest};
 use super::raw::{Raw, cut_text};
 
-/// What a patch does to one attribute.
+/// A change to one attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Change<T> {
-    /// Give it this value.
+    /// Set the attribute to this value.
     Set(T),
-    /// Take the operator's value away, so that the manifest's or the default shows again. Written
-    /// as JSON's `null`.
+    /// Remove the operator's value, so that the manifest's value or the default applies again. JSON
+    /// writes this as `null`.
     Reset,
 }
 
-/// One line of the documentation of attributes.
+/// The documentation of one attribute.
 #[derive(Clone, Copy, Debug)]
 pub struct AttributeInfo {
-    /// The name in manifests, JSON and flags; a dot is a table inside.
+    /// The name used in manifests, JSON and flags. A dot denotes a nested table.
     pub name: &'static str,
-    /// The default as [`Raw`]'s display writes it.
+    /// The default value, formatted as [`Raw`] displays it.
     pub default: &'static str,
-    /// What it means, in one or two sentences.
+    /// A description of one or two sentences.
     pub meaning: &'static str,
-    /// What values are accepted, as it follows after "use".
+    /// Returns a description of the accepted values, phrased to follow the word "use".
     pub accepts: fn() -> String,
 }
 
-/// Takes a table apart into attributes: the name from the list, and the value. Tables inside
-/// (`retry = { jitter = 5 }`) become names with dots. Notes unknown names and those given twice.
+/// Flattens a table into attribute names and values. Nested tables such as `retry = { jitter = 5 }`
+/// become dotted names. Unknown and duplicate names are reported to `reader`.
 pub(super) fn flatten<'a>(
     raw: &'a Raw,
     table: &'static [AttributeInfo],
@@ -71,7 +71,7 @@ pub(super) fn flatten<'a>(
     found
 }
 
-/// The attributes inside the table `group`.
+/// Returns the names of the attributes in the nested table `group`.
 fn group<'a>(
     table: &'static [AttributeInfo],
     group: &'a str,
@@ -97,8 +97,9 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
     format!("is not an attribute of {owner}; {cure}")
 }
 
-/// TOML reads `[queue.orders.out]` as a table `out` within `orders`. That shows in attributes that
-/// stand one level too deep, or in a table with nothing else in it.
+/// Detects an object name with an unquoted dot, and returns the part after the dot. TOML parses
+/// `[queue.orders.out]` as a table `out` inside `orders`, which shows up as attributes nested too
+/// deeply or as an empty table.
 fn part_of_name<'a>(
     name: &'a str,
     value: &Raw,
@@ -116,8 +117,8 @@ fn part_of_name<'a>(
     }
 }
 
-/// Puts attributes together again: names with dots become tables inside. Neighbours in the list
-/// that share a table must stand together there.
+/// Builds a table from attributes, turning dotted names into nested tables. Entries of the same
+/// nested table must be adjacent.
 pub(super) fn nest(entries: impl IntoIterator<Item = (&'static str, Raw)>) -> Raw {
     let mut table: Vec<(String, Raw)> = Vec::new();
     for (name, value) in entries {
@@ -138,25 +139,26 @@ pub(super) fn nest(entries: impl IntoIterator<Item = (&'static str, Raw)>) -> Ra
     Raw::Table(table)
 }
 
-/// The values of one layer, or the changes to one.
+/// A partial set of attribute values: one layer of a definition, or changes to a layer.
 pub trait Patch: Clone + Default {
-    /// What the layers resolve to.
+    /// The complete set of attributes that the layers resolve to.
     type Attributes: Default;
 
-    /// Puts the values of this layer over those of the layers below.
+    /// Overwrites `attributes` with the values that this layer sets.
     fn apply(&self, attributes: &mut Self::Attributes);
 
-    /// Merges changes into a layer: what is set replaces, what is reset goes.
+    /// Merges changes into this layer. Set values replace existing ones, and resets remove them.
     fn merge(&mut self, changes: &Self);
 
-    /// Whether the layer has a value of its own for the attribute.
+    /// Returns whether this layer sets the named attribute.
     fn sets(&self, name: &str) -> bool;
 
-    /// Rules between attributes, on resolved values.
+    /// Validates the constraints between resolved attributes, and returns the violations.
     fn check(attributes: &Self::Attributes) -> Vec<Fault>;
 }
 
-/// Makes patch, reader, writer and table from one list of attributes.
+/// Generates the patch type, its parser and serializer, and the reference table from a list of
+/// attributes.
 macro_rules! attributes {
     (
         $(#[$doc:meta])*
@@ -181,12 +183,12 @@ macro_rules! attributes {
         }
 
         impl $patch {
-            /// Reads a table of attributes.
+            /// Parses a table of attributes.
             ///
             /// # Errors
-            /// Every fault of the table at once: unknown names, wrong types, values out of range,
-            /// and what this version cannot honour. Rules between attributes hold for resolved
-            /// values only; `check` of the definition has them.
+            /// Returns all problems at once: unknown names, wrong types, values out of range and
+            /// unsupported features. Constraints between attributes are validated later, by the
+            /// definition's `check`.
             pub fn parse(raw: &Raw) -> Result<Self, Vec<Fault>> {
                 let mut reader = Reader::default();
                 let mut patch = Self::default();
@@ -225,7 +227,7 @@ macro_rules! attributes {
                 }
             }
 
-            /// Adds a reset of the attribute; `false` when there is none of that name.
+            /// Adds a reset of the named attribute. Returns `false` if there is no such attribute.
             #[must_use]
             pub fn reset(&mut self, name: &str) -> bool {
                 match name {
@@ -235,13 +237,13 @@ macro_rules! attributes {
                 true
             }
 
-            /// Whether the patch says nothing.
+            /// Returns whether the patch contains no changes.
             #[must_use]
             pub fn is_empty(&self) -> bool {
                 true $(&& self.$field.is_none())+
             }
 
-            /// The patch as a table that [`parse`](Self::parse) reads back as the same patch.
+            /// Converts the patch to a table that [`parse`](Self::parse) accepts.
             #[must_use]
             pub fn to_raw(&self) -> Raw {
                 let mut entries: Vec<(&'static str, Raw)> = Vec::new();
@@ -286,23 +288,23 @@ macro_rules! attributes {
         }
 
         impl $attributes {
-            /// Every attribute with its value as people write it, in the order of the
-            /// documentation.
+            /// Returns each attribute's name and value in manifest notation, in documentation
+            /// order.
             #[must_use]
             pub fn entries(&self) -> Vec<(&'static str, Raw)> {
                 vec![$(($name, ValueKind::<$type>::write(&$kind, &self.$($place).+)),)+]
             }
 
-            /// All values as one table, those of a dotted name in a table inside.
+            /// Returns all values as one table, with dotted names as nested tables.
             #[must_use]
             pub fn to_raw(&self) -> Raw {
                 nest(self.entries())
             }
 
-            /// Reads resolved values back; what is not named has its default.
+            /// Parses a table of resolved values. Missing attributes get their defaults.
             ///
             /// # Errors
-            /// As the patch's `parse`.
+            /// Returns the same errors as parsing a patch.
             pub fn parse(raw: &Raw) -> Result<Self, Vec<Fault>> {
                 let mut attributes = Self::default();
                 $patch::parse(raw)?.apply(&mut attributes);
@@ -315,7 +317,8 @@ macro_rules! attributes {
     };
 }
 
-/// JSON through `to_raw` and `parse`, so that the wire, the store and manifests share one form.
+/// Implements serde through `to_raw` and `parse`, so that the API, the store and manifests use one
+/// format.
 macro_rules! serde_by_raw {
     ($name:ident) => {
         impl serde::Serialize for $name {

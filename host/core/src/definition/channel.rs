@@ -1,4 +1,4 @@
-//! The attributes of a channel. It is named after the queue manager that it reaches.
+//! The attributes of a channel. A channel has the name of the queue manager that it sends to.
 
 use core::net::IpAddr;
 
@@ -12,24 +12,24 @@ use super::origin::WebOrigin;
 use super::raw::Raw;
 use crate::names::{MAX_NAME_LENGTH, ManagerName, PluginName, QueueName};
 
-/// The definition of a channel. Only operators make one, so its base is empty.
+/// The definition of a channel. Only operators define channels, so the manifest layer is empty.
 pub type ChannelDefinition = Layered<ChannelPatch>;
 
 /// The resolved attributes of a channel. [`CHANNEL_ATTRIBUTES`] has their meanings and ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChannelAttributes {
     pub description: String,
-    /// Hosts of the other manager: scheme, host and port, without a slash at the end.
+    /// The URLs of the other manager's hosts: scheme, host and port, without a trailing slash.
     pub url: Vec<String>,
-    /// The name of a secret; empty for no token.
+    /// The name of the secret that holds the token, or empty to send no token.
     pub token_secret: String,
-    /// Empty for the host's own trust.
+    /// The path of a CA certificate file, or empty to use the certificates that the host trusts.
     pub ca_file: String,
     pub insecure: bool,
-    /// See [`Self::queue_for`].
+    /// The transmission queue, if it is not the default. See [`Self::queue_for`].
     pub transmission_queue: Option<QueueName>,
     pub batch: u32,
-    /// Milliseconds, as the next two.
+    /// The initial retry delay. This and the next two fields are in milliseconds.
     pub retry_delay: u64,
     pub max_retry_delay: u64,
     pub timeout: u64,
@@ -55,14 +55,15 @@ impl Default for ChannelAttributes {
 }
 
 impl ChannelAttributes {
-    /// The transmission queue of the channel of that name; `None` if `to.NAME` is too long.
+    /// Returns the channel's transmission queue, by default `to.NAME`. Returns `None` if that name
+    /// would be too long.
     #[must_use]
     pub fn queue_for(&self, channel: &ManagerName) -> Option<QueueName> {
         let named = self.transmission_queue.clone();
         named.or_else(|| QueueName::new(&format!("to.{channel}")).ok())
     }
 
-    /// Rules between attributes. Empty when all is well.
+    /// Validates the constraints between attributes, and returns the violations.
     #[must_use]
     pub fn check(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
@@ -83,15 +84,16 @@ impl ChannelAttributes {
         let secret = &self.token_secret;
         if secret.starts_with("oncue_") || (!secret.is_empty() && PluginName::new(secret).is_err())
         {
-            // Not repeated: it may be the token.
-            let message = "is a token or no name; give the name of a secret that holds the token";
+            // Do not echo the value, because it may be the token itself.
+            let message = "is not a valid secret name, or is the token itself; give the name of a \
+                secret that holds the token";
             faults.push(Fault::new("token-secret", message));
         }
         faults
     }
 }
 
-/// Whether a URL is encrypted or stays on this machine.
+/// Returns whether a URL uses HTTPS or a loopback address.
 fn is_private(url: &str) -> bool {
     let Some(rest) = url.strip_prefix("http://") else {
         return true;
@@ -107,13 +109,13 @@ fn is_private(url: &str) -> bool {
 
 const URL_FORM: &str = "a scheme, a host and a port, such as \"https://berlin.example.com:7373\"";
 
-/// One URL, or a list of them.
+/// An attribute kind that accepts one URL or a list of URLs.
 struct Urls;
 
 fn url(text: &str) -> Result<String, String> {
     let text = text.trim_end_matches('/');
     if text.contains('*') || WebOrigin::new(text).is_err() {
-        // Not repeated: it may hold a password.
+        // Do not echo the URL, because it may contain a password.
         return Err(format!("is not the address of a host; use only {URL_FORM}"));
     }
     Ok(text.to_ascii_lowercase())
@@ -147,30 +149,32 @@ const TIME: Millis = Millis {
 const TEXT: Text = Text { max: MAX_TEXT };
 
 attributes! {
-    /// Some attributes of a channel: its definition, or changes to it.
+    /// A partial set of channel attributes: a definition, or changes to one.
     ChannelAttributes, ChannelPatch, CHANNEL_ATTRIBUTES, "a channel";
     description = description: String, "description", TEXT, "",
-        "What the channel is for, for people to read.";
+        "A free-text description of the channel.";
     url = url: Vec<String>, "url", Urls, "[]",
-        "Where the other queue manager listens. Name several if it is a shared store.";
+        "The URL of the other queue manager. If it has a shared store, list all of its hosts.";
     token_secret = token_secret: String, "token-secret", Text { max: MAX_NAME_LENGTH }, "",
         "The name of the secret that holds a token of the other queue manager.";
     ca_file = ca_file: String, "ca-file", TEXT, "",
-        "A PEM file with the authorities to trust. If empty, those that the host trusts.";
+        "A PEM file with the CA certificates to trust. If empty, the host's are used.";
     insecure = insecure: bool, "insecure", Switch { yes: "on", no: "off" }, "off",
         "Whether plain HTTP is allowed to another machine.";
     transmission_queue = transmission_queue: Option<QueueName>, "transmission-queue",
         OptionalName, "",
-        "Where messages wait; to.NAME if empty. It is made and deleted with the channel.";
+        "The queue where messages wait to be sent, by default to.NAME. It is created and deleted \
+         with the channel.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "256",
-        "The most messages in a batch. A batch also ends at 4 MiB.";
+        "The maximum number of messages in a batch. A batch is also limited to 4 MiB.";
     retry_delay = retry_delay: u64, "retry-delay", TIME, "1s",
-        "The delay after a failed try. It doubles each time, except for a full target.";
+        "The delay after a failed delivery. It doubles each time, unless the destination is full.";
     max_retry_delay = max_retry_delay: u64, "max-retry-delay", TIME, "30s",
-        "The doubling ends here. The channel never gives up.";
+        "The longest retry delay. The channel never stops retrying.";
     timeout = timeout: u64, "timeout", TIME, "30s",
-        "How long to wait for an answer. A second is added for each 256 KiB of a batch.";
+        "How long to wait for a response. A second is added for each 256 KiB of a batch.";
     full_retries = full_retries: u32, "full-retries",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "10",
-        "How often a full target is tried again before its messages become dead letters there.";
+        "How often delivery to a full queue is retried before its messages become dead letters \
+         there.";
 }

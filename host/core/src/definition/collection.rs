@@ -1,4 +1,4 @@
-//! Kinds of attributes that are lists or tables. Every part that is wrong is named by its place.
+//! Attribute kinds for lists and tables. Each invalid element is reported with its index or key.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::raw::Raw;
 use crate::names::{Label, PluginName};
 use crate::placement::MAX_LABELS;
 
-/// Reads a list item by item, each with its position in the path.
+/// Parses a list of strings with `item`, and reports each invalid element with its index.
 pub(super) fn read_list<T>(
     raw: &Raw,
     accepts: &str,
@@ -37,13 +37,14 @@ pub(super) fn read_list<T>(
                 Ok(item) => items.push(item),
                 Err(fact) => reader.fault(fact),
             },
-            _ => reader.fault(format!("is {}; use a text", value.shown())),
+            _ => reader.fault(format!("is {}; use a string", value.shown())),
         });
     }
     (reader.count() == before).then_some(items)
 }
 
-/// A list as a text of the command line: parts between commas, or as a manifest has it.
+/// Parses a list from a command-line value: comma-separated, optionally in brackets as in a
+/// manifest.
 pub(super) fn list_from_flag(text: &str) -> Raw {
     let inner = text.trim().strip_prefix('[');
     let (text, quotes): (_, &[char]) = match inner.and_then(|it| it.strip_suffix(']')) {
@@ -62,7 +63,7 @@ pub(super) struct Patterns;
 
 impl ValueKind<Vec<Pattern>> for Patterns {
     fn accepts(&self) -> String {
-        "a list of queue names, in which * stands for any characters".to_owned()
+        "a list of queue names, in which * matches any characters".to_owned()
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<Vec<Pattern>> {
@@ -83,7 +84,7 @@ impl ValueKind<Vec<Pattern>> for Patterns {
     }
 }
 
-/// A list of origins on the web.
+/// A list of web origins.
 pub(super) struct Origins;
 
 impl ValueKind<Vec<WebOrigin>> for Origins {
@@ -109,10 +110,10 @@ impl ValueKind<Vec<WebOrigin>> for Origins {
     }
 }
 
-/// Secrets of one process.
+/// The maximum number of secrets per process.
 const MAX_SECRETS: usize = 32;
 
-/// A list of names of secrets: they are names of files and of variables too.
+/// A list of secret names. Each must also be valid as a file name and in an environment variable.
 pub(super) struct SecretNames;
 
 impl ValueKind<Vec<String>> for SecretNames {
@@ -142,7 +143,7 @@ impl ValueKind<Vec<String>> for SecretNames {
     }
 }
 
-/// A list of labels of machines.
+/// A list of machine labels.
 pub(super) struct Labels;
 
 impl ValueKind<Vec<Label>> for Labels {
@@ -170,13 +171,13 @@ impl ValueKind<Vec<Label>> for Labels {
     }
 }
 
-/// A table of texts. `environment` adds the rules of environment variables to the keys.
+/// A table with string keys and values.
 pub(super) struct TextTable {
-    /// Whether keys must be fit for an environment: no `=`.
+    /// Whether the entries must be valid environment variables, whose names cannot contain `=`.
     pub(super) environment: bool,
 }
 
-/// The first key that leads through nested tables, with dots between its parts.
+/// Follows the first key of each nested table and joins the keys with dots.
 fn dotted(key: &str, mut value: &Raw) -> String {
     let mut parts = vec![key];
     while let Raw::Table(entries) = value
@@ -218,7 +219,7 @@ impl TextTable {
                 None
             }
             _ => {
-                reader.fault(format!("is {}; use a text, in quotes", value.shown()));
+                reader.fault(format!("is {}; use a string in quotes", value.shown()));
                 None
             }
         }
@@ -227,7 +228,7 @@ impl TextTable {
 
 impl ValueKind<BTreeMap<String, String>> for TextTable {
     fn accepts(&self) -> String {
-        "a table of texts".to_owned()
+        "a table of strings".to_owned()
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<BTreeMap<String, String>> {
@@ -244,7 +245,7 @@ impl ValueKind<BTreeMap<String, String>> for TextTable {
         let before = reader.count();
         let mut table = BTreeMap::new();
         for (key, value) in entries {
-            // A key is no attribute's name, so its dots are not steps of a path.
+            // A dot in a user's key does not denote nesting.
             reader.within_key(key, |reader| {
                 if let Some(text) = self.read_entry(key, value, reader)
                     && table.insert(key.clone(), text).is_some()

@@ -1,9 +1,7 @@
-//! Faults of an input: where, what, and what to do; all of them at once.
+//! Validation errors in a definition. Each names a value, its problem and the fix.
 //!
-//! A [`Fault`] has no code of its own: whoever reports the list adds `invalid-definition` or
-//! `invalid-manifest` once ([`list_faults`] does so). Neighbour: every reader of a [`Raw`].
-//!
-//! [`Raw`]: super::Raw
+//! A [`Fault`] has no error code. The code that reports a list of them adds `invalid-definition` or
+//! `invalid-manifest` once, as [`list_faults`] does.
 
 use std::fmt;
 
@@ -11,24 +9,24 @@ use super::limits::MAX_FAULTS;
 use super::raw::cut_text;
 use crate::code::Code;
 
-/// How much of a path is shown, in characters: all of any valid one.
+/// The maximum number of characters shown of a path. Every valid path fits.
 const MAX_SHOWN_PATH: usize = 400;
 
 /// Separates faults that the API carries in one string, such as the reason for refusing a plugin.
 /// Clients split on it, so it is a format and must not be reworded.
 pub const NEXT_FAULT: &str = "; also ";
 
-/// One fault, or one warning, about one value.
+/// A validation error or warning about one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The way to the value: names, and positions of lists, outermost first.
+    /// The keys and list indexes that lead to the value, outermost first.
     pub path: Vec<String>,
-    /// The fact and what to do: what follows after the quoted path in a sentence.
+    /// The problem and the fix, phrased to follow the quoted path in a sentence.
     pub message: String,
 }
 
 impl Fault {
-    /// A fault of one attribute; a name with dots stands for a path.
+    /// Creates an error for one attribute. Dots in `name` separate the parts of its path.
     #[must_use]
     pub fn new(name: &str, message: impl Into<String>) -> Self {
         let path = name.split('.').map(str::to_owned).collect();
@@ -38,7 +36,7 @@ impl Fault {
         }
     }
 
-    /// The same fault seen from further out: `queue`, `orders` before `trigger-depth`.
+    /// Prepends `outer` to the path, for example `queue` and `orders` before `trigger-depth`.
     #[must_use]
     pub fn under<S: AsRef<str>>(mut self, outer: &[S]) -> Self {
         self.path
@@ -48,7 +46,7 @@ impl Fault {
 }
 
 impl fmt::Display for Fault {
-    /// `"queue.orders.trigger-depth" is 0; use a whole number from 1 to 999999999`.
+    /// Formats the error like `"queue.orders.trigger-depth" is 0; use a whole number from 1 to 9`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.path.is_empty() {
             return write!(formatter, "the definition {}", self.message);
@@ -58,29 +56,29 @@ impl fmt::Display for Fault {
     }
 }
 
-/// All faults in one sentence with the code `invalid-definition`.
+/// Joins all errors into one message that ends with the code `invalid-definition`.
 #[must_use]
 pub fn list_faults(faults: &[Fault]) -> String {
     let texts: Vec<String> = faults.iter().map(Fault::to_string).collect();
     format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidDefinition)
 }
 
-/// Collects faults while a value is read, and knows where the reading stands.
+/// Collects validation errors during parsing, and tracks the path of the current value.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     path: Vec<String>,
     faults: Vec<Fault>,
-    /// Faults past the bound, only counted.
+    /// The number of errors beyond the limit, which are counted but not stored.
     unlisted: usize,
 }
 
 impl Reader {
-    /// Notes a fault of the value that is read now.
+    /// Records an error for the current value.
     pub(super) fn fault(&mut self, message: impl Into<String>) {
         self.fault_with(|| message.into());
     }
 
-    /// The same with a costly message, which is made only if the fault is listed.
+    /// Records an error for the current value, building the message only if it will be stored.
     pub(super) fn fault_with(&mut self, message: impl FnOnce() -> String) {
         if self.faults.len() < MAX_FAULTS {
             self.faults.push(Fault {
@@ -92,7 +90,7 @@ impl Reader {
         }
     }
 
-    /// Reads an attribute; the dots of its name are steps of the path.
+    /// Runs `read` with an attribute's dotted name appended to the current path.
     pub(super) fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.path.len();
         self.path.extend(name.split('.').map(str::to_owned));
@@ -101,7 +99,7 @@ impl Reader {
         value
     }
 
-    /// Reads an entry of a user's own table, whose key may hold anything.
+    /// Runs `read` with a user-supplied key appended to the current path as a single part.
     pub(super) fn within_key<T>(&mut self, key: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(cut_text(key));
         let value = read(self);
@@ -109,12 +107,12 @@ impl Reader {
         value
     }
 
-    /// How many faults there are so far: a reader of parts compares before and after.
+    /// Returns the number of errors so far. Compare it before and after parsing a compound value.
     pub(super) fn count(&self) -> usize {
         self.faults.len() + self.unlisted
     }
 
-    /// Ends the reading.
+    /// Returns `value` if no error was recorded, and otherwise all errors.
     pub(super) fn finish<T>(mut self, value: T) -> Result<T, Vec<Fault>> {
         if self.unlisted > 0 {
             let message = format!("has {} more faults; correct these first", self.unlisted);
@@ -131,15 +129,16 @@ impl Reader {
     }
 }
 
-/// Longest text for which a nearest name is looked for, in bytes: the search is quadratic.
+/// The maximum input length for suggestions, in bytes. Edit distance takes quadratic time.
 const MAX_COMPARED: usize = 64;
 
-/// The candidate that was probably meant, if one is near: at most a third of its letters differ.
+/// Returns the candidate closest to `text` for a "did you mean" hint, if at most a third of its
+/// letters differ.
 pub fn nearest<'a>(text: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     if text.len() > MAX_COMPARED {
         return None;
     }
-    // Case and `_` for `-` are the usual slips, so they do not count.
+    // Ignore case and `_` for `-`, which are the most common typing mistakes.
     let normalise = |text: &str| text.to_lowercase().replace('_', "-");
     let text = normalise(text);
     let distances = candidates

@@ -1,8 +1,8 @@
-//! Kinds of attributes: how a value is read, how it is written, and what is accepted.
+//! Attribute kinds. A kind defines how a value is parsed and written, and which values it accepts.
 //!
-//! A kind refuses what it cannot read, with the fact and the cure; it knows nothing of other
-//! attributes. What a kind writes, it reads back as the same value. Neighbours: `collection` for
-//! lists and tables; `queue` and `process`, whose lists give every attribute a kind.
+//! A kind reports an invalid value with the problem and the fix, and knows nothing about other
+//! attributes. Writing a value and parsing the result gives the same value. `collection` has the
+//! kinds for lists and tables.
 
 use super::fault::{Reader, nearest};
 use super::limits::MAX_FILE_NAME;
@@ -16,21 +16,21 @@ use crate::quantity::{
 
 /// How values of one kind are read and written.
 pub(super) trait ValueKind<T> {
-    /// What is accepted, as it follows after "use".
+    /// Describes the accepted values, phrased to follow the word "use".
     fn accepts(&self) -> String;
 
-    /// Reads a value; notes at least one fault when it answers `None`.
+    /// Parses a value. If it returns `None`, it has reported at least one error to `reader`.
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<T>;
 
     /// Writes a value so that [`read`](ValueKind::read) gives it back.
     fn write(&self, value: &T) -> Raw;
 
-    /// The value meant by a text of the command line, where nothing else says its type.
+    /// Converts a command-line string to the type of value that this kind expects.
     fn read_flag(&self, text: &str) -> Raw {
         Raw::text(text)
     }
 
-    /// Notes that the value is none of this kind.
+    /// Reports that `raw` is not a valid value of this kind, and returns `None`.
     fn refuse(&self, raw: &Raw, reader: &mut Reader) -> Option<T> {
         reader.fault(format!("is {}; use {}", raw.shown(), self.accepts()));
         None
@@ -73,9 +73,9 @@ impl<T: TryFrom<u64> + Into<u64> + Copy> ValueKind<T> for Integer {
 
 /// Whether a number is written as bytes or as a plain count.
 pub(super) enum Unit {
-    /// `64 MiB`.
+    /// A size in bytes, such as `64 MiB`.
     Bytes,
-    /// `10 G`.
+    /// A count, such as `10 G`.
     Count,
 }
 
@@ -95,7 +95,7 @@ impl Size {
     }
 }
 
-/// Notes why a quantity cannot be read.
+/// Reports why a size or duration could not be parsed.
 fn refuse_quantity(raw: &Raw, error: &QuantityError, reader: &mut Reader) {
     reader.fault(format!("is {}, which {}", raw.shown(), error.fact()));
 }
@@ -134,13 +134,13 @@ impl ValueKind<u64> for Size {
     }
 }
 
-/// A time in milliseconds, from `min` to `max`.
+/// A duration in milliseconds, from `min` to `max`.
 pub(super) struct Millis {
     pub(super) min: u64,
     pub(super) max: u64,
 }
 
-/// Reads a time by `parse` and holds it to the range.
+/// Parses a duration with `parse` and checks that it is in range.
 fn read_time<T>(
     kind: &impl ValueKind<T>,
     raw: &Raw,
@@ -150,7 +150,7 @@ fn read_time<T>(
 ) -> Option<T> {
     let parsed = match raw {
         Raw::Text(text) => parse(text),
-        // A bare number has no unit; the parser says so.
+        // Let the parser report that a bare number needs a unit.
         Raw::Integer(number) if *number >= 0 => parse(&number.to_string()),
         _ => return kind.refuse(raw, reader),
     };
@@ -185,7 +185,7 @@ impl ValueKind<u64> for Millis {
     }
 }
 
-/// A time in milliseconds, from `min` to `max`, or `never`.
+/// A duration in milliseconds, from `min` to `max`, or `never`.
 pub(super) struct MillisOrNever {
     pub(super) min: u64,
     pub(super) max: u64,
@@ -236,7 +236,7 @@ impl ValueKind<Option<u8>> for PercentOrNever {
     }
 }
 
-/// Texts in quotes, joined for a sentence: `"on" or "off"`.
+/// Quotes the words and joins them as alternatives, such as `"on" or "off"`.
 fn alternatives<'a>(words: impl Iterator<Item = &'a str>) -> String {
     let quoted: Vec<String> = words.map(|word| format!("\"{word}\"")).collect();
     match quoted.split_last() {
@@ -246,7 +246,7 @@ fn alternatives<'a>(words: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-/// Notes that a text is none of the words, with the nearest one.
+/// Reports that a value is not one of the allowed keywords, and suggests the closest.
 fn refuse_word(raw: &Raw, accepts: &str, words: &[&'static str], reader: &mut Reader) {
     let meant = match raw {
         Raw::Text(text) => nearest(text, words.iter().copied()),
@@ -258,7 +258,7 @@ fn refuse_word(raw: &Raw, accepts: &str, words: &[&'static str], reader: &mut Re
     reader.fault(format!("is {}; use {accepts}{meant}", raw.shown()));
 }
 
-/// One of the words of a type.
+/// An attribute kind for an enum that is written as a keyword.
 pub(super) struct Word;
 
 impl<T: Words> ValueKind<T> for Word {
@@ -286,7 +286,7 @@ impl<T: Words> ValueKind<T> for Word {
     }
 }
 
-/// Two words for yes and no.
+/// An attribute kind for a boolean that is written as one of two keywords.
 pub(super) struct Switch {
     pub(super) yes: &'static str,
     pub(super) no: &'static str,
@@ -320,7 +320,7 @@ pub(super) struct Text {
 
 impl ValueKind<String> for Text {
     fn accepts(&self) -> String {
-        format!("a text of at most {} bytes", self.max)
+        format!("a string of at most {} bytes", self.max)
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<String> {
@@ -374,11 +374,11 @@ impl ValueKind<String> for FileName {
 /// A name, or empty for none.
 pub(super) struct OptionalName;
 
-/// The kinds of names that definitions hold.
+/// A type of name that can be the value of an attribute.
 pub(super) trait Name: Sized {
-    /// Checks the text.
+    /// Validates and converts the text to a name.
     fn check(text: &str) -> Result<Self, NameError>;
-    /// The name as text.
+    /// Returns the name as a string.
     fn text(&self) -> &str;
 }
 

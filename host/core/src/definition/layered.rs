@@ -1,8 +1,8 @@
-//! A definition in layers: default, manifest, operator.
+//! Layered definitions: defaults, overridden by a manifest, overridden by an operator.
 //!
-//! A manifest sets the base and may set it again at every reload; an operator's changes lie over it
-//! and stay until they are reset. Neither layer ever holds a value that it was not given. Layers
-//! are shared: those of many definitions may be one value in memory (see `pool`).
+//! A manifest sets the base layer, and may replace it at each reload. An operator's changes
+//! override it until they are reset. A layer holds only values that were set explicitly. Equal
+//! layers can share one allocation (see `pool`).
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::names::QueueName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Origin {
-    /// Nobody set it.
+    /// The built-in default.
     Default,
     /// The plugin's manifest.
     Manifest,
@@ -27,7 +27,7 @@ pub enum Origin {
     Operator,
 }
 
-/// The layers of one definition. This is the durable form.
+/// The layers of one definition, in the form in which they are stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
@@ -38,15 +38,15 @@ pub enum Origin {
     )
 )]
 pub struct Layered<P> {
-    /// What the manifest says.
+    /// The values set by the plugin's manifest.
     #[serde(with = "shared")]
     pub base: Arc<P>,
-    /// What the operator says; wins over the base.
+    /// The values set by an operator, which override the manifest's.
     #[serde(with = "shared")]
     pub overlay: Arc<P>,
 }
 
-/// A shared layer is written and read as its value.
+/// Serializes an `Arc` layer as its inner value.
 mod shared {
     use std::sync::Arc;
 
@@ -73,7 +73,7 @@ pub type QueueDefinition = Layered<QueuePatch>;
 pub type ProcessDefinition = Layered<ProcessPatch>;
 
 impl<P: Patch> Layered<P> {
-    /// A definition that comes from a manifest.
+    /// Creates a definition from a manifest's values.
     #[must_use]
     pub fn from_manifest(base: P) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl<P: Patch> Layered<P> {
         }
     }
 
-    /// A definition that an operator makes: resets in it say nothing.
+    /// Creates a definition from an operator's values. Resets have no effect.
     #[must_use]
     pub fn from_operator(changes: &P) -> Self {
         let mut definition = Self {
@@ -93,7 +93,7 @@ impl<P: Patch> Layered<P> {
         definition
     }
 
-    /// The values that hold.
+    /// Returns the effective attribute values.
     #[must_use]
     pub fn resolve(&self) -> P::Attributes {
         let mut attributes = P::Attributes::default();
@@ -102,7 +102,7 @@ impl<P: Patch> Layered<P> {
         attributes
     }
 
-    /// Where the value of the attribute comes from; `Default` also for an unknown name.
+    /// Returns the layer that sets the named attribute, or `Default` if the name is unknown.
     #[must_use]
     pub fn origin(&self, name: &str) -> Origin {
         if self.overlay.sets(name) {
@@ -114,12 +114,12 @@ impl<P: Patch> Layered<P> {
         }
     }
 
-    /// Lays an operator's changes over the definition; a reset shows the base again.
+    /// Applies an operator's changes. A reset restores the manifest's value or the default.
     pub fn alter(&mut self, changes: &P) {
         Arc::make_mut(&mut self.overlay).merge(changes);
     }
 
-    /// Rules between attributes, on the values that hold. Empty when all is well.
+    /// Validates the constraints between the effective values, and returns the violations.
     #[must_use]
     pub fn check(&self) -> Vec<Fault> {
         P::check(&self.resolve())
@@ -127,7 +127,8 @@ impl<P: Patch> Layered<P> {
 }
 
 impl QueueDefinition {
-    /// The rules of [`check`](Layered::check), and those that need the queue's own name.
+    /// Validates the definition as [`check`](Layered::check) does, plus the constraints that depend
+    /// on the queue's name.
     #[must_use]
     pub fn check_for(&self, queue: &QueueName) -> Vec<Fault> {
         let attributes: QueueAttributes = self.resolve();
@@ -135,7 +136,7 @@ impl QueueDefinition {
         if self.base.sets("home") {
             faults.push(Fault::new(
                 "home",
-                "is for operators to set; remove it from the manifest",
+                "can only be set by an operator; remove it from the manifest",
             ));
         } else if attributes.home.is_some()
             && (queue.is_reserved() || attributes.usage != Usage::Normal)
@@ -179,7 +180,7 @@ impl QueueDefinition {
 }
 
 impl ProcessDefinition {
-    /// Values that are accepted and probably not meant.
+    /// Returns warnings about values that are valid but probably unintended.
     #[must_use]
     pub fn warnings(&self) -> Vec<Fault> {
         let attributes: ProcessAttributes = self.resolve();

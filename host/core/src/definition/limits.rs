@@ -1,23 +1,24 @@
-//! The bounds of every attribute, each with its unit. Nothing here is a default.
+//! The allowed ranges of attribute values. Defaults are defined with the attributes.
 
-/// Most faults listed for one input; the rest are counted.
+/// The maximum number of errors listed for one input. Further errors are only counted.
 pub const MAX_FAULTS: usize = 100;
 
 /// Highest message and trigger priority.
 pub const MAX_PRIORITY: u64 = 9;
-/// Highest trigger-depth and max-depth, messages.
+/// The maximum `trigger-depth` and `max-depth`, in messages.
 pub const MAX_DEPTH: u64 = 999_999_999;
-/// Largest max-message-length, bytes: a message must fit beside its copy in a handler's memory.
+/// The maximum `max-message-length`, in bytes. A message and a copy of it must fit in a handler's
+/// memory.
 pub const MAX_MESSAGE_LENGTH: u64 = 1 << 30;
-/// Most tasks of one queue at a time.
+/// The maximum number of concurrent tasks per queue.
 pub const MAX_TASKS: u64 = 1_000;
-/// Highest target.rate, messages in its period.
+/// The maximum `target.rate`, in messages per period.
 pub const MAX_RATE: u64 = 1_000_000;
-/// Highest target.failures, messages.
+/// The maximum `target.failures`, in messages.
 pub const MAX_CIRCUIT_FAILURES: u64 = 100;
-/// Highest backout-threshold, attempts.
+/// The maximum `backout-threshold`, in attempts.
 pub const MAX_BACKOUT_THRESHOLD: u64 = 1_000_000;
-/// Highest hop-limit, hops; the count is one byte in a message.
+/// The maximum `hop-limit`. A message stores its hop count in one byte.
 pub const MAX_HOP_LIMIT: u64 = 255;
 /// Highest jitter of the retry delay, percent.
 pub const MAX_JITTER: u64 = 100;
@@ -28,13 +29,13 @@ pub const MAX_WINDOW: u64 = 7 * 86_400_000;
 /// Longest max-wait, expiry and age, milliseconds (ten years).
 pub const MAX_AGE: u64 = 3_650 * 86_400_000;
 
-/// Most fuel for one message, units of fuel: days of work, so a finite number in all sums.
+/// The maximum fuel per message. It allows days of work, and keeps sums of fuel from overflowing.
 pub const MAX_FUEL: u64 = 1_000_000_000_000_000;
-/// Least memory of an instance, bytes: one page of WASM.
+/// The minimum memory limit of an instance, in bytes: one WebAssembly page.
 pub const MIN_MEMORY: u64 = 64 << 10;
-/// Most memory of an instance, bytes: all that 32-bit WASM can address.
+/// The maximum memory limit of an instance, in bytes: the address space of 32-bit WebAssembly.
 pub const MAX_MEMORY: u64 = 4 << 30;
-/// Most table elements of an instance.
+/// The maximum number of table elements per instance.
 pub const MAX_TABLE_ELEMENTS: u64 = 10_000_000;
 /// Longest deadline for one message, milliseconds (one hour).
 pub const MAX_DEADLINE: u64 = 3_600_000;
@@ -42,23 +43,25 @@ pub const MAX_DEADLINE: u64 = 3_600_000;
 pub const MAX_TASK_DEADLINE: u64 = 86_400_000;
 /// Longest log tail kept for one task, bytes.
 pub const MAX_LOG_LIMIT: u64 = 16 << 20;
-/// Most puts and gets of one unit of work, and most resource handles, each.
+/// The upper bound of the limits on puts, gets and resource handles in one unit of work.
 pub const MAX_UNIT: u64 = 1_000_000;
-/// Most messages for one instance.
+/// The maximum number of messages that one instance may handle.
 pub const MAX_REUSE: u64 = 1_000_000;
-/// Most messages for one durable write.
+/// The maximum number of messages that may share one commit.
 pub const MAX_BATCH: u64 = 1_000;
 
-/// Below this fuel a warning is given, units of fuel: interpreters need millions for a message.
+/// A fuel limit below this value causes a warning, because interpreted languages need millions per
+/// message.
 pub const LOW_FUEL: u64 = 50_000_000;
-/// Below this memory a warning is given, bytes: garbage-collected guests fail to start.
+/// A memory limit below this many bytes causes a warning, because garbage-collected guests may fail
+/// to start.
 pub const LOW_MEMORY: u64 = 32 << 20;
 
-/// Longest description and data text, bytes.
+/// The maximum length of descriptions and free-text attributes, in bytes.
 pub const MAX_TEXT: usize = 4_096;
-/// Longest file name of a component, bytes: what file systems take.
+/// The maximum length of a component's file name, in bytes, as on common file systems.
 pub const MAX_FILE_NAME: usize = 255;
-/// Most entries of a list or a table.
+/// The maximum number of entries in a list or table.
 pub const MAX_ENTRIES: usize = 1_000;
 /// Longest key of a table, bytes.
 pub const MAX_KEY: usize = 256;

@@ -1,14 +1,12 @@
-//! Definitions of queues and processes: their attributes, defaults, ranges and layers.
+//! Definitions of queues, processes and channels: their attributes, defaults, ranges and layers.
 //!
-//! Everything a manifest, an HTTP request or a flag can say about a queue or a process is read here
-//! and nowhere else, and all faults of an input are named at once. This module does not know where
-//! definitions are kept, which names exist, nor what a component exports: the manager checks a
-//! definition against the world. It never invents a value that it was not given: a limit or grant
-//! that this version cannot honour is refused.
+//! All attribute values from manifests, HTTP requests and flags are parsed here, and all problems
+//! in an input are reported at once. Unsupported limits and grants are refused, never ignored. This
+//! module does not know where definitions are stored, which names exist or what a component
+//! exports; the manager checks those.
 //!
-//! An attribute is one line in the list of `queue` or `process` and a field with its default there:
-//! reader, writer, documentation and layers follow from the list. Neighbours: `names` and
-//! `quantity` read single values; `trigger` lives by the resolved attributes.
+//! To add an attribute, add a line to the list in `queue` or `process` and a field with its
+//! default. Parsing, serialization, documentation and layering are generated from the list.
 
 mod attributes;
 mod channel;

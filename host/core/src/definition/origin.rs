@@ -1,38 +1,37 @@
-//! Origins on the web, for grants: scheme, host and port, and nothing below them.
+//! Web origins for HTTP grants. An origin is a scheme, host and port, without a path.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::fmt;
 
 use super::raw::shown_text;
 
-/// Longest host name, bytes: what DNS takes.
+/// The maximum length of a DNS name, in bytes.
 const MAX_HOST: usize = 253;
 /// Longest label of a host name, bytes.
 const MAX_LABEL: usize = 63;
-/// The port of `http` where none is named.
+/// The default port for `http`.
 const HTTP_PORT: u16 = 80;
-/// The port of `https` where none is named.
+/// The default port for `https`.
 const HTTPS_PORT: u16 = 443;
 
-/// What can be named.
+/// The hint in error messages that describes a valid origin.
 const FORM: &str = "name a scheme, a host and, if it is not the usual one, a port, such as \
                     \"https://api.example.com\" or \"http://127.0.0.1:8080\"";
 
-/// The hosts of an origin.
+/// The host or hosts that an origin matches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Hosts {
-    /// This one, in lower case: a name or an address, an IPv6 address in brackets.
+    /// One lower-case host name or IP address. An IPv6 address is in brackets.
     One(String),
-    /// Every name that ends so, at any depth: `.example.com`. The domain itself is not one of them.
+    /// All subdomains with this suffix, such as `.example.com`, but not the domain itself.
     Under(String),
 }
 
-/// Where requests may go: `https://api.example.com`, `http://127.0.0.1:8080`,
-/// `https://*.example.com`.
+/// An origin that a handler may send requests to, such as `https://api.example.com`,
+/// `http://127.0.0.1:8080` or `https://*.example.com`.
 ///
-/// Compared by name: what a name stands for is for DNS to say at the time of the request. A
-/// wildcard stands for one label or more in front of a domain of two labels or more, and never for
-/// that domain itself.
+/// Hosts are compared by name, and resolved only when a request is made. A wildcard matches one or
+/// more labels before a domain of at least two labels, but never the domain itself.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WebOrigin {
     https: bool,
@@ -41,10 +40,10 @@ pub struct WebOrigin {
 }
 
 impl WebOrigin {
-    /// Reads an origin.
+    /// Parses an origin.
     ///
     /// # Errors
-    /// What is wrong and what to do, without the object.
+    /// Returns the problem and the fix, phrased to follow the attribute's name.
     pub fn new(text: &str) -> Result<Self, String> {
         let is = || format!("is {}", shown_text(&crate::printable::mask_url(text)));
         let Some((scheme, rest)) = text.split_once("://") else {
@@ -63,8 +62,8 @@ impl WebOrigin {
         };
         if rest.contains(['/', '?', '#']) {
             return Err(format!(
-                "{}, which goes past the origin; end it after the host or the port: a grant is for \
-                 all paths",
+                "{}, which has a path or query; end it after the host or port, because a grant \
+                 covers all paths",
                 is()
             ));
         }
@@ -84,15 +83,16 @@ impl WebOrigin {
         })
     }
 
-    /// Whether a request there is covered: the scheme, the host as a URI has it (an IPv6 address in
-    /// brackets), the port or none for the scheme's own.
+    /// Returns whether this origin matches a request's scheme, host and port. `host` is written as
+    /// in a URI, and a `port` of `None` means the scheme's default.
     #[must_use]
     pub fn covers(&self, https: bool, host: &str, port: Option<u16>) -> bool {
         let usual = if https { HTTPS_PORT } else { HTTP_PORT };
         let host = host.to_ascii_lowercase();
         let is_named = match &self.hosts {
             Hosts::One(one) => match (address(one), address(&host)) {
-                // An address has more than one form.
+                // Compare IP addresses by value, because one address can be written in several
+                // ways.
                 (Some(one), Some(other)) => one == other,
                 _ => *one == host,
             },
@@ -102,7 +102,7 @@ impl WebOrigin {
     }
 }
 
-/// A host and the port behind it; none when that is no port.
+/// Splits `host[:port]`. Returns `None` if the port is invalid.
 fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     let end = text.rfind(']').map_or(0, |bracket| bracket + 1);
     let Some(colon) = text[end..].rfind(':').map(|at| end + at) else {
@@ -114,7 +114,7 @@ fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     Some((host, Some(port)))
 }
 
-/// An address, in brackets if it is of IPv6.
+/// Parses an IPv4 address, or an IPv6 address in brackets.
 fn address(host: &str) -> Option<IpAddr> {
     match host
         .strip_prefix('[')
@@ -125,7 +125,7 @@ fn address(host: &str) -> Option<IpAddr> {
     }
 }
 
-/// Labels of letters, digits and hyphens between dots.
+/// Returns whether the text is a valid host name.
 fn is_name(text: &str) -> bool {
     let is_label = |label: &str| {
         let known = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -141,38 +141,42 @@ fn hosts(text: &str) -> Result<Hosts, String> {
     let host = text.to_ascii_lowercase();
     if let Some(domain) = host.strip_prefix("*.") {
         if !is_name(domain) || address(domain).is_some() {
-            return Err("whose host is none behind the *; write *.example.com".to_owned());
+            return Err(
+                "which has no valid domain after the *; write it like *.example.com".to_owned(),
+            );
         }
         if !domain.contains('.') {
             return Err(format!(
-                "which covers all of \"{domain}\"; name at least two labels behind the *"
+                "which covers all of \"{domain}\"; put at least two labels after the *"
             ));
         }
         return Ok(Hosts::Under(format!(".{domain}")));
     }
     if host.contains('*') {
         return Err(
-            "whose * does not stand alone in front; write *.example.com, or name each host"
+            "whose * is not the whole first label; write *.example.com, or name each host"
                 .to_owned(),
         );
     }
     if host.starts_with('[') {
         return match address(&host) {
             Some(_) => Ok(Hosts::One(host)),
-            None => Err("whose host is no IPv6 address; write such as [::1]".to_owned()),
+            None => Err("whose host is not an IPv6 address; write it like [::1]".to_owned()),
         };
     }
     if !host.is_ascii() {
         return Err("whose host is not ASCII; write its xn-- form".to_owned());
     }
     if !is_name(&host) {
-        return Err(format!("whose host is no name and no address; {FORM}"));
+        return Err(format!("whose host is not a valid name or address; {FORM}"));
     }
-    // What ends in a number is an address to every resolver, in forms that hide what they mean.
+    // Resolvers treat a name that ends in a number as an IP address, even in obscure notations.
     let last = host.rsplit('.').next().unwrap_or_default();
     let is_number = last.bytes().all(|byte| byte.is_ascii_digit()) || last.starts_with("0x");
     if is_number && address(&host).is_none() {
-        return Err("whose host is no IPv4 address; write four numbers from 0 to 255".to_owned());
+        return Err(
+            "whose host is not an IPv4 address; write four numbers from 0 to 255".to_owned(),
+        );
     }
     Ok(Hosts::One(host))
 }
@@ -262,28 +266,28 @@ mod tests {
         for (text, words) in [
             ("api.example.com", "has no scheme"),
             ("ftp://a.b", "whose scheme \"ftp\" is unknown"),
-            ("https://a.b/", "goes past the origin"),
-            ("https://a.b?x", "goes past the origin"),
+            ("https://a.b/", "has a path or query"),
+            ("https://a.b?x", "has a path or query"),
             ("https://u:p@a.b", "names a user"),
             ("https://a.b:0", "port is not 1 to 65535"),
             ("https://a.b:", "port is not 1 to 65535"),
             ("https://a.b:65536", "port is not 1 to 65535"),
             ("https://a.b:+1", "port is not 1 to 65535"),
-            ("https://", "no name and no address"),
-            ("https://a..b", "no name and no address"),
-            ("https://a b", "no name and no address"),
-            ("https://-a.b", "no name and no address"),
-            ("https://*", "does not stand alone"),
-            ("https://a.*.com", "does not stand alone"),
+            ("https://", "not a valid name or address"),
+            ("https://a..b", "not a valid name or address"),
+            ("https://a b", "not a valid name or address"),
+            ("https://-a.b", "not a valid name or address"),
+            ("https://*", "is not the whole first label"),
+            ("https://a.*.com", "is not the whole first label"),
             ("https://*.com", "covers all of \"com\""),
-            ("https://*.", "none behind the *"),
-            ("https://*.1.2.3.4", "none behind the *"),
+            ("https://*.", "no valid domain after the *"),
+            ("https://*.1.2.3.4", "no valid domain after the *"),
             ("https://größe.de", "xn--"),
-            ("http://127.1", "no IPv4 address"),
-            ("http://2130706433", "no IPv4 address"),
-            ("http://0x7f.0.0.0x1", "no IPv4 address"),
-            ("http://[::1", "no IPv6 address"),
-            ("http://[127.0.0.1]", "no IPv6 address"),
+            ("http://127.1", "not an IPv4 address"),
+            ("http://2130706433", "not an IPv4 address"),
+            ("http://0x7f.0.0.0x1", "not an IPv4 address"),
+            ("http://[::1", "not an IPv6 address"),
+            ("http://[127.0.0.1]", "not an IPv6 address"),
         ] {
             let fact = WebOrigin::new(text).expect_err(text);
             assert!(fact.starts_with("is \"") && fact.contains(words), "{fact}");

@@ -12,7 +12,7 @@ const SCHEDULE: &str = "schedule";
 /// The attributes whose parts have names, and so can be set as `ATTRIBUTE.PART`.
 const TABLES: [&str; 3] = [SCHEDULE, "config", "grants.environment"];
 
-/// The table inside a schedule.
+/// The name of the nested table of message properties in a schedule.
 const PROPERTIES: &str = "properties";
 
 /// How many dropped parts a warning names.

@@ -5,19 +5,19 @@ use std::fmt;
 use super::raw::shown_text;
 use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_character};
 
-/// A queue name in which each `*` stands for any run of characters, also an empty one.
+/// A queue name in which each `*` matches any sequence of characters, including none.
 ///
-/// A pattern reaches the manager's own queues (`oncue.*`) only when it names them so itself: `*`
-/// alone never grants the dead-letter queue. A lone `*` covers other managers' queues too; any
-/// other does not cross an `@`.
+/// A pattern matches the manager's own queues only if it starts with `oncue.`, so `*` never grants
+/// the dead-letter queue. A lone `*` also matches queues of other managers, but in any other
+/// pattern `*` does not match `@`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);
 
 impl Pattern {
-    /// Checks a pattern: 1 to 128 of the characters of names and `*`.
+    /// Parses a pattern of 1 to 128 name characters and `*`.
     ///
     /// # Errors
-    /// What is wrong and what to do, without the object.
+    /// Returns the problem and the fix, phrased to follow the attribute's name.
     pub fn new(text: &str) -> Result<Self, String> {
         let known = |character| is_name_character(character) || character == '*';
         let fits =
@@ -31,29 +31,30 @@ impl Pattern {
         Ok(Self(text.to_owned()))
     }
 
-    /// The pattern as it was written.
+    /// Returns the pattern as it was written.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether the pattern covers the queue.
+    /// Returns whether the pattern matches the queue's name.
     #[must_use]
     pub fn matches(&self, queue: &QueueName) -> bool {
         if queue.is_reserved() && !self.0.starts_with(RESERVED_PREFIX) {
             return false;
         }
         let (pattern, name) = (self.0.as_bytes(), queue.as_str().as_bytes());
-        // Each has one `@` at most, so if the pattern has it, no `*` can have stood for it.
+        // A name has at most one `@`, so if the pattern contains it, no `*` can have matched it.
         pattern == name
             || pattern == b"*"
             || (matches_wildcards(pattern, name) && (!queue.is_remote() || pattern.contains(&b'@')))
     }
 }
 
-/// Matches with one point of return (the last `*`), so the work is at most pattern x text.
+/// Matches a wildcard pattern, backtracking only to the last `*`. It takes O(pattern × text) time.
 fn matches_wildcards(mut pattern: &[u8], mut text: &[u8]) -> bool {
-    // What is left of both when the last `*` is tried with one more character.
+    // The remaining pattern and text from which to retry when the last `*` takes one more
+    // character.
     let mut last_star: Option<(&[u8], &[u8])> = None;
     loop {
         match (pattern.split_first(), text.split_first()) {

@@ -1,21 +1,18 @@
-//! Equal values kept once. Most queues of a host are defined alike, so what they are defined by is
-//! one value in memory, however many there are.
-//!
-//! Refuses to do: decide anything. Neighbour: [`crate::queue_table`], which has every entry's
-//! definition and attributes shared.
+//! Interning of equal values. Most queues on a host have identical definitions, so
+//! [`crate::queue_table`] shares one copy in memory.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// Values before the first look for those that nobody uses any more.
+/// The pool size at which unused values are first purged.
 const FIRST_LOOK: usize = 64;
 
-/// Values in use, each once. It holds at most twice as many as are in use, and a few.
+/// A set of interned values. Purging keeps it at about twice the number of values in use, or less.
 #[derive(Clone, Debug)]
 pub struct Pool<T> {
     values: HashSet<Arc<T>>,
-    /// When it holds so many, those that nobody else has are dropped.
+    /// The size at which unused values are next purged.
     look_at: usize,
 }
 
@@ -29,7 +26,7 @@ impl<T> Default for Pool<T> {
 }
 
 impl<T: Eq + Hash> Pool<T> {
-    /// The value that equals this one, if there is one; else this one, from now on.
+    /// Replaces `value` with the equal interned value, or interns it if there is none.
     pub fn share(&mut self, value: &mut Arc<T>) {
         if let Some(known) = self.values.get(value) {
             *value = Arc::clone(known);
@@ -42,13 +39,13 @@ impl<T: Eq + Hash> Pool<T> {
         self.values.insert(Arc::clone(value));
     }
 
-    /// Values held, those that nobody uses any more included.
+    /// Returns the number of interned values, including unused ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.values.len()
     }
 
-    /// True when it holds none.
+    /// Returns whether the pool is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()

@@ -21,44 +21,44 @@ use crate::placement::WORKER;
 use crate::quantity::{format_bytes, format_count, format_millis};
 use crate::rollout::Policy;
 
-/// What a handler may reach beside its own queue. Nothing, unless it is named here.
+/// The resources that a handler may access besides its own queue. Everything else is denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
-    /// Queues it may put to.
+    /// Queues that the handler may put to.
     pub put: Vec<Pattern>,
-    /// Queues it may get from.
+    /// Queues that the handler may get from.
     pub get: Vec<Pattern>,
-    /// Queues it may browse.
+    /// Queues that the handler may browse.
     pub browse: Vec<Pattern>,
-    /// Origins it may call over HTTP.
+    /// Origins that the handler may send HTTP requests to.
     pub http: Vec<WebOrigin>,
-    /// Environment variables it sees.
+    /// Environment variables passed to the handler.
     pub environment: BTreeMap<String, String>,
-    /// Names of the secrets it may read.
+    /// Names of the secrets that the handler may read.
     pub secrets: Vec<String>,
 }
 
 impl Grants {
-    /// Whether the handler may put to the queue.
+    /// Returns whether the handler may put to the queue.
     #[must_use]
     pub fn may_put(&self, queue: &QueueName) -> bool {
         self.put.iter().any(|pattern| pattern.matches(queue))
     }
 
-    /// Whether the handler may get from the queue. Its own queue needs no grant.
+    /// Returns whether a grant lets the handler get from the queue. Its own queue needs no grant.
     #[must_use]
     pub fn may_get(&self, queue: &QueueName) -> bool {
         self.get.iter().any(|pattern| pattern.matches(queue))
     }
 
-    /// Whether the handler may browse the queue. Its own queue needs no grant.
+    /// Returns whether a grant lets the handler browse the queue. Its own queue needs no grant.
     #[must_use]
     pub fn may_browse(&self, queue: &QueueName) -> bool {
         self.browse.iter().any(|pattern| pattern.matches(queue))
     }
 
-    /// Whether the handler may send a request there: the scheme, the host as a URI has it, and the
-    /// port, none for the scheme's own.
+    /// Returns whether the handler may send a request to this scheme, host and port. A `port` of
+    /// `None` means the scheme's default.
     #[must_use]
     pub fn may_request(&self, https: bool, host: &str, port: Option<u16>) -> bool {
         let mut origins = self.http.iter();
@@ -69,52 +69,52 @@ impl Grants {
 /// The resolved attributes of a process. [`PROCESS_ATTRIBUTES`] has their meanings and ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessAttributes {
-    /// The component's file name; empty is the process's own name with `.wasm`.
+    /// The component's file name. If empty, the process name plus `.wasm` is used.
     pub component: String,
-    /// What the process does, in words for people.
+    /// A free-text description of the process.
     pub description: String,
     /// How the component is called.
     pub style: Style,
-    /// Fuel for one message (message style) or unit (trigger style).
+    /// The fuel limit per message (message style) or per unit of work (trigger style).
     pub fuel: u64,
     /// Linear memory of one instance, bytes.
     pub memory: u64,
     /// Table elements of one instance.
     pub table_elements: u64,
-    /// Time for one message or unit, milliseconds.
+    /// The time limit per message or unit of work, in milliseconds.
     pub deadline: u64,
-    /// Time for one task, milliseconds.
+    /// The time limit per task, in milliseconds.
     pub task_deadline: u64,
     /// The tail of the guest's log kept for one task, bytes.
     pub log_limit: u64,
     /// Where recordings of failures are kept.
     pub recordings: Recordings,
-    /// Most puts of one unit of work.
+    /// The maximum number of puts in one unit of work.
     pub max_puts: u32,
-    /// Most resource handles at a time.
+    /// The maximum number of open resource handles.
     pub max_handles: u32,
-    /// Most messages got in one unit (trigger style).
+    /// The maximum number of messages taken in one unit of work (trigger style).
     pub max_unit: u32,
-    /// Messages for one instance.
+    /// The number of messages that one instance handles before it is replaced.
     pub reuse: u32,
-    /// Messages for one durable write.
+    /// The number of messages that share one commit.
     pub batch: u32,
-    /// Most messages that a task on a worker is sent at once.
+    /// The maximum number of messages sent at once to a task on a worker.
     pub prefetch: u32,
-    /// Where stdout (command style) or the response (wasi-http style) is put; none: where the
-    /// message wants its reply, else to the log.
+    /// The queue that receives stdout (command style) or the response (wasi-http style). If `None`,
+    /// the output goes to the message's reply queue, or else to the log.
     pub output: Option<QueueName>,
-    /// Free text for the trigger message.
+    /// Free text passed to the handler in the trigger message.
     pub environment_data: String,
-    /// Free text for the trigger message.
+    /// More free text passed to the handler in the trigger message.
     pub user_data: String,
-    /// Labels that a machine must have to run its tasks.
+    /// Labels that a machine must have to run this process's tasks.
     pub runs_on: Vec<Label>,
-    /// How a new version takes over.
+    /// The policy for rolling out a new version of the plugin.
     pub rollout: Policy,
-    /// What the handler may reach.
+    /// The resources that the handler may access.
     pub grants: Grants,
-    /// What it reads through `wasi:config`.
+    /// The values that the handler reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
 }
 
@@ -149,7 +149,7 @@ impl Default for ProcessAttributes {
 }
 
 impl ProcessAttributes {
-    /// Rules between attributes. Empty when all is well.
+    /// Validates the constraints between attributes, and returns the violations.
     #[must_use]
     pub fn check(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
@@ -159,7 +159,7 @@ impl ProcessAttributes {
                 format_millis(self.task_deadline),
             );
             let message = format!(
-                "is {deadline}, past task-deadline {task}; lower it or raise task-deadline"
+                "is {deadline}, more than task-deadline {task}; lower it or raise task-deadline"
             );
             faults.push(Fault::new("deadline", message));
         }
@@ -171,7 +171,7 @@ impl ProcessAttributes {
         faults
     }
 
-    /// Values that are accepted and probably not meant.
+    /// Returns warnings about values that are valid but probably unintended.
     #[must_use]
     pub fn warnings(&self) -> Vec<Fault> {
         let mut warnings = Vec::new();
@@ -196,7 +196,7 @@ impl ProcessAttributes {
         warnings
     }
 
-    /// The component's file name: as given, or else the process's own name with `.wasm`.
+    /// Returns the component's file name, by default the process name plus `.wasm`.
     #[must_use]
     pub fn component_for(&self, process: &crate::names::ProcessName) -> String {
         if self.component.is_empty() {
@@ -214,57 +214,58 @@ const UNIT_COUNT: Integer = Integer {
 };
 
 attributes! {
-    /// Some attributes of a process: one layer of its definition, or changes to one.
+    /// A partial set of process attributes: one layer of a definition, or changes to one.
     ProcessAttributes, ProcessPatch, PROCESS_ATTRIBUTES, "a process";
 
     component = component: String, "component", FileName, "",
-        "The component's file in the plugins directory. If empty, the manifest's own name with \
-         .wasm.";
+        "The component's file in the plugins directory. If empty, the manifest's name with the \
+         extension .wasm.";
     description = description: String, "description", TEXT, "",
-        "What the process does, for people to read.";
+        "A free-text description of the process.";
     style = style: Style, "style", Word, "auto",
-        "How the component is called. auto finds it by the component's exports.";
+        "How the component is called. auto detects the style from the component's exports.";
     fuel = fuel: u64, "fuel", Size { unit: Unit::Count, min: 1, max: MAX_FUEL }, "10 G",
-        "How much work one message may cost: about one unit for each WASM instruction.";
+        "The CPU limit per message. One unit of fuel is about one WebAssembly instruction.";
     memory = memory: u64, "memory", Size { unit: Unit::Bytes, min: MIN_MEMORY, max: MAX_MEMORY },
-        "64 MiB", "How much linear memory one instance may have, all its memories together.";
+        "64 MiB", "The limit on the total linear memory of one instance.";
     table_elements = table_elements: u64, "table-elements",
         Integer { min: 1, max: MAX_TABLE_ELEMENTS }, "20000",
-        "How many table elements one instance may have, all its tables together.";
+        "The limit on the total table elements of one instance.";
     deadline = deadline: u64, "deadline", Millis { min: 1, max: MAX_DEADLINE }, "30s",
         "How long one message may take, waits included.";
     task_deadline = task_deadline: u64, "task-deadline", Millis { min: 1, max: MAX_TASK_DEADLINE },
         "5m", "How long one task may take, over all its messages.";
     log_limit = log_limit: u64, "log-limit",
         Size { unit: Unit::Bytes, min: 0, max: MAX_LOG_LIMIT }, "64 KiB",
-        "How much of a task's log and stderr is kept: the tail.";
+        "How much of the end of a task's log and stderr is kept.";
     recordings = recordings: Recordings, "recordings", Word, "stored",
-        "Where the inputs of a failed call are kept for oncue replay. Stored ones outlast a \
-         restart, and the message itself.";
+        "Where the inputs of a failed call are kept for oncue replay. Stored recordings survive a \
+         restart and the removal of the message.";
     max_puts = max_puts: u32, "max-puts", Integer { min: 0, max: MAX_UNIT }, "10000",
         "How many messages one unit of work may put.";
     max_handles = max_handles: u32, "max-handles", UNIT_COUNT, "10000",
         "How many resource handles a handler may hold at a time.";
     max_unit = max_unit: u32, "max-unit", UNIT_COUNT, "10000",
-        "Trigger style: how many messages one unit of work may get.";
+        "In the trigger style, how many messages one unit of work may get.";
     reuse = reuse: u32, "reuse", Integer { min: 1, max: MAX_REUSE }, "1",
-        "How many messages one instance handles. More is faster, and state may leak from one \
+        "How many messages one instance handles. A higher value is faster, but state may leak \
+         from one \
          message to the next.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "1",
-        "Message style: how many messages share one durable write.";
+        "In the message style, how many messages share one commit.";
     prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
-        "On a worker: how many messages a task is sent at once, at most. A slow handler gets \
+        "The maximum number of messages sent at once to a task on a worker. A slow handler gets \
          fewer, and one with grants.http gets one.";
     output = output: Option<QueueName>, "output", OptionalName, "",
-        "Command and wasi-http style: the queue that stdout or the response becomes a message in. \
-         If empty, the queue that the message wants its reply in, else the log.";
+        "In the command and wasi-http styles, the queue that receives stdout or the response as a \
+         message. If empty, the output goes to the message's reply queue, or else to the log.";
     environment_data = environment_data: String, "environment-data", TEXT, "",
-        "Free text that the handler finds in the trigger message.";
+        "Free text that is passed to the handler in the trigger message.";
     user_data = user_data: String, "user-data", TEXT, "",
-        "More free text that the handler finds in the trigger message.";
+        "More free text that is passed to the handler in the trigger message.";
     runs_on = runs_on: Vec<Label>, "runs-on", Labels, "[]",
-        "Labels that a machine must all have to run the tasks. Built in are host, worker and each \
-         machine's name. If empty, any machine.";
+        "Tasks run only on machines that have all of these labels. The built-in labels are host, \
+         worker and each machine's name. If empty, tasks run on any machine.";
     rollout_share = rollout.share: u8, "rollout.share", Integer { min: 0, max: 100 }, "0",
         "The percentage of messages that a new version of the plugin gets until it is promoted. \
          With 0 a new version takes over at once, and a rollout that has begun is paused.";
@@ -272,26 +273,25 @@ attributes! {
         "How many messages a new version must handle before it is promoted.";
     rollout_time = rollout.time: Option<u64>, "rollout.time",
         MillisOrNever { min: 0, max: MAX_WINDOW }, "5m",
-        "How long a new version must run before it is promoted. With never, only a person \
-         promotes it.";
+        "How long a new version must run before it is promoted. With never, only an operator can \
+         promote it.";
     rollout_failures = rollout.failures: u32, "rollout.failures", UNIT_COUNT, "3",
-        "After how many failures on messages that the current version then handled a new version \
-         is taken back.";
+        "A new version is rolled back after it fails on this many messages that the current \
+         version then handles successfully.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
-        "Queues the handler may put to. * stands for any characters.";
+        "Queues the handler may put to. * matches any characters.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",
-        "Queues the handler may get from, beside its own.";
+        "Queues the handler may get from, besides its own.";
     grants_browse = grants.browse: Vec<Pattern>, "grants.browse", Patterns, "[]",
-        "Queues the handler may browse, beside its own.";
+        "Queues the handler may browse, besides its own.";
     grants_http = grants.http: Vec<WebOrigin>, "grants.http", Origins, "[]",
-        "Origins the handler may call over HTTP: scheme, host, port. *. stands for any host below \
-         a domain.";
+        "Origins (scheme, host and port) that the handler may call over HTTP. A leading *. \
+         matches any subdomain.";
     grants_environment = grants.environment: BTreeMap<String, String>, "grants.environment",
         TextTable { environment: true }, "{}",
         "Environment variables the handler sees. It sees no others.";
     grants_secrets = grants.secrets: Vec<String>, "grants.secrets", SecretNames, "[]",
-        "Secrets the handler may read, by name, through wasi:config and as variables of its \
-         environment.";
+        "Secrets the handler may read, by name, through wasi:config and as environment variables.";
     config = config: BTreeMap<String, String>, "config", TextTable { environment: false }, "{}",
-        "What the handler reads through wasi:config.";
+        "Values that the handler reads through wasi:config.";
 }

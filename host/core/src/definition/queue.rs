@@ -18,7 +18,7 @@ use crate::names::{ManagerName, ProcessName, QueueName, TargetName};
 use crate::quantity::{format_bytes, format_millis};
 use crate::schedule::Schedule;
 
-/// Delays between starts that make no progress; each doubles the one before.
+/// Exponential backoff between task starts that make no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Backoff {
     /// The first delay, milliseconds.
@@ -27,14 +27,14 @@ pub struct Backoff {
     pub max: u64,
 }
 
-/// Delays before a failed message counts again; each doubles the one before.
+/// Exponential backoff before a failed message is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Retry {
     /// The first delay, milliseconds.
     pub initial: u64,
     /// The longest delay, milliseconds.
     pub max: u64,
-    /// How far a delay is varied at random, percent of it.
+    /// The random variation of each delay, as a percentage.
     pub jitter: u8,
 }
 
@@ -43,75 +43,77 @@ pub struct Retry {
 pub struct QueueAttributes {
     /// The process definition that is started for the queue.
     pub process: Option<ProcessName>,
-    /// What the queue is for, in words for people.
+    /// A free-text description of the queue.
     pub description: String,
-    /// When the queue asks for a task.
+    /// The condition on which the queue starts a task.
     pub trigger: TriggerType,
-    /// Whether the operator wants the trigger on.
+    /// Whether the operator has enabled the trigger.
     pub trigger_control: bool,
-    /// How many counted messages fire a depth trigger.
+    /// The number of eligible messages that fires a depth trigger.
     pub trigger_depth: u64,
-    /// The age of the oldest counted message that fires a depth trigger early, milliseconds.
+    /// The age of the oldest eligible message at which a depth trigger fires early, in
+    /// milliseconds.
     pub trigger_max_wait: Option<u64>,
-    /// The least priority that counts.
+    /// The lowest priority at which a message counts towards the trigger.
     pub trigger_priority: u8,
-    /// Free text for the trigger message.
+    /// Free text passed to the handler in the trigger message.
     pub trigger_data: String,
-    /// Who turns a fired depth trigger on again.
+    /// How a depth trigger is turned on again after it fires.
     pub rearm: Rearm,
-    /// Most tasks at a time.
+    /// The maximum number of concurrent tasks.
     pub max_tasks: u32,
-    /// The pace of repeats of a held start, milliseconds.
+    /// The interval at which a blocked task start is retried, in milliseconds.
     pub refire_interval: u64,
-    /// Delays between starts without progress.
+    /// The backoff after tasks that make no progress.
     pub backoff: Backoff,
-    /// Delays of failed messages.
+    /// The backoff before a failed message is retried.
     pub retry: Retry,
-    /// Failed attempts after which a message leaves the queue.
+    /// The number of failed attempts after which a message moves to the backout queue.
     pub backout_threshold: u32,
-    /// Where it goes; the dead-letter queue if none.
+    /// The queue that receives messages that failed too often. `None` means the dead-letter queue.
     pub backout_queue: Option<QueueName>,
-    /// Most messages on the queue.
+    /// The maximum number of messages on the queue.
     pub max_depth: u64,
-    /// Longest body, bytes.
+    /// The maximum size of a message body, in bytes.
     pub max_message_length: u64,
-    /// In which order messages are got.
+    /// The order in which messages are delivered.
     pub delivery: Delivery,
-    /// Most handlers a message may pass through.
+    /// The maximum number of handlers that a message may pass through.
     pub hop_limit: u8,
-    /// How long an idempotency key is remembered, milliseconds; 0 is not at all.
+    /// How long an idempotency key is remembered, in milliseconds. Zero disables deduplication.
     pub idempotency_window: u64,
     /// How long after its put a message may still be deferred, milliseconds.
     pub defer_max_age: u64,
-    /// How long an outside reader counts as present after its last get, milliseconds.
+    /// How long an external consumer counts as active after its last get, in milliseconds.
     pub input_linger: u64,
-    /// When the queue manager itself puts a message.
+    /// The schedule on which the queue manager puts a message to this queue.
     pub schedule: Option<Box<Schedule>>,
-    /// After how long without a get an alarm is raised, milliseconds; 0 is never.
+    /// How long messages may wait without a get before an alarm is raised, in milliseconds. Zero
+    /// disables the alarm.
     pub service_interval: u64,
-    /// The age of a message that nothing is started for at which an alarm is raised, milliseconds.
+    /// How long a message may wait without a task before an alarm is raised, in milliseconds.
     pub alarm_oldest: Option<u64>,
-    /// The percent of max-depth from which on an alarm is raised.
+    /// The percentage of `max-depth` at which the `depth-high` alarm is raised.
     pub alarm_depth_high: Option<u8>,
-    /// The percent of max-depth down to which it lasts.
+    /// The percentage of `max-depth` at which the `depth-high` alarm clears.
     pub alarm_depth_low: Option<u8>,
     /// Whether the host puts a message for each alarm that is raised or cleared.
     pub receives_alarms: bool,
-    /// What its handler calls, and how that is protected.
+    /// The external service that the queue's handler calls, with its limits and circuit breaker.
     pub target: TargetAttributes,
     /// Whether gets are enabled.
     pub get: bool,
     /// Whether puts are enabled.
     pub put: bool,
-    /// What the queue is for, in words for the manager.
+    /// Whether this is a normal queue or a transmission queue.
     pub usage: Usage,
-    /// The queue manager that holds its messages; this one if none.
+    /// The queue manager that stores this queue's messages. `None` means the local manager.
     pub home: Option<ManagerName>,
     /// The priority of a message put without one.
     pub default_priority: u8,
-    /// Whether a message put without saying is persistent.
+    /// Whether messages are persistent when the put does not specify it.
     pub default_persistent: bool,
-    /// How long a message put without saying lives, milliseconds.
+    /// The time to live of messages whose put specifies none, in milliseconds.
     pub default_expiry: Option<u64>,
 }
 
@@ -166,7 +168,7 @@ impl Default for QueueAttributes {
 }
 
 impl QueueAttributes {
-    /// Rules between attributes. Empty when all is well.
+    /// Validates the constraints between attributes, and returns the violations.
     #[must_use]
     pub fn check(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
@@ -176,7 +178,8 @@ impl QueueAttributes {
         ] {
             if initial > max {
                 let (initial, max) = (format_millis(initial), format_millis(max));
-                let message = format!("is {initial}, past {name}.max {max}; lower it or raise max");
+                let message =
+                    format!("is {initial}, above {name}.max {max}; lower it or raise max");
                 faults.push(Fault::new(&format!("{name}.initial"), message));
             }
         }
@@ -187,7 +190,8 @@ impl QueueAttributes {
             );
             faults.push(Fault::new("trigger-depth", message));
         }
-        // With `none` the values of a depth trigger may stay, so that it can be turned off and on.
+        // Allow depth settings with trigger `none`, so that a depth trigger can be turned off and
+        // on.
         if let Some(wait) = self.trigger_max_wait
             && matches!(self.trigger, TriggerType::First | TriggerType::Every)
         {
@@ -206,7 +210,7 @@ impl QueueAttributes {
         }
         if self.target.pause > self.target.max_pause {
             let message = format!(
-                "is {}, past target.max-pause {}; lower it or raise max-pause",
+                "is {}, above target.max-pause {}; lower it or raise max-pause",
                 format_millis(self.target.pause),
                 format_millis(self.target.max_pause)
             );
@@ -216,7 +220,7 @@ impl QueueAttributes {
             && schedule.body.len() as u64 > self.max_message_length
         {
             let message = format!(
-                "has {} bytes, past max-message-length {}; shorten it",
+                "has {} bytes, more than max-message-length {}; shorten it",
                 schedule.body.len(),
                 format_bytes(self.max_message_length)
             );
@@ -245,34 +249,34 @@ const DELAY: Millis = Millis {
 const TEXT: Text = Text { max: MAX_TEXT };
 
 attributes! {
-    /// Some attributes of a queue: one layer of its definition, or changes to one.
+    /// A partial set of queue attributes: one layer of a definition, or changes to one.
     QueueAttributes, QueuePatch, QUEUE_ATTRIBUTES, "a queue";
 
     process = process: Option<ProcessName>, "process", OptionalName, "",
         "The process definition that is started when the trigger fires.";
     description = description: String, "description", TEXT, "",
-        "What the queue is for, for people to read.";
+        "A free-text description of the queue.";
     trigger = trigger: TriggerType, "trigger", Word, "first",
-        "When the queue asks for a task: at the first message, for every message, at a depth, \
+        "When the queue starts a task: at the first message, for every message, at a depth, \
          or never.";
     trigger_control = trigger_control: bool, "trigger-control", Switch { yes: "on", no: "off" },
-        "on", "Whether the trigger may fire at all. Turned off, messages wait.";
+        "on", "Whether the trigger is enabled. While it is off, messages wait.";
     trigger_depth = trigger_depth: u64, "trigger-depth", Integer { min: 1, max: MAX_DEPTH }, "100",
-        "With trigger depth: how many messages must count before it fires.";
+        "For a depth trigger, the number of eligible messages at which it fires.";
     trigger_max_wait = trigger_max_wait: Option<u64>, "trigger-max-wait",
         MillisOrNever { min: 1, max: MAX_AGE }, "never",
-        "With trigger depth: it also fires when the oldest message that counts is this old.";
+        "A depth trigger also fires when the oldest eligible message is this old.";
     trigger_priority = trigger_priority: u8, "trigger-priority", PRIORITY, "0",
-        "Messages of a lower priority do not count for the trigger. A task gets them all the same.";
+        "Messages of a lower priority do not fire the trigger, but a running task still gets them.";
     trigger_data = trigger_data: String, "trigger-data", TEXT, "",
-        "Free text that the handler finds in the trigger message.";
+        "Free text that is passed to the handler in the trigger message.";
     rearm = rearm: Rearm, "rearm", Word, "auto",
-        "With trigger depth: whether the manager or the operator turns the trigger on again after \
-         it fired.";
+        "For a depth trigger, whether the manager (auto) or an operator (manual) turns it on \
+         again after it fires.";
     max_tasks = max_tasks: u32, "max-tasks", Integer { min: 1, max: MAX_TASKS }, "1",
         "How many tasks may work on the queue at a time.";
     refire_interval = refire_interval: u64, "refire-interval", DELAY, "1s",
-        "How long to wait before a start that was held is tried again.";
+        "How long to wait before retrying a task start that was blocked.";
     backoff_initial = backoff.initial: u64, "backoff.initial", DELAY, "100ms",
         "The first delay after a task made no progress or could not start. It doubles each time.";
     backoff_max = backoff.max: u64, "backoff.max", DELAY, "1m",
@@ -285,19 +289,20 @@ attributes! {
         "How far the retry delay is varied at random, in percent.";
     backout_threshold = backout_threshold: u32, "backout-threshold",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "5",
-        "After so many failed attempts a message goes to the backout queue.";
+        "After this many failed attempts, a message moves to the backout queue.";
     backout_queue = backout_queue: Option<QueueName>, "backout-queue", OptionalName, "",
-        "Where messages go that failed too often. If empty, to the dead-letter queue.";
+        "The queue for messages that failed too often. If empty, the dead-letter queue is used.";
     max_depth = max_depth: u64, "max-depth", Integer { min: 1, max: MAX_DEPTH }, "1000000",
-        "How many messages the queue holds. Further puts are refused.";
+        "The maximum number of messages on the queue. Further puts are refused.";
     max_message_length = max_message_length: u64, "max-message-length",
         Size { unit: Unit::Bytes, min: 1, max: MAX_MESSAGE_LENGTH }, "16 MiB",
-        "The longest body. A longer put is refused.";
+        "The maximum size of a message body. Larger puts are refused.";
     delivery = delivery: Delivery, "delivery", Word, "priority",
         "The order of gets: by priority and then arrival, or by arrival alone.";
     hop_limit = hop_limit: u8, "hop-limit", Integer { min: 1, max: MAX_HOP_LIMIT }, "16",
-        "How many handlers a message may pass through. A put past it is a dead letter, which ends \
-         a loop. It applies only at a queue with a process or towards another queue manager; 255 \
+        "How many handlers a message may pass through. A put beyond the limit becomes a dead \
+         letter, which ends a loop. It applies only at a queue with a process or towards another \
+         queue manager; 255 \
          turns it off for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
@@ -306,63 +311,66 @@ attributes! {
         "How long after its put a message may still be deferred by its handler without an attempt \
          being counted.";
     input_linger = input_linger: u64, "input-linger", Millis { min: 0, max: MAX_INTERVAL }, "2s",
-        "How long an outside reader counts as present after its last get, so that trigger first \
-         leaves the queue to it.";
+        "How long an external consumer counts as active after its last get. During that time, a \
+         first trigger starts no task.";
     schedule = schedule: Option<Box<Schedule>>, "schedule", OptionalSchedule, "",
         "Times at which the queue manager itself puts a message: a cron expression with a time \
          zone (UTC if none is named), or a table of cron, zone, missed, overlap, body, \
          content-type and properties.";
     service_interval = service_interval: u64, "service-interval",
         Millis { min: 0, max: MAX_AGE }, "0s",
-        "Raise an alarm when messages wait and none was got for so long. 0s turns it off.";
+        "Raise an alarm when messages wait and none was taken for this long. 0s turns it off.";
     alarm_oldest = alarm_oldest: Option<u64>, "alarm-oldest",
         MillisOrNever { min: 1, max: MAX_AGE }, "5m",
-        "Raise an alarm when the oldest message that counts is older and nothing is started for \
-         it.";
+        "Raise an alarm when the oldest eligible message is older than this and no task has been \
+         started for it.";
     alarm_depth_high = alarm_depth_high: Option<u8>, "alarm-depth-high", PercentOrNever, "80",
-        "Raise an alarm when the queue holds so many percent of its max-depth.";
+        "Raise an alarm when the queue reaches this percentage of max-depth.";
     alarm_depth_low = alarm_depth_low: Option<u8>, "alarm-depth-low", PercentOrNever, "20",
-        "The alarm of alarm-depth-high ends, and is told of, when the queue is down to so many \
-         percent.";
+        "Clear the depth-high alarm, and send a depth-low notice, when the queue falls to this \
+         percentage of max-depth.";
     receives_alarms = receives_alarms: bool, "receives-alarms", ON, "off",
         "Whether the host puts a JSON message here for each alarm that is raised or cleared.";
     target_name = target.name: Option<TargetName>, "target.name", OptionalName, "",
-        "What the handler calls. Queues that give the same name share the limits below, and the \
-         strictest value holds. If empty, a queue that sets a limit uses its own name.";
+        "A name for the service that the handler calls. Queues with the same name share the \
+         limits below, and the strictest value applies. If empty, a queue that sets a limit uses \
+         its own name.";
     target_max_tasks = target.max_tasks: Option<u32>, "target.max-tasks",
         CountOrUnlimited { max: MAX_TASKS }, "unlimited",
         "How many tasks all queues of the target may run together.";
     target_rate = target.rate: Option<Rate>, "target.rate", RateOrUnlimited, "unlimited",
-        "How many messages all queues of the target may hand to handlers, evenly spaced.";
+        "The rate at which all queues of the target may deliver messages to handlers, evenly \
+         spaced.";
     target_breaker = target.breaker: bool, "target.breaker", ON, "off",
-        "The circuit breaker: when most messages fail, the target's queues wait and single \
-         messages probe it, uncharged.";
+        "Whether to use a circuit breaker. When most messages fail, the target's queues wait, and \
+         single messages probe it without using up their attempts.";
     target_failures = target.failures: u32, "target.failures",
         Integer { min: 2, max: MAX_CIRCUIT_FAILURES }, "5",
-        "The circuit opens when so many different messages have failed and are the majority of \
-         the latest: 5 means 5 of 9. With fewer messages, so many failed attempts in a row open \
+        "The circuit opens when this many different messages have failed and are the majority of \
+         recent ones: 5 means 5 of 9. With fewer messages, this many failed attempts in a row open \
          it.";
     target_pause = target.pause: u64, "target.pause", DELAY, "5s",
         "The time until the first probe. It doubles with each probe that fails.";
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
         "The longest time between probes.";
     target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
-        "With the breaker on: how long a failing message keeps its last attempt while no other \
+        "With the breaker on, how long a failing message keeps its last attempt while no other \
          message shows whether the target works.";
     get = get: bool, "get", ENABLED, "enabled",
-        "Whether messages can be got. Disabled, no task starts.";
+        "Whether gets are allowed. While they are disabled, no task starts.";
     put = put: bool, "put", ENABLED, "enabled",
-        "Whether messages can be put. Disabled, tasks still drain the queue.";
+        "Whether puts are allowed. While they are disabled, tasks still drain the queue.";
     usage = usage: Usage, "usage", Word, "normal",
         "What the queue is for: normal, or transmission to another manager by a channel.";
     home = home: Option<ManagerName>, "home", OptionalName, "",
-        "The queue manager that holds its messages; the others forward to it. If empty, this one.";
+        "The queue manager that stores this queue's messages. Other managers forward to it. If \
+         empty, the local manager.";
     default_priority = default_priority: u8, "default-priority", PRIORITY, "0",
         "The priority of a message that is put without one.";
     default_persistent = default_persistent: bool, "default-persistence",
         Switch { yes: "persistent", no: "non-persistent" }, "persistent",
-        "Whether a message that is put without saying survives a restart.";
+        "Whether a message survives a restart, if its put does not specify this.";
     default_expiry = default_expiry: Option<u64>, "default-expiry",
         MillisOrNever { min: 1, max: MAX_AGE }, "never",
-        "How long a message lives that is put without saying.";
+        "The time to live of a message whose put does not specify one.";
 }

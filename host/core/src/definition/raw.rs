@@ -1,8 +1,7 @@
-//! A parsed value before anyone knows what it should be: TOML and JSON meet here, so that one
-//! validator serves both.
+//! An untyped value parsed from TOML or JSON, so that one validator serves both formats.
 //!
-//! [`Raw`] keeps the order of a table and even a name given twice; the reader of the table judges.
-//! `serde_json::from_slice::<Raw>` and `toml::from_str::<Raw>` both work as they are.
+//! [`Raw`] preserves the order of table entries and duplicate keys, which the validator reports. It
+//! deserializes directly with `serde_json` and `toml`.
 
 use std::fmt;
 
@@ -10,7 +9,7 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// How much of a refused text is repeated in a message, in characters.
+/// The maximum number of characters of an invalid value that an error message repeats.
 const SHOWN_LENGTH: usize = 60;
 
 /// A parsed value of any kind.
@@ -27,18 +26,18 @@ pub enum Raw {
     Float(f64),
     Text(String),
     List(Vec<Raw>),
-    /// Named values in the order given. A name may stand twice; the reader refuses it.
+    /// Key-value pairs in input order. Duplicate keys are kept, so that they can be reported.
     Table(Vec<(String, Raw)>),
 }
 
 impl Raw {
-    /// Shorthand for a text.
+    /// Creates a string value.
     #[must_use]
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
 
-    /// The value of a name in a table: the first one of that name.
+    /// Returns the first value with this key, if `self` is a table.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Raw> {
         match self {
@@ -50,7 +49,8 @@ impl Raw {
         }
     }
 
-    /// The value as a message shows it: short, and with its kind where that is the point.
+    /// Formats the value briefly for an error message. Lists and tables are described by their
+    /// type.
     #[must_use]
     pub(super) fn shown(&self) -> String {
         match self {
@@ -65,7 +65,7 @@ impl Raw {
     }
 }
 
-/// A text escaped and cut to a length that a message bears.
+/// Escapes and truncates a string for an error message.
 pub(super) fn cut_text(text: &str) -> String {
     let mut shown: String = text
         .chars()
@@ -78,13 +78,13 @@ pub(super) fn cut_text(text: &str) -> String {
     shown
 }
 
-/// A text in quotes, escaped and cut.
+/// Escapes, truncates and quotes a string for an error message.
 pub(super) fn shown_text(text: &str) -> String {
     format!("\"{}\"", cut_text(text))
 }
 
 impl fmt::Display for Raw {
-    /// For people: texts bare, lists and tables in brackets.
+    /// Formats the value for display, with strings unquoted and collections in brackets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => formatter.write_str("null"),
@@ -174,7 +174,7 @@ impl<'de> Visitor<'de> for RawVisitor {
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Raw, E> {
-        // No attribute takes so large a bare number, so its lost last digits cannot matter.
+        // No attribute accepts a number this large, so the loss of precision does not matter.
         #[expect(clippy::cast_precision_loss, reason = "only shown in a refusal")]
         Ok(i64::try_from(value).map_or(Raw::Float(value as f64), Raw::Integer))
     }

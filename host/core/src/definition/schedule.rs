@@ -1,4 +1,4 @@
-//! The attribute `schedule`: a text where that is enough, else a table.
+//! The `schedule` attribute, written as a cron string or, with further options, as a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::schedule::{Missed, Overlap, Schedule, zone};
 /// A schedule, or empty for none.
 pub(super) struct OptionalSchedule;
 
-/// Members of the table, in the order of the documentation.
+/// The keys of a schedule table, as error messages list them.
 const MEMBERS: &str = "cron, zone, missed, overlap, body, content-type and properties";
 
 impl ValueKind<Option<Box<Schedule>>> for OptionalSchedule {
@@ -73,17 +73,17 @@ impl ValueKind<Option<Box<Schedule>>> for OptionalSchedule {
 
 const PROPERTIES: TextTable = TextTable { environment: false };
 
-/// A text of the table, within a bound of bytes.
+/// Reads a string of at most `max` bytes.
 fn text<'a>(value: &'a Raw, max: usize, reader: &mut Reader) -> Option<&'a str> {
     match value {
         Raw::Text(text) if text.len() <= max => return Some(text),
         Raw::Text(text) => reader.fault(format!("has {} bytes; use at most {max}", text.len())),
-        _ => reader.fault(format!("is {}; use a text", value.shown())),
+        _ => reader.fault(format!("is {}; use a string", value.shown())),
     }
     None
 }
 
-/// One of `words`; the default after a fault.
+/// Reads one of the keywords in `words`. On an error, reports it and returns the default.
 fn word<T: Copy + Default>(value: &Raw, words: &[(&str, T)], reader: &mut Reader) -> T {
     let Some(given) = text(value, MAX_KEY, reader) else {
         return T::default();
@@ -127,7 +127,7 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
                     .map(str::to_owned);
             }
             "properties" => properties = PROPERTIES.read(value, reader).unwrap_or_default(),
-            _ => reader.fault(format!("is no part of a schedule; use {MEMBERS}")),
+            _ => reader.fault(format!("is not part of a schedule; use {MEMBERS}")),
         });
     }
     let schedule = match cron.as_deref().map(|cron| Schedule::new(cron, in_zone)) {
@@ -138,7 +138,7 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
         }
         None => {
             if !entries.iter().any(|(name, _)| name == "cron") {
-                reader.fault("has no cron; say when");
+                reader.fault("has no cron expression; add one");
             }
             None
         }

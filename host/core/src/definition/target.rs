@@ -1,4 +1,4 @@
-//! What a queue says about the target that its handler calls: the attributes `target.*`.
+//! The `target.*` attributes of a queue, which protect the external service that its handler calls.
 
 use std::fmt;
 
@@ -16,18 +16,19 @@ const UNLIMITED: &str = "unlimited";
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TargetAttributes {
     pub name: Option<TargetName>,
-    /// Most tasks of all its queues at a time.
+    /// The maximum number of concurrent tasks across all queues of the target.
     pub max_tasks: Option<u32>,
     pub rate: Option<Rate>,
-    /// Whether it has a circuit breaker; the values below are the breaker's.
+    /// Whether the target has a circuit breaker. The fields below configure it.
     pub breaker: bool,
-    /// Failed messages that open the circuit.
+    /// The number of failed messages that opens the circuit.
     pub failures: u32,
-    /// Time until the first probe.
+    /// The time from opening the circuit to the first probe.
     pub pause: Millis,
     /// Longest time between probes.
     pub max_pause: Millis,
-    /// How long a message may fail uncharged when nothing shows whose fault it is.
+    /// How long a failing message keeps its last attempt while it is unclear whether the message or
+    /// the target is at fault.
     pub grace: Millis,
 }
 
@@ -47,20 +48,21 @@ impl Default for TargetAttributes {
 }
 
 impl TargetAttributes {
-    /// Whether the queue has a target.
+    /// Returns whether any `target.*` attribute gives the queue a target.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.name.is_some() || self.max_tasks.is_some() || self.rate.is_some() || self.breaker
     }
 
-    /// The target's name, if the queue has one: its own unless it gives another.
+    /// Returns the name of the queue's target, if it has one. The default is the queue's name.
     #[must_use]
     pub fn name_for(&self, queue: &QueueName) -> Option<TargetName> {
         self.is_set()
             .then(|| self.name.clone().unwrap_or_else(|| queue.into()))
     }
 
-    /// Takes over what is stricter in `other`. A breaker's values count only where it is on.
+    /// Merges `other` by keeping the stricter of each limit. Breaker settings count only where the
+    /// breaker is on.
     pub(crate) fn tighten(&mut self, other: &Self) {
         let max_tasks = self.max_tasks.into_iter().chain(other.max_tasks).min();
         let rates = self.rate.into_iter().chain(other.rate);
@@ -77,7 +79,7 @@ impl TargetAttributes {
     }
 }
 
-/// So many messages in a period.
+/// A rate limit in messages per period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Rate {
     messages: u64,
@@ -85,7 +87,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Reads `100/s` or `20/5m`.
+    /// Parses a rate such as `100/s` or `20/5m`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (messages, period) = text.split_once('/')?;
@@ -101,7 +103,7 @@ impl Rate {
         fits.then_some(Self { messages, period })
     }
 
-    /// Nanoseconds from one message to the next.
+    /// Returns the interval between messages, in nanoseconds.
     pub(crate) fn gap(self) -> u128 {
         (u128::from(self.period) * 1_000_000).div_ceil(self.messages.into())
     }

@@ -90,17 +90,17 @@ fn wrong_types_and_ranges_are_refused() {
             "\"batch\" is 1001; use a whole number from 1 to 1000",
             "\"reuse\" is 0; use a whole number from 1 to 1000000",
             "\"component\" is \"../a.wasm\"; use a file name of at most 255 bytes without / or \\",
-            "\"config.a\" is 1; use a text, in quotes",
+            "\"config.a\" is 1; use a string in quotes",
             "\"config.\" has a key of 0 bytes; use 1 to 256, no NUL",
-            "\"description\" is 5; use a text of at most 4096 bytes",
+            "\"description\" is 5; use a string of at most 4096 bytes",
             "\"grants.put.1\" is \"a b\"; use 1 to 128 of A-Z a-z 0-9 . _ - and *",
-            "\"grants.put.2\" is 7; use a text",
-            "\"grants.get\" is \"orders\"; use a list of queue names, in which * stands for any \
+            "\"grants.put.2\" is 7; use a string",
+            "\"grants.get\" is \"orders\"; use a list of queue names, in which * matches any \
              characters",
             "\"grants.environment.A=B\" has = in its name; an environment cannot hold that, rename \
              it",
-            "\"grants.http.1\" is \"https://a.b/c\", which goes past the origin; end it after the \
-             host or the port: a grant is for all paths",
+            "\"grants.http.1\" is \"https://a.b/c\", which has a path or query; end it after the \
+             host or port, because a grant covers all paths",
         ],
     );
 }
@@ -165,7 +165,7 @@ fn every_fault_of_a_schedule_and_of_the_alarms_is_named() {
     check_queue(
         r#"{"schedule": "0 0 30 2 *", "alarm-depth-high": 101, "alarm-depth-low": "no"}"#,
         &[
-            "\"schedule\" names a day that never comes; correct the day or the month",
+            "\"schedule\" names a date that does not exist; correct the day or the month",
             "\"alarm-depth-high\" is 101; use a whole number from 0 to 100, or \"never\"",
             "\"alarm-depth-low\" is \"no\"; use a whole number from 0 to 100, or \"never\"",
         ],
@@ -174,22 +174,23 @@ fn every_fault_of_a_schedule_and_of_the_alarms_is_named() {
         r#"{"schedule": {"zone": "Mars", "missed": "twice", "body": 1, "at": "x",
             "properties": {"a": 1}}}"#,
         &[
-            "\"schedule.zone\" names \"Mars\", which is no time zone; use one like Europe/Berlin, \
+            "\"schedule.zone\" names \"Mars\", which is not a time zone; use one like \
+             Europe/Berlin, \
              or UTC",
             "\"schedule.missed\" is \"twice\"; use \"once\" or \"skip\"",
-            "\"schedule.body\" is 1; use a text",
-            "\"schedule.at\" is no part of a schedule; use cron, zone, missed, overlap, body, \
+            "\"schedule.body\" is 1; use a string",
+            "\"schedule.at\" is not part of a schedule; use cron, zone, missed, overlap, body, \
              content-type and properties",
-            "\"schedule.properties.a\" is 1; use a text, in quotes",
-            "\"schedule\" has no cron; say when",
+            "\"schedule.properties.a\" is 1; use a string in quotes",
+            "\"schedule\" has no cron expression; add one",
         ],
     );
     check_queue(
         r#"{"schedule": {"cron": "0 6 * *"}}"#,
         &[
-            "\"schedule.cron\" is no cron expression (it has 4 fields); write minute, hour, day \
-             of month, month and day of week, such as 0 6 * * MON-FRI, and a time zone behind \
-             them unless it is UTC",
+            "\"schedule.cron\" is not a cron expression (it has 4 fields); write minute, hour, day \
+             of month, month and day of week, such as 0 6 * * MON-FRI, and a time zone after them \
+             unless it is UTC",
         ],
     );
 }
@@ -346,8 +347,8 @@ fn rules_between_attributes_name_both() {
                 "backout-queue": "orders"}"#
         ),
         [
-            "\"backoff.initial\" is 2m, past backoff.max 1m; lower it or raise max",
-            "\"retry.initial\" is 1h, past retry.max 10s; lower it or raise max",
+            "\"backoff.initial\" is 2m, above backoff.max 1m; lower it or raise max",
+            "\"retry.initial\" is 1h, above retry.max 10s; lower it or raise max",
             "\"trigger-depth\" is 11, never reached with max-depth 10; lower it or raise max-depth",
             "\"backout-queue\" is \"orders\", the queue itself; name another, or \"\"",
         ]
@@ -373,14 +374,14 @@ fn rules_between_attributes_name_both() {
     );
     assert_eq!(
         faults(r#"{"max-message-length": 1, "schedule": {"cron": "@daily", "body": "ab"}}"#),
-        ["\"schedule.body\" has 2 bytes, past max-message-length 1; shorten it"]
+        ["\"schedule.body\" has 2 bytes, more than max-message-length 1; shorten it"]
     );
 
     let task = ProcessDefinition::from_manifest(process(r#"{"deadline": "10m"}"#));
     let texts: Vec<String> = task.check().iter().map(ToString::to_string).collect();
     assert_eq!(
         texts,
-        ["\"deadline\" is 10m, past task-deadline 5m; lower it or raise task-deadline"]
+        ["\"deadline\" is 10m, more than task-deadline 5m; lower it or raise task-deadline"]
     );
 }
 

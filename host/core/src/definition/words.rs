@@ -1,4 +1,4 @@
-//! Attributes that take one of a few words. The words are permanent.
+//! Attribute types whose values are keywords. The keywords are permanent.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,9 +6,9 @@ use std::fmt;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A type whose values are written as words.
+/// An enum whose values are written as keywords.
 pub(super) trait Words: Copy + PartialEq + 'static {
-    /// Every value and its word.
+    /// Each keyword with its value.
     const WORDS: &'static [(&'static str, Self)];
 }
 
@@ -28,7 +28,7 @@ macro_rules! words {
             /// Every value, in the order of the documentation.
             pub const ALL: &[Self] = &[$(Self::$value,)+];
 
-            /// The word that stands for the value.
+            /// Returns the value's keyword.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -50,15 +50,15 @@ macro_rules! words {
 }
 
 words! {
-    /// When a queue asks for a task.
+    /// The condition on which a queue starts a task.
     TriggerType {
-        /// When at least one message counts and too few tasks run.
+        /// Start a task when at least one message is eligible and too few tasks are running.
         First = "first",
-        /// Once for every message that counts.
+        /// Start one task for each eligible message.
         Every = "every",
-        /// When as many messages count as the trigger depth says.
+        /// Start a task when the number of eligible messages reaches `trigger-depth`.
         Depth = "depth",
-        /// Never.
+        /// Never start a task.
         None = "none",
     }
 }
@@ -76,17 +76,17 @@ words! {
 }
 
 words! {
-    /// Who turns the trigger on again after a depth trigger turned it off.
+    /// How a depth trigger is turned on again after it fires.
     Rearm {
-        /// The manager, after a task that made progress.
+        /// The manager turns it on after a task that made progress.
         Auto = "auto",
-        /// The operator.
+        /// An operator turns it on.
         Manual = "manual",
     }
 }
 
 words! {
-    /// In which order messages are got.
+    /// The order in which messages are delivered.
     Delivery {
         /// By priority, then by arrival.
         Priority = "priority",
@@ -98,7 +98,7 @@ words! {
 words! {
     /// What a queue is for.
     Usage {
-        /// Messages are got here.
+        /// Handlers and consumers get messages from the queue.
         Normal = "normal",
         /// Messages wait to be sent to another manager.
         Transmission = "transmission",
@@ -108,11 +108,11 @@ words! {
 words! {
     /// How a component is called. `auto` finds the style by the component's exports.
     Style {
-        /// Found by the component's exports.
+        /// Detect the style from the component's exports.
         Auto = "auto",
-        /// `oncue:handler/on-message`: one call and one unit of work for a message.
+        /// `oncue:handler/on-message`: one call and one unit of work per message.
         Message = "message",
-        /// `oncue:handler/on-trigger`: the component works the queue itself.
+        /// `oncue:handler/on-trigger`: the component gets messages from the queue itself.
         Trigger = "trigger",
         /// `wasi:cli/run`: the body on stdin, the result on stdout.
         Command = "command",
@@ -128,14 +128,14 @@ words! {
 }
 
 impl Style {
-    /// Whether the component works the queue itself, in units of its own making. Every other style
-    /// is called once for each message.
+    /// Returns whether the component gets messages and commits units of work itself. Components of
+    /// all other styles are called once per message.
     #[must_use]
     pub const fn works_the_queue(self) -> bool {
         matches!(self, Self::Trigger)
     }
 
-    /// The style of that word.
+    /// Parses a style from its keyword.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL
@@ -155,6 +155,6 @@ impl<'de> Deserialize<'de> for Style {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let word = Cow::<'de, str>::deserialize(deserializer)?;
         Self::from_word(&word)
-            .ok_or_else(|| D::Error::custom(format_args!("\"{word}\" is no style")))
+            .ok_or_else(|| D::Error::custom(format_args!("\"{word}\" is not a handler style")))
     }
 }

@@ -1,7 +1,7 @@
-//! Step 50 across machines: which of them may run a task, and which is least loaded.
+//! Task placement: which machines may run a task, and which of them is least loaded.
 //!
-//! Each machine has a [`Ledger`] of its own, which says whether there is room now. This module says
-//! whether room would help.
+//! Each machine's [`Ledger`] says whether it has room now. This module checks all the other
+//! requirements.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -19,20 +19,20 @@ mod offer;
 
 pub use offer::{MAX_COMPONENTS, Offer, WorkerRights};
 
-/// The label, and the name, of the machine that the manager runs on.
+/// The label and the name of the machine that runs the queue manager.
 pub const HOST: &str = "host";
 
 /// The label of every worker.
 pub const WORKER: &str = "worker";
 
-/// Most labels of a machine, and of `runs-on`.
+/// The maximum number of labels on a machine or in `runs-on`.
 pub const MAX_LABELS: usize = 32;
 
-/// How long a machine is passed over after a failed start, at first and at most; milliseconds.
+/// The initial time in milliseconds for which a machine is avoided after a failed task start.
 const FIRST_PENALTY: Millis = 1_000;
 const MAX_PENALTY: Millis = 60_000;
 
-/// What a task asks of a machine.
+/// The requirements that a machine must meet to run a task.
 #[derive(Clone, Copy, Debug)]
 pub struct Need<'a> {
     pub queue: &'a QueueName,
@@ -42,19 +42,21 @@ pub struct Need<'a> {
     pub demand: Demand,
 }
 
-/// A machine as the rule sees it.
+/// The properties of a machine that placement depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Machine<'a> {
     pub name: &'a str,
     pub labels: &'a BTreeSet<Label>,
-    /// `None` for the host, which may run everything and has loaded everything.
+    /// The worker's offer and rights. `None` for the host, which may run every task and has every
+    /// component.
     pub worker: Option<(&'a Offer, &'a WorkerRights)>,
     pub is_drained: bool,
     pub threads: u32,
     pub ledger: &'a Ledger,
 }
 
-/// Why a machine cannot run a task, however idle it is. The most lasting comes first.
+/// The reason why a machine cannot run a task even when idle. The most permanent reasons come
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit<'a> {
     LacksLabel(&'a Label),
@@ -68,7 +70,7 @@ pub enum Unfit<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// The first of these labels that it does not have.
+    /// Returns the first of these labels that the machine does not have.
     #[must_use]
     pub fn lacks<'b>(&self, labels: &'b [Label]) -> Option<&'b Label> {
         let kind = if self.worker.is_some() { WORKER } else { HOST };
@@ -78,7 +80,7 @@ impl<'a> Machine<'a> {
             .find(|label| !is_built_in(label) && !self.labels.contains(*label))
     }
 
-    /// What of the task its token does not cover.
+    /// Returns the queue or secret of the task that the worker's token does not allow, if any.
     #[must_use]
     pub fn forbidden(&self, queue: &QueueName, secrets: &'a [String]) -> Option<Unfit<'a>> {
         let (_, rights) = self.worker?;
@@ -88,7 +90,7 @@ impl<'a> Machine<'a> {
         rights.withheld(secrets).map(Unfit::SecretWithheld)
     }
 
-    /// Why it takes no tasks at all.
+    /// Returns the reason why the machine accepts no tasks at all, if there is one.
     #[must_use]
     pub fn withdrawn(&self) -> Option<Unfit<'a>> {
         if self.is_drained && !canary("drained-machine-gets-tasks") {
@@ -97,7 +99,8 @@ impl<'a> Machine<'a> {
         self.worker?.0.is_leaving.then_some(Unfit::Leaving)
     }
 
-    /// Why it cannot run the task; `None` when it can as soon as it has room.
+    /// Returns the reason why the machine cannot run the task, or `None` if it can once it has
+    /// room.
     #[must_use]
     pub fn unfit(&self, need: &Need<'a>) -> Option<Unfit<'a>> {
         self.lacks(need.labels)
@@ -116,7 +119,7 @@ impl<'a> Machine<'a> {
             })
     }
 
-    /// A task that has lent its slot is no load.
+    /// Returns the machine's load. Tasks that have released their slot while waiting do not count.
     #[must_use]
     pub fn load(&self) -> Load {
         Load {
@@ -136,7 +139,7 @@ impl fmt::Display for Machine<'_> {
 }
 
 impl fmt::Display for Unfit<'_> {
-    /// What follows the machine's name in a sentence.
+    /// Formats the reason so that it can follow the machine's name in a sentence.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::LacksLabel(label) => write!(f, "lacks the label \"{label}\""),
@@ -145,13 +148,13 @@ impl fmt::Display for Unfit<'_> {
             Self::TooSmall(Shortage::Slots { .. }) => f.write_str("has no task slots"),
             Self::TooSmall(Shortage::Fuel { wanted, free }) => {
                 let (wanted, all) = (format_count(wanted), format_count(free));
-                write!(f, "has fuel {all} in all, and a task needs {wanted}")
+                write!(f, "has only {all} of fuel, and a task needs {wanted}")
             }
             Self::TooSmall(
                 Shortage::Memory { wanted, free } | Shortage::Headroom { wanted, free },
             ) => {
                 let (wanted, all) = (format_bytes(wanted), format_bytes(free));
-                write!(f, "has memory {all} in all, and a task needs {wanted}")
+                write!(f, "has only {all} of memory, and a task needs {wanted}")
             }
             Self::Drained => f.write_str("is drained"),
             Self::Leaving => f.write_str("is stopping"),
@@ -161,7 +164,7 @@ impl fmt::Display for Unfit<'_> {
     }
 }
 
-/// Tasks for each thread.
+/// A machine's load, as running tasks per thread.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub tasks: u32,
@@ -175,8 +178,8 @@ impl Load {
         weight(self, other).cmp(&weight(other, self))
     }
 
-    /// Whether one of its tasks, if it ended now, would be started again on `other`. After such a
-    /// move the reverse never holds, so tasks do not go back and forth.
+    /// Returns whether moving one task to `other` would improve the balance. After such a move the
+    /// reverse is never true, so tasks do not oscillate.
     #[must_use]
     pub fn gives_to(self, other: Self) -> bool {
         let tasks = self.tasks.saturating_sub(1);
@@ -184,8 +187,8 @@ impl Load {
     }
 }
 
-/// Starts of one process that failed on one machine. Until the penalty ends, the machine is chosen
-/// only where no other fits.
+/// The backoff after a process failed to start on one machine. Until it ends, that machine is
+/// chosen only if no other fits.
 #[derive(Clone, Debug, Default)]
 pub struct Penalty {
     failures: u32,
@@ -194,7 +197,7 @@ pub struct Penalty {
 }
 
 impl Penalty {
-    /// Starts that were under way together count once.
+    /// Records a failed start. Starts that fail during the same penalty count once.
     pub fn add(&mut self, why: &str, now: Timestamp) {
         self.failures = self.failures.saturating_add(u32::from(now >= self.until));
         let doublings = self.failures.saturating_sub(1);
@@ -204,14 +207,14 @@ impl Penalty {
 }
 
 impl ProcessAttributes {
-    /// Whether `runs-on` keeps its tasks from every worker.
+    /// Returns whether `runs-on` restricts the process to the host.
     #[must_use]
     pub fn is_host_only(&self) -> bool {
         self.runs_on.iter().any(|label| label.as_str() == HOST)
     }
 
-    /// Whether its demand must fit the host's capacity. That cannot depend on which workers are
-    /// connected: at a start none is.
+    /// Returns whether the process's limits must fit the host's capacity. This cannot depend on
+    /// which workers are connected, because none is at startup.
     #[must_use]
     pub fn must_fit_host(&self) -> bool {
         self.runs_on.is_empty() || self.is_host_only()

@@ -1,4 +1,4 @@
-//! What a worker says of itself, and what its token says of it.
+//! A worker's self-description, and the rights of its token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,40 +9,43 @@ use crate::admission::Resources;
 use crate::definition::Pattern;
 use crate::names::{Label, QueueName, WorkerName};
 
-/// Most component versions that one worker holds.
+/// The maximum number of component versions that one worker may hold.
 pub const MAX_COMPONENTS: usize = 4_096;
 
-/// Most threads of one worker.
+/// The maximum number of threads that a worker may report.
 const MAX_THREADS: u32 = 4_096;
 
-/// Longest version and digest, bytes.
+/// The maximum length of a version or digest string, in bytes.
 const MAX_WORD: usize = 128;
 
-/// What is kept of a worker's account of a failure, characters.
+/// The maximum number of characters kept of a failure reason from a worker.
 const MAX_REASON: usize = 400;
 
-/// What a worker says of itself.
+/// The description that a worker sends of itself: its labels, capacity and loaded components.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Offer {
     pub name: WorkerName,
-    /// Of its program.
+    /// The worker's oncue version.
     pub version: String,
-    /// Beside `worker` and its name.
+    /// The worker's labels, in addition to the built-in `worker` and its name.
     pub labels: BTreeSet<Label>,
     pub capacity: Resources,
-    /// Tasks that it runs at the same time; more of them take turns.
+    /// The number of tasks that the worker can execute in parallel. Further tasks share the
+    /// threads.
     pub threads: u32,
-    /// Tasks that its sandbox holds, those that have lent their slots included.
+    /// The worker's limit on sandbox instances, including those of waiting tasks.
     pub instances: Option<u32>,
-    /// By digest: loaded, or why not. One that is still being loaded is absent.
+    /// The result of loading each component, by digest. Components that are still loading are
+    /// absent.
     pub components: BTreeMap<String, Result<(), String>>,
-    /// It is stopping: its tasks end at their next boundary, and its going raises no alarm.
+    /// Whether the worker is shutting down. Its tasks then end after their current unit of work,
+    /// and its departure raises no alarm.
     pub is_leaving: bool,
 }
 
 impl Offer {
-    /// A worker of this version, without labels, that has loaded nothing.
+    /// Creates the offer of a worker of this version that has no labels or components.
     #[must_use]
     pub fn new(name: WorkerName, capacity: Resources, threads: u32) -> Self {
         Self {
@@ -57,10 +60,10 @@ impl Offer {
         }
     }
 
-    /// The offer within its bounds, and fit to be shown.
+    /// Validates the offer against its limits, and sanitises its error strings for display.
     ///
     /// # Errors
-    /// What is wrong, and what to do.
+    /// Returns the problem and the fix.
     pub fn checked(mut self) -> Result<Self, String> {
         if let Some(fault) = self.fault() {
             return Err(format!("worker \"{}\" {fault}", self.name));
@@ -94,14 +97,14 @@ impl Offer {
         })
     }
 
-    /// Whether the component of this digest is loaded.
+    /// Returns whether the worker has loaded the component with this digest.
     #[must_use]
     pub fn has(&self, digest: &str) -> bool {
         self.components.get(digest).is_some_and(Result::is_ok)
     }
 }
 
-/// The start of what another machine said, without line breaks and terminal controls.
+/// Truncates text from another machine, and replaces its control characters with spaces.
 pub(super) fn one_line(text: &str) -> String {
     let start = text.chars().take(MAX_REASON);
     start
@@ -109,19 +112,19 @@ pub(super) fn one_line(text: &str) -> String {
         .collect()
 }
 
-/// What a worker's token allows.
+/// The rights that a worker's token grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkerRights {
-    /// Whose token it is.
+    /// The name of the token's identity.
     pub identity: String,
-    /// Queues whose tasks it may run.
+    /// The queues whose tasks the worker may run.
     pub queues: Vec<Pattern>,
-    /// Secrets that it may be given.
+    /// The secrets that the worker may receive.
     pub secrets: Vec<Pattern>,
 }
 
 impl WorkerRights {
-    /// Every queue, the manager's own too, and every secret.
+    /// Creates rights for all queues, including the reserved ones, and all secrets.
     #[must_use]
     pub fn all(identity: &str) -> Self {
         let all: Vec<_> = ["*", "oncue.*"]
@@ -140,13 +143,14 @@ impl WorkerRights {
         self.queues.iter().any(|pattern| pattern.matches(queue))
     }
 
-    /// Names of secrets are matched as those of queues are.
+    /// Returns whether the worker may receive the secret. Patterns match as they do for queue
+    /// names.
     #[must_use]
     pub fn covers_secret(&self, secret: &str) -> bool {
         QueueName::new(secret).is_ok_and(|name| self.secrets.iter().any(|it| it.matches(&name)))
     }
 
-    /// The first of these secrets that is not covered.
+    /// Returns the first of these secrets that the worker may not receive.
     #[must_use]
     pub fn withheld<'a>(&self, secrets: &'a [String]) -> Option<&'a str> {
         let mut names = secrets.iter().map(String::as_str);

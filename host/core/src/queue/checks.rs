@@ -1,6 +1,6 @@
-//! Whether a unit of work may be applied, for every engine: the chain, the fence, the states read,
-//! the queues, the keys and ids, the depths, in this order. An engine answers a [`Lookup`], and
-//! afterwards checks its own room.
+//! The checks that every store runs before it applies a unit of work. In order, they cover the
+//! unit's chain, message ownership, state revisions, queues, idempotency keys and ids, and queue
+//! depths. A store provides a [`Lookup`], and checks its own free space afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,58 +13,58 @@ use crate::unit_of_work::{
     Unit,
 };
 
-/// What an idempotency key stands for: the id and the digest of the first put under it.
+/// The message id and body digest of the first put that used an idempotency key.
 pub type KnownKey = (MessageId, Option<[u8; 32]>);
 
-/// Why a unit was not applied. Nothing of it is visible.
+/// The reason why a unit of work was refused. No part of a refused unit takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RefusedUnit {
-    /// A settle names a message that the owner does not hold.
+    /// The unit settles a message that its owner does not hold.
     Fenced,
-    /// A state key has another revision, or an idempotency key is taken.
+    /// A state key has changed since it was read, or an idempotency key is already used.
     Conflict(String),
     /// No such queue.
     UnknownQueue(QueueName),
-    /// The queue to delete has messages.
+    /// The unit deletes a queue that still has messages.
     QueueNotEmpty(QueueName),
-    /// The key was used for another message.
+    /// An idempotency key was already used for a different message.
     KeyReused {
-        /// In which queue.
+        /// The queue in which the key was used.
         queue: QueueName,
         key: String,
     },
-    /// A put met its bound of depth.
+    /// A put would exceed the queue's maximum depth.
     QueueFull {
         queue: QueueName,
-        /// Messages in it, with those that the unit has put before.
+        /// The queue's depth, including earlier puts of this unit.
         depth: u64,
         max: u64,
     },
-    /// The bodies would take more memory than there may be.
+    /// The message bodies would exceed the store's memory limit.
     Full,
-    /// An earlier unit of its chain was refused.
+    /// An earlier unit in the same chain was refused.
     Undone,
 }
 
-/// What the checks ask an engine. It answers as if all units before this one were applied.
+/// The queries that the checks make of a store. Results must reflect all earlier units.
 pub trait Lookup {
-    /// A refusal, or a read that failed.
+    /// The error type, which covers both refusals and failed reads.
     type Error: From<RefusedUnit>;
 
-    /// Whether `owner` may settle that message. Asked once for each settle, in their order, so the
-    /// engine may keep what it finds.
+    /// Returns whether `owner` holds the message being settled. It is called once per settlement,
+    /// in order, so the store may cache what it looks up.
     fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool;
 
-    /// The present revision of a state key that was read.
+    /// Returns the current revision of a state key that the unit read.
     fn revision(&self, read: &StateRead) -> Result<Option<Revision>, Self::Error>;
 
-    /// Whether the queue is defined.
+    /// Returns whether the queue is defined.
     fn has_queue(&self, queue: &QueueName) -> bool;
 
-    /// Messages in a queue, whatever their state; 0 when it is not defined.
+    /// Returns the number of messages in a queue, in any state, or 0 if it is not defined.
     fn depth(&self, queue: &QueueName) -> u64;
 
-    /// What an idempotency key stands for, if it is remembered at `now`.
+    /// Returns the first put that used an idempotency key, unless the key has expired by `now`.
     fn known_key(
         &self,
         queue: &QueueName,
@@ -72,11 +72,11 @@ pub trait Lookup {
         now: Timestamp,
     ) -> Result<Option<KnownKey>, Self::Error>;
 
-    /// Whether a stored message has this sequence.
+    /// Returns whether a stored message already has this sequence number.
     fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, Self::Error>;
 }
 
-/// What the checks read of a put, however an engine keeps it.
+/// The fields of a put that the checks need, borrowed from any store's representation.
 #[derive(Clone, Copy, Debug)]
 pub struct PutView<'a> {
     pub(super) queue: &'a QueueName,
@@ -97,10 +97,10 @@ impl<'a> From<&'a Put> for PutView<'a> {
     }
 }
 
-/// Checks a unit whose puts are `puts`, and fills the empty `answers` with one for each of them.
+/// Checks a unit and its `puts`, and appends one result per put to the empty `answers`.
 ///
 /// # Errors
-/// The first fault.
+/// Returns the first check that fails.
 pub fn check_unit<'a, L: Lookup>(
     lookup: &mut L,
     unit: &'a Unit,
@@ -136,7 +136,7 @@ fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), RefusedUnit>
     is_held_once.then_some(()).ok_or(RefusedUnit::Fenced)
 }
 
-/// The queues that a unit defines (true) or deletes.
+/// Returns the queues that the unit defines (`true`) or deletes (`false`).
 fn changed_queues<'a>(
     lookup: &impl Lookup,
     unit: &'a Unit,
@@ -183,7 +183,7 @@ fn check_queues<'a>(
     Ok(())
 }
 
-/// One answer per put; that of a repeat names the first.
+/// Computes the result of each put. A duplicate gets the id of the original.
 fn answer_puts<'a, L: Lookup>(
     lookup: &L,
     unit: &Unit,
@@ -217,8 +217,7 @@ fn answer_puts<'a, L: Lookup>(
             }
             of_unit.insert(place, (id, key.body_digest));
         }
-        // An id is used once. A second use would be a fault of the caller; it must not damage the
-        // queue.
+        // Reusing an id is a bug in the caller, but it must not corrupt the queue.
         if lookup.is_used(put.queue, id.sequence)? || !(is_one || ids.insert(id)) {
             return Err(RefusedUnit::Conflict(id.to_string()).into());
         }
@@ -243,7 +242,7 @@ fn check_depths<'a>(
         }),
         _ => Ok(()),
     };
-    // Almost every unit puts one message, and needs no table of its queues.
+    // Almost every unit has a single put, which needs no map of queue depths.
     if let [answer] = answers {
         let bounded = puts
             .next()

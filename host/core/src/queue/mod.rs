@@ -1,9 +1,8 @@
-//! What a queue holds, as counts. The one place that says which messages *count* for the trigger
-//! rule.
+//! Message counts of a queue, and the definition of which messages are *eligible* to fire its
+//! trigger.
 //!
-//! Stores report changes as differences of [`Counts`]; differences commute, so the manager may add
-//! them in any order and still ends at the truth. [`model`] is the reference of how messages move
-//! between the states.
+//! Stores report changes as differences of [`Counts`]. Addition is commutative, so the manager can
+//! apply them in any order. [`model`] is the reference for how messages move between states.
 
 pub mod checks;
 pub mod model;
@@ -17,38 +16,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::PRIORITIES;
 
-/// Messages of one queue by state. As a total no field is negative; as a difference any may be.
+/// The number of messages of one queue in each state. It is used both for totals and for
+/// differences, which may be negative.
 ///
-/// Every committed message is in exactly one of these states, so [`Counts::depth`] is their sum.
+/// Every committed message is in exactly one state, so [`Counts::depth`] is their sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Counts {
-    /// Committed, due, unexpired, free to take, by priority. Members of a free group are here, all
-    /// of them.
+    /// Messages that are available for delivery, by priority. This includes all members of a group
+    /// that is not blocked.
     pub ready: [i64; PRIORITIES],
-    /// Taken by a task's open unit of work, or claimed by the manager itself.
+    /// Messages held by a task's open unit of work, or by the manager itself.
     pub in_unit: i64,
-    /// Under an outside consumer's lease.
+    /// Messages leased to external consumers.
     pub leased: i64,
-    /// Those of `leased` that an unselective get took: they hold the queue *open for input*.
+    /// The leased messages that were taken without a selector. While there are any, the queue
+    /// counts as having an active consumer.
     pub leased_open: i64,
-    /// Put with a delay that has not passed.
+    /// Messages whose delivery delay has not passed.
     pub delayed: i64,
-    /// Failed, waiting to be retried.
+    /// Failed messages that are waiting for a retry.
     pub retrying: i64,
     /// Deferred by a handler.
     pub deferred: i64,
-    /// Waiting because another member of the group is taken, leased, retrying, deferred, delayed
-    /// or parked.
+    /// Messages blocked by another member of their group that is in flight, waiting or parked.
     pub group_held: i64,
-    /// Set aside because nothing could take them; an operator must act.
+    /// Failed messages that no backout queue could accept. They wait for an operator.
     pub parked: i64,
-    /// Bytes of all bodies.
+    /// The total size of all bodies, in bytes.
     pub bytes: i64,
 }
 
 impl Counts {
-    /// No message at all.
+    /// The counts of an empty queue.
     pub const NOTHING: Self = Self {
         ready: [0; PRIORITIES],
         in_unit: 0,
@@ -62,7 +62,7 @@ impl Counts {
         bytes: 0,
     };
 
-    /// All committed messages, whatever their state: what a person calls the depth.
+    /// Returns the queue depth: the number of committed messages in any state.
     #[must_use]
     pub fn depth(&self) -> i64 {
         self.ready.iter().sum::<i64>()
@@ -75,13 +75,14 @@ impl Counts {
             + self.parked
     }
 
-    /// Messages that count for the trigger rule: ready, at or above the trigger priority.
+    /// Returns the number of eligible messages: those that are ready and at or above the trigger
+    /// priority.
     #[must_use]
     pub fn counted(&self, trigger_priority: u8) -> i64 {
         self.ready.iter().skip(usize::from(trigger_priority)).sum()
     }
 
-    /// True when nothing differs from zero.
+    /// Returns whether all counts are zero.
     #[must_use]
     pub fn is_zero(&self) -> bool {
         *self == Self::NOTHING

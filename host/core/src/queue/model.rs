@@ -1,57 +1,53 @@
-//! The reference model of a store: what each call does, as a pure value. Every store is compared
-//! with it, and the memory store is nothing else with a lock around it. No lock, no I/O, no clock
-//! here.
+//! The reference model of a store, as a pure data structure. Tests compare every store with it, and
+//! the memory store is this model behind a lock. It applies [`crate::unit_of_work`] values and
+//! reports [`super::Counts`]. It has no trigger or retry policy, and takes the time as an argument.
 //!
-//! Neighbours: [`crate::unit_of_work`] is what it applies, [`super::Counts`] is what it tells. It
-//! knows no policy (when to trigger, how often to retry) and it does not bound time: `now` is
-//! always an argument.
+//! # Rules that every store follows
 //!
-//! # What binds every store
+//! **Time.** Deadlines are inclusive: a message with `expires <= now` has expired, and a wait,
+//! lease or idempotency key with `until <= now` has ended. A commit has no `now`, so a key is
+//! checked at the `put_time` of its put. An expired or due message keeps its state in the counts
+//! until it is claimed.
 //!
-//! **Time.** A thing is over *at* its time: a message with `expires <= now` has expired, a wait or
-//! a lease with `until <= now` has ended, a key with `until <= now` is forgotten. A commit has no
-//! `now`; whether a key is still remembered is asked at the `put_time` of the put that bears it.
-//! Until it is claimed, a message that has expired still counts by its state, and one whose wait is
-//! over still counts as waiting.
+//! **Order.** Messages are ordered by descending priority and then sequence, or by sequence alone.
+//! Commit order does not matter: a put with an early id that commits late still sorts early. A move
+//! keeps the sequence.
 //!
-//! **Order.** By priority descending, then sequence; or by sequence alone. Sequence decides, not
-//! the commit: a put that commits late under an early id stands early. A move keeps the sequence.
-//!
-//! **Groups.** The members of a group are its committed messages in one queue, by sequence. A
+//! **Groups.** A group's members are its committed messages in one queue, in sequence order. A
 //! member is *free*, *in flight* (taken, claimed or leased) or *set back* (waiting or parked).
-//! - While a member is in flight, no free member counts as ready: all are `group_held`.
-//! - A free member behind (after) one that is set back is `group_held`. One before it is not: a
-//!   message put with a delay does not delay what came earlier.
-//! - All other free members are `ready`, by their own priorities; but only the first member of the
-//!   group can be taken, and it stands in the queue's order at its own place. So arrival beats
-//!   priority within a group, and a high priority behind a low one does not pull the group forward.
-//! - While everything in flight is held by one owner, that owner alone may take the first free
-//!   member, unless that is behind one set back. One take gives at most one member.
-//! - A first member that a take passes over (expired, suspect) is not stepped over: its group waits
-//!   until it has been claimed or taken.
-//! - Claims, `take_leased` and `take_any` ignore groups; what they take is in flight like any
-//!   other.
+//! - While any member is in flight, all free members are `group_held`.
+//! - A free member after one that is set back is `group_held`. Earlier members are not, so a
+//!   delayed message does not delay its predecessors.
+//! - All other free members are `ready` at their own priorities, but only the group's first member
+//!   can be taken, at its own position in the queue. Within a group, arrival order therefore beats
+//!   priority, and a later high-priority member does not move the group forward.
+//! - If one owner holds all in-flight members, only that owner may take the first free member,
+//!   unless it follows one that is set back. One take returns at most one member.
+//! - If a take skips the first member (expired or suspect), the group waits until that member is
+//!   claimed or taken.
+//! - Claims, `take_leased` and `take_any` ignore groups. The messages they return are in flight as
+//!   usual.
 //!
-//! **Suspects.** A message with interruptions. While one is held by an owner, by whatever call,
-//! `take` gives no other, and nothing that stands behind another: a crash changes no order. With
-//! `skip_suspects` it passes over them all. The other calls do not care.
+//! **Suspects.** A suspect is a message that was in flight during a crash. While an owner holds
+//! one, `take` returns no other suspect and nothing after another suspect, so a crash does not
+//! change the order. With `skip_suspects` it skips them all. Other calls ignore this rule.
 //!
-//! **Due.** A message not held by an owner is due at the earlier of its expiry and its wait's
-//! end; when leased, at the lease's end alone. A claim says `Expiry` when it has expired, else what
-//! ended. Releasing it puts it back where it was, so it is due again.
+//! **Due messages.** A message that no owner holds is due at the earlier of its expiry and the end
+//! of its wait. A leased message is due only when the lease ends. A claim reports `Expiry` if the
+//! message has expired, and otherwise what ended. A released message is due again.
 //!
-//! **Commit.** All of a unit is checked before any of it is applied, in this order: the fence, the
-//! states read, the queues, the keys, the depths, the room.
-//! - Queues named by puts and moves must exist before the unit or be made by it. A queue to delete
-//!   must be empty before the unit, and its keys go with it; deleting what is not there does
-//!   nothing.
-//! - `max_depth` is compared with the messages of any state before the unit and the earlier puts of
-//!   the unit. What the unit settles or moves does not matter.
-//! - A repeat stores nothing and needs no room. Within one unit a repeat is answered with the
-//!   unit's own first. Digests differ only when both are given. Where a taken key is a conflict, it
-//!   is one whatever the digest.
-//! - A put with a delay that is over at its put time (`due <= put_time`) has none.
-//! - Each commit has the next number, also an empty one.
+//! **Commits.** A unit is checked completely before any of it is applied, in this order: ownership,
+//! state revisions, queues, keys, depths, free space.
+//! - The queue of each put and move must already exist or be defined by the unit. A queue can be
+//!   deleted only if it was empty before the unit, and its keys are deleted with it. Deleting a
+//!   missing queue does nothing.
+//! - `max_depth` is compared with the depth before the unit plus the unit's earlier puts. The
+//!   unit's settlements and moves are not counted.
+//! - A duplicate put stores nothing and needs no space. Within one unit, it gets the id of the
+//!   unit's first put with that key. Digests are compared only if both are present. If the unit
+//!   treats a used key as a conflict, the digest is ignored.
+//! - A delay that has already ended at the put time (`due <= put_time`) is ignored.
+//! - Every commit gets the next commit number, even an empty one.
 
 mod adoption;
 mod browsing;
@@ -85,13 +81,15 @@ pub use self::browsing::{BrowseCursor, ModelPage};
 pub use self::laid_out::LaidOut;
 pub use super::checks::{KnownKey, RefusedUnit};
 
-/// Bytes of task records that are kept whatever a unit says: a bound for a caller that never says.
+/// The hard limit on the total bytes of task records, which applies even if no unit sets a
+/// retention.
 pub const TASK_ROWS_MAX_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// Forgotten keys removed by one claim, at most: bounds the time of the call.
+/// The maximum number of expired idempotency keys that one claim removes. It bounds the call's
+/// duration.
 const KEYS_FORGOTTEN_PER_CLAIM: usize = 1024;
 
-/// A whole store as a value.
+/// The complete contents of a store, in memory.
 #[derive(Debug)]
 pub struct Model {
     origin: u32,
@@ -108,71 +106,72 @@ pub struct Model {
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
     suspects_in_flight: usize,
-    /// So many of those hold up no other.
+    /// The number of in-flight suspects that have run so long that they no longer block other
+    /// suspects.
     suspects_overdue: usize,
-    /// Queues whose counts may differ from what was told: those that say so themselves.
+    /// Queues whose counts may have changed since the last report.
     touched: Vec<QueueName>,
 }
 
-/// Which messages a take wants.
+/// Selects the messages that a take returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selection<'a> {
-    /// The next ones.
+    /// The next messages in delivery order.
     Next,
     Id(MessageId),
-    /// The next ones with this correlation id.
+    /// The next messages with this correlation id.
     Correlation(&'a str),
 }
 
-/// What to take.
+/// The parameters of a request to take messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Want<'a> {
-    /// From which queue.
+    /// The queue to take from.
     pub queue: &'a QueueName,
     pub owner: OwnerId,
     pub selection: Selection<'a>,
-    /// At most so many.
+    /// The maximum number of messages.
     pub max: usize,
-    /// By arrival alone.
+    /// Whether to ignore priorities and use arrival order.
     pub fifo: bool,
-    /// Pass over suspects.
+    /// Whether to skip messages that were in flight during a crash.
     pub skip_suspects: bool,
-    /// The present.
+    /// The current time.
     pub now: Timestamp,
 }
 
 /// The state of a committed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// May be taken.
+    /// Available for delivery.
     Ready,
-    /// Held by an owner.
+    /// Held by an open unit of work.
     InUnit,
-    /// Leased until then.
+    /// Leased to a consumer until this time.
     Leased(Timestamp),
-    /// Set back until then.
+    /// Delayed, deferred or awaiting a retry until this time.
     Waiting(Wait, Timestamp),
-    /// Held by another member of its group.
+    /// Blocked by another member of its group.
     GroupHeld,
-    /// Set aside.
+    /// Parked, because no backout queue could accept it.
     Parked,
 }
 
-/// What is over for a claimed message.
+/// The deadline that made a claimed message due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over {
     Wait(Wait),
     Lease,
-    /// Its life.
+    /// The message has expired.
     Expiry,
 }
 
-/// A claimed message: where it is, what it is, what is over.
+/// A claimed message with its queue and the deadline that has passed.
 pub type Claimed = (QueueName, Message, Over);
 
 impl Model {
-    /// An empty store. `origin` goes into every message id; `max_bytes` bounds the bodies of all
-    /// messages.
+    /// Creates an empty store. `origin` is part of every message id, and `max_bytes` limits the
+    /// total size of all bodies.
     #[must_use]
     pub fn new(origin: u32, max_bytes: u64) -> Self {
         Self {
@@ -195,7 +194,7 @@ impl Model {
         }
     }
 
-    /// The id of the next message.
+    /// Allocates the next message id.
     pub fn next_id(&mut self) -> MessageId {
         let sequence = Sequence(self.next);
         self.next += 1;
@@ -205,13 +204,14 @@ impl Model {
         }
     }
 
-    /// Whether a token stands for a message now, also one that an owner has taken.
+    /// Returns whether the token belongs to a leased message, even one that an owner has since
+    /// taken.
     #[must_use]
     pub fn has_lease(&self, token: LeaseToken) -> bool {
         self.leases.contains_key(&token)
     }
 
-    /// A message and its state.
+    /// Returns a message and its state.
     #[must_use]
     pub fn find(&self, queue: &QueueName, id: MessageId) -> Option<(&Message, State)> {
         let contents = self.queues.get(queue)?;
@@ -219,7 +219,7 @@ impl Model {
         Some((&entry.message, contents.state(entry)))
     }
 
-    /// The body of a message that is still there, in whatever queue. Asks every queue.
+    /// Returns the body of a stored message. It searches every queue.
     #[must_use]
     pub fn body(&self, sequence: Sequence) -> Option<&Bytes> {
         let entry = self
@@ -232,14 +232,14 @@ impl Model {
         }
     }
 
-    /// The put time of the oldest ready message of at least `priority`: of each priority the first
-    /// to arrive is looked at.
+    /// Returns the put time of the oldest ready message with at least this priority. Only the first
+    /// arrival of each priority is considered.
     #[must_use]
     pub fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
         self.queues.get(queue)?.oldest(priority)
     }
 
-    /// What a key stands for, if it is remembered at `now`.
+    /// Returns the first put that used an idempotency key, unless the key has expired by `now`.
     #[must_use]
     pub fn key(&self, queue: &QueueName, key: &str, now: Timestamp) -> Option<KnownKey> {
         self.queues
@@ -250,13 +250,13 @@ impl Model {
             .map(|k| k.stands_for)
     }
 
-    /// The present value of a state key.
+    /// Returns the current value and revision of a state key.
     #[must_use]
     pub fn state(&self, namespace: &str, key: &str) -> Option<&(Bytes, Revision)> {
         self.states.get(namespace)?.get(key)
     }
 
-    /// Up to `max` keys of a namespace after `after`, in order.
+    /// Returns up to `max` keys of a namespace that sort after `after`, in order.
     pub fn state_keys<'a>(
         &'a self,
         namespace: &str,
@@ -272,7 +272,7 @@ impl Model {
             .into_iter()
     }
 
-    /// Up to `max` task rows with ids below `before`, newest first.
+    /// Returns up to `max` task records with ids below `before`, newest first.
     pub fn tasks(&self, before: Option<u64>, max: usize) -> impl Iterator<Item = (u64, &Bytes)> {
         let end = before.map_or(Bound::Unbounded, Bound::Excluded);
         self.tasks
@@ -282,54 +282,55 @@ impl Model {
             .map(|(id, row)| (*id, row))
     }
 
-    /// Every definition row.
+    /// Iterates over all definition records.
     pub fn records(&self) -> impl Iterator<Item = (RecordKind, &str, &Bytes)> {
         self.records
             .iter()
             .map(|((kind, name), row)| (*kind, name.as_str(), row))
     }
 
-    /// Every queue, in no order.
+    /// Iterates over all queue names, in no particular order.
     pub fn queues(&self) -> impl Iterator<Item = &QueueName> {
         self.queues.keys()
     }
 
-    /// Counts of a queue, kept up with each change. `None` when there is no such queue.
+    /// Returns a queue's message counts, or `None` if the queue does not exist.
     #[must_use]
     pub fn counts(&self, queue: &QueueName) -> Option<Counts> {
         self.queues.get(queue).map(|contents| contents.counts)
     }
 
-    /// Counts of a queue from scratch, message by message. Takes time with the square of a group's
-    /// size: a check.
+    /// Recomputes a queue's counts from its messages, to verify them. It takes time quadratic in
+    /// the size of a group.
     #[must_use]
     pub fn recount(&self, queue: &QueueName) -> Option<Counts> {
         self.queues.get(queue).map(Contents::recount)
     }
 
-    /// Bytes of all bodies.
+    /// Returns the total size of all bodies, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Commits so far.
+    /// Returns the number of commits so far.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.commit
     }
 
-    /// How the counts of each queue differ from what was last told. Never a zero.
+    /// Returns and resets each queue's change in counts since the last call. Unchanged queues are
+    /// omitted.
     pub fn drain_changes(&mut self) -> Vec<(QueueName, Counts)> {
         let mut changes = Vec::new();
         self.drain_changes_into(&mut changes);
         changes
     }
 
-    /// The same with a list of the caller's, who may have room in it.
+    /// Like [`Self::drain_changes`], but appends to `changes` to reuse its allocation.
     pub fn drain_changes_into(&mut self, changes: &mut Vec<(QueueName, Counts)>) {
         for queue in self.touched.drain(..) {
-            // A queue is deleted only when nothing is in it, so its last change was told before.
+            // A queue is deleted only when empty, so its last change was already reported.
             if let Some(contents) = self.queues.get_mut(&queue) {
                 contents.is_touched = false;
                 let change = contents.take_untold();
@@ -340,9 +341,8 @@ impl Model {
         }
     }
 
-    /// Does what the end of a host and a new start do to a durable store: messages in flight are
-    /// back where they were, and those that are not persistent are gone. Nobody is told; the counts
-    /// start anew.
+    /// Simulates a restart of a durable store. In-flight messages are released, non-persistent
+    /// messages are dropped, and unreported count changes are discarded.
     pub fn restart(&mut self) {
         let queues: Vec<QueueName> = self.queues.keys().cloned().collect();
         for queue in queues {
@@ -367,7 +367,7 @@ impl Model {
             .expect("callers have looked the queue up")
     }
 
-    /// Changes who holds a message, and everything that follows from it.
+    /// Sets or clears the owner that holds a message, and updates the indexes.
     fn hold(
         &mut self,
         queue: &QueueName,
@@ -388,7 +388,7 @@ impl Model {
         self.contents(queue)
     }
 
-    /// Takes a message out of its queue and of every index.
+    /// Removes a message from its queue and from all indexes.
     fn lift(&mut self, queue: &QueueName, sequence: Sequence) -> Box<MessageEntry> {
         let entry = self.touch(queue).remove(sequence);
         if let Some(time) = entry.due() {
@@ -407,7 +407,7 @@ impl Model {
         entry
     }
 
-    /// Puts a message into a queue and into every index.
+    /// Inserts a message into a queue and into all indexes.
     fn set_down(&mut self, queue: &QueueName, entry: Box<MessageEntry>) {
         let sequence = entry.sequence();
         if let Some(time) = entry.due() {
@@ -421,7 +421,7 @@ impl Model {
         self.touch(queue).insert(entry);
     }
 
-    /// A queue whose counts are about to change.
+    /// Returns a queue for modification, and marks its counts as changed.
     fn touch(&mut self, queue: &QueueName) -> &mut Contents {
         let contents = self
             .queues

@@ -1,33 +1,33 @@
-//! Counts of a queue that holds nothing at most times: a pointer's worth of memory until then.
+//! Lazily allocated message counts, so that an idle queue needs only one pointer for them.
 
 use std::ops::{AddAssign, Deref, DerefMut};
 
 use super::Counts;
 
-/// What a queue that never held anything is said to hold.
+/// The counts of a queue that has no allocation.
 static NOTHING: Counts = Counts::NOTHING;
 
-/// [`Counts`] that take memory of their own from the first difference on.
+/// [`Counts`] that are allocated on the first change.
 #[derive(Clone, Debug, Default)]
 pub struct SparseCounts(Option<Box<Counts>>);
 
 impl SparseCounts {
-    /// Gives the memory back if nothing is held. Not done by itself: a queue that is in use goes
-    /// from nothing to something and back all the time.
+    /// Frees the allocation if all counts are zero. This is not automatic, because a busy queue
+    /// becomes empty very often.
     pub fn trim(&mut self) {
         if self.is_zero() {
             self.0 = None;
         }
     }
 
-    /// Takes all that is held: nothing is left, in the memory that is there.
+    /// Returns the counts and resets them to zero, keeping the allocation.
     pub fn take(&mut self) -> Counts {
         self.0
             .as_deref_mut()
             .map_or_else(Counts::default, std::mem::take)
     }
 
-    /// Whether memory of its own is taken.
+    /// Returns whether the counts are allocated.
     #[must_use]
     pub fn is_spread(&self) -> bool {
         self.0.is_some()

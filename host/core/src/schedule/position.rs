@@ -1,34 +1,35 @@
-//! How far a schedule has come, and where it goes on when the wall clock is set.
+//! Tracks a schedule's progress, and decides where it resumes after the wall clock is changed.
 
 use serde::{Deserialize, Serialize};
 
 use super::Timetable;
 use crate::time::{Millis, Timestamp};
 
-/// Times that a step ahead of up to so many milliseconds jumps over count as missed: a machine that
-/// boots with the time of its shutdown is corrected by all of its downtime. A longer step means a
-/// wrong date before or after it, and nothing is made up for.
+/// The longest forward clock step, in milliseconds, whose skipped runs count as missed. A machine
+/// that boots with its shutdown time steps forward by its downtime. A longer step implies a wrong
+/// date, so no run is made up.
 const MAX_MADE_UP: i64 = 180 * 86_400_000;
 
-/// A step back of up to so many milliseconds repeats no fixed time of day, as in Vixie cron.
+/// After a backward clock step of up to this many milliseconds, fixed times of day do not run
+/// again, as in Vixie cron.
 const MAX_NOT_REPEATED: Millis = 3 * 3_600_000;
 
-/// Steps back that are remembered.
+/// The number of backward clock steps that are remembered.
 const MAX_SETBACKS: usize = 4;
 
-/// How far a schedule has come, by the wall clock. This is the durable form.
+/// A schedule's progress in wall-clock time, in the form in which it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The last time that was done, or when the schedule began.
+    /// The time of the last completed run, or the time when the schedule was created.
     pub last: Timestamp,
-    /// How far it had come before each step back, in ascending order: should a step turn out to be
-    /// the mistake, it goes on from there.
+    /// The positions before recent backward clock steps, in ascending order. If a step is later
+    /// undone, the schedule resumes from there.
     #[serde(default)]
     setbacks: [Option<Timestamp>; MAX_SETBACKS],
 }
 
 impl Position {
-    /// A schedule that begins at `now`.
+    /// Creates the position of a schedule that starts at `now`.
     #[must_use]
     pub const fn at(now: Timestamp) -> Self {
         Self {
@@ -37,7 +38,7 @@ impl Position {
         }
     }
 
-    /// The position once the time `at` is done.
+    /// Returns the position after the run at time `at` has completed.
     #[must_use]
     pub fn done(self, at: Timestamp) -> Self {
         let last = self.last.max(at);
@@ -45,8 +46,8 @@ impl Position {
         Self { last, setbacks }
     }
 
-    /// The position once the clock shows `now`, after a step of `by` milliseconds; zero where no
-    /// step is known.
+    /// Returns the position from which to resume at `now`, after a clock step of `by` milliseconds.
+    /// Pass zero if no step is known.
     #[must_use]
     pub fn resumed(self, timetable: &Timetable, now: Timestamp, by: i64) -> Self {
         if let Some(reached) = self.regained(timetable, now, by) {
@@ -66,7 +67,7 @@ impl Position {
         }
     }
 
-    /// The first of the times that [`Self::resumed`] gives up because the step is too long.
+    /// Returns the first run that [`Self::resumed`] skips because the clock step was too long.
     #[must_use]
     pub fn dropped(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let begins_anew = by > MAX_MADE_UP && self.regained(timetable, now, by).is_none();
@@ -75,8 +76,9 @@ impl Position {
             .filter(|first| begins_anew && *first <= now)
     }
 
-    /// The latest place before a step back that the clock has passed again. One at which nothing
-    /// was put counts only if a step passed it: the times before it are owed otherwise.
+    /// Returns the latest remembered position that the clock has reached again. A position without
+    /// a run counts only if this step jumped over it, because the runs before it are otherwise
+    /// still due.
     fn regained(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let before = Timestamp(now.0.saturating_add_signed(by.saturating_neg()));
         let places = self.setbacks.into_iter().flatten();
@@ -86,14 +88,15 @@ impl Position {
     }
 }
 
-/// Whether a position is one of the schedule's times, rather than the moment at which it began.
+/// Returns whether `at` is a scheduled run time, as opposed to the time when the schedule was
+/// created.
 fn was_put(timetable: &Timetable, at: Timestamp) -> bool {
     timetable.next(Timestamp(at.0.saturating_sub(1_000))) == Some(at)
 }
 
-/// Whether a schedule can go on from `last`. A put that lies ahead is not made twice, provided
-/// that this silences the schedule for no longer than its own pause after that put, or that it is a
-/// fixed time of day and near.
+/// Returns whether the schedule can keep `last` as its position. If `last` is a run in the future,
+/// keeping it avoids a duplicate. That is allowed if it is at most one interval ahead, or is a
+/// fixed time of day within a few hours.
 fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     if last <= now {
         return true;

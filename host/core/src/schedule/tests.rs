@@ -107,7 +107,10 @@ fn the_nicknames_of_crontab_are_known() {
         &["2026-01-02T00:00:00+09:00"],
     );
     check("@annually", after, &["2027-01-01T00:00:00+00:00"]);
-    refused("@reboot", "have what starts the host put the message");
+    refused(
+        "@reboot",
+        "put the message from the script that starts the host",
+    );
 }
 
 #[test]
@@ -121,8 +124,8 @@ fn a_leap_day_comes_when_it_comes() {
 
 #[test]
 fn what_never_comes_or_cannot_be_read_is_refused() {
-    refused("0 0 30 2 *", "names a day that never comes");
-    refused("0 0 0 31 11 *", "names a day that never comes");
+    refused("0 0 30 2 *", "names a date that does not exist");
+    refused("0 0 0 31 11 *", "names a date that does not exist");
     refused("", "is empty");
     refused("every day", "(it has 2 fields); write minute, hour");
     refused("hourly", "(it has 1 field)");
@@ -132,15 +135,18 @@ fn what_never_comes_or_cannot_be_read_is_refused() {
     refused("0 24 * * *", "(hour is \"24\"; use 0 to 23, ");
     refused("0 6 * * MON-FRY", "(day of week is \"MON-FRY\"; use 0 to 7");
     refused("0 6 * * * berlin", "(day of week is \"berlin\"; ");
-    refused("0 6 * * * berlin", "and a time zone behind them");
+    refused("0 6 * * * berlin", "and a time zone after them");
     refused("*/0 * * * *", "(minute is \"*/0\"; ");
     refused("@dayly", "(\"@dayly\" is not known); use @yearly");
-    refused("* * * * * * 2030", "names \"2030\", which is no time zone");
+    refused(
+        "* * * * * * 2030",
+        "names \"2030\", which is not a time zone",
+    );
     refused(
         "0 6 * * * Europe/Berln",
-        "names \"Europe/Berln\", which is no time zone",
+        "names \"Europe/Berln\", which is not a time zone",
     );
-    refused("@daily Mars", "names \"Mars\", which is no time zone");
+    refused("@daily Mars", "names \"Mars\", which is not a time zone");
     refused("*/0.5 * * * * *", "(second is \"*/0.5\"; ");
 }
 

@@ -1,11 +1,12 @@
-//! The circuit breaker: tells an outage of the target from messages that are at fault.
+//! The circuit breaker, which distinguishes an outage of the target from bad messages.
 //!
-//! Only other messages can tell the two apart. So the circuit counts messages, not attempts; probes
-//! go to the message that was tried least lately; and a last attempt is charged only once another
-//! message has succeeded since the attempt before, or the grace is over.
+//! Only the results of other messages can tell the two apart. The circuit therefore counts messages
+//! rather than attempts, and probes with the least recently tried message. A message uses up its
+//! last attempt only if another message has succeeded since its previous attempt, or the grace
+//! period has ended.
 //!
-//! A queue may offer fewer than `target.failures` different messages, so a streak of failed
-//! attempts opens the circuit too. Such an outage is unconfirmed: it could be a few bad messages.
+//! A queue may have fewer than `target.failures` different messages, so a streak of failed attempts
+//! also opens the circuit. Such an outage is unconfirmed, because it could be a few bad messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,22 +19,23 @@ use crate::time::{Millis, Timestamp};
 use crate::trigger::TaskId;
 use crate::trigger::gate::doubled;
 
-/// Failed messages that are remembered; the oldest is forgotten and gets its grace again.
+/// The maximum number of failed messages tracked. Beyond it the oldest is forgotten, which restarts
+/// its grace period.
 const MAX_REMEMBERED: usize = 10_000;
 
-/// Messages at the head of a queue among which a probe is chosen.
+/// The maximum number of messages at the head of a queue from which a probe is chosen.
 const MAX_CANDIDATES: usize = 1_000;
 
-/// An attempt that did not succeed.
+/// A failed handler call, as the circuit breaker records it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct FailedCall {
     pub task: TaskId,
-    /// Its message; of a unit that fails as a whole, the first. `None` if the handler failed
-    /// before its first get.
+    /// The call's message, or the first message of a unit that failed as a whole. `None` if the
+    /// handler failed before its first get.
     pub message: Option<Sequence>,
     pub outcome: Outcome,
-    /// If charged, it takes the message to its backout threshold.
+    /// Whether counting this failure would take the message to its backout threshold.
     pub is_last: bool,
 }
 
@@ -42,12 +44,12 @@ pub struct FailedCall {
 #[serde(rename_all = "kebab-case")]
 pub struct Outage {
     pub since: Timestamp,
-    /// No probe starts before.
+    /// The earliest time for the next probe.
     #[serde(skip)]
     pub next_probe: Timestamp,
     #[serde(skip)]
     pub failed_probes: u32,
-    /// The task that probes now.
+    /// The task that is currently probing the target.
     #[serde(skip)]
     pub probe: Option<TaskId>,
     /// The latest failure.
@@ -76,17 +78,17 @@ impl Streak {
 
 #[derive(Clone, Copy, Debug)]
 struct Failing {
-    /// Since when it fails with no success of another message.
+    /// The time since which the message has been failing while no other message succeeded.
     since: Timestamp,
-    /// The number of its latest call.
+    /// The serial number of the message's latest call.
     call: u64,
 }
 
-/// What is known of a target's health.
+/// The circuit breaker state of one target.
 #[derive(Debug, Default)]
 pub struct Circuit {
     outage: Option<Outage>,
-    /// The latest messages, each once, and whether it failed.
+    /// The most recently tried messages, each listed once with whether it failed.
     latest: VecDeque<(Sequence, bool)>,
     streak: Streak,
     failing: BTreeMap<Sequence, Failing>,
@@ -97,26 +99,26 @@ pub struct Circuit {
 }
 
 impl Circuit {
-    /// Present while it is open.
+    /// Returns the current outage if the circuit is open.
     #[must_use]
     pub fn outage(&self) -> Option<&Outage> {
         self.outage.as_ref()
     }
 
-    /// How often it has opened.
+    /// Returns how many times the circuit has opened.
     #[must_use]
     pub fn opened(&self) -> u64 {
         self.opened
     }
 
-    /// How many of the latest messages failed, and of how many.
+    /// Returns the number of recent messages that failed, and the number that were tried.
     #[must_use]
     pub fn failures(&self) -> (usize, usize) {
         let failed = self.latest.iter().filter(|(_, failed)| *failed);
         (failed.count(), self.latest.len())
     }
 
-    /// Whether the task is the one that probes.
+    /// Returns whether this task is the current probe.
     #[must_use]
     pub fn is_probe(&self, task: TaskId) -> bool {
         self.outage.is_some_and(|outage| outage.probe == Some(task))
@@ -128,14 +130,14 @@ impl Circuit {
         }
     }
 
-    /// Has the next probe start at `at`, unless it is due before.
+    /// Brings the next probe forward to `at`, unless it is due earlier.
     pub fn probe_by(&mut self, at: Timestamp) {
         if let Some(outage) = &mut self.outage {
             outage.next_probe = outage.next_probe.min(at);
         }
     }
 
-    /// Closes it; failures are counted from nothing.
+    /// Closes the circuit and resets its failure counts.
     pub fn close(&mut self) {
         self.outage = None;
         self.latest.clear();
@@ -144,8 +146,8 @@ impl Circuit {
 
     /// Returns whether the task should skip to a message that has not failed yet.
     ///
-    /// This applies to a probe, and while a few messages fail in turn: if a call takes longer than
-    /// the retry delay, those are always first in the queue and no other message would be tried.
+    /// This applies to a probe, and while a few messages fail in turn. If a call takes longer than
+    /// the retry delay, those messages are always first in the queue, and no other would be tried.
     #[must_use]
     pub fn chooses_message(&self, task: TaskId) -> bool {
         match self.outage {
@@ -162,13 +164,14 @@ impl Circuit {
         });
     }
 
-    /// How many messages to choose a probe from, so that one of them has not failed yet.
+    /// Returns how many messages to consider for a probe, so that at least one has not failed yet.
     #[must_use]
     pub fn candidates(&self) -> usize {
         (self.failing.len() + 1).min(MAX_CANDIDATES)
     }
 
-    /// The index of the message to probe with. None passes an earlier one of its group.
+    /// Returns the index of the message to probe with. A message never overtakes an earlier member
+    /// of its group.
     #[must_use]
     pub fn choose_probe(&self, candidates: &[Message]) -> Option<usize> {
         let mut groups = BTreeSet::new();
@@ -189,14 +192,15 @@ impl Circuit {
         self.last_success = self.calls;
         self.failing.remove(&message);
         self.streak = Streak::default();
-        // A call that began before the circuit opened says nothing of the present.
+        // Only a probe closes the circuit. Other calls began before it opened.
         if self.is_probe(task) {
             self.close();
         }
         self.note(message, false, limits);
     }
 
-    /// True when the failure is not to be charged.
+    /// Records a failed call. Returns `true` if it should not count as a failed attempt for the
+    /// message.
     pub(super) fn failed(
         &mut self,
         call: FailedCall,
@@ -253,8 +257,8 @@ impl Circuit {
         true
     }
 
-    /// Notes a failure. Answers for how long the message has failed with no success of another, and
-    /// whether there was one since its failure before.
+    /// Records a message's failure. Returns how long it has been failing while no other message
+    /// succeeded, and whether another succeeded since its previous failure.
     fn remember(&mut self, message: Sequence, now: Timestamp) -> (Millis, bool) {
         let before = self.failing.remove(&message);
         if self.failing.len() >= MAX_REMEMBERED {

@@ -1,4 +1,4 @@
-//! A target's part in the explanation of a queue.
+//! The conditions that a target adds to `oncue explain`.
 
 use super::Target;
 use crate::alarm::coarse;
@@ -10,7 +10,8 @@ use crate::trigger::explain::{Condition, Explanation, condition_of};
 use crate::trigger::{ConditionSource, HoldReason, Verdict};
 
 impl Target {
-    /// Adds the target's conditions, and its verdict where that decides.
+    /// Adds the target's conditions to an explanation, and replaces the verdict if the target is
+    /// what blocks the queue.
     pub fn explain(&self, entry: &QueueEntry, explanation: &mut Explanation, now: Timestamp) {
         let Explanation {
             conditions,
@@ -34,7 +35,7 @@ impl Target {
             );
         }
         let limit = self.limits.max_tasks.map(|max| format!(" of {max}"));
-        let tasks = format!("{}{} in process", self.running(), limit.unwrap_or_default());
+        let tasks = format!("{}{} running", self.running(), limit.unwrap_or_default());
         add(HoldReason::TargetBusy, !self.is_full(), tasks);
         if let Some(rate) = self.limits.rate {
             add(
@@ -60,13 +61,14 @@ impl Target {
     ) -> Option<(HoldReason, Option<Timestamp>)> {
         self.hold(queue, now)
             .filter(|(reason, _)| match verdict.reason() {
-                // The outage is why they wait for a retry.
+                // The outage is the real reason why the messages are waiting for a retry.
                 Some(HoldReason::RetryDelay(_)) => matches!(reason, HoldReason::CircuitOpen(_)),
                 other => other.is_none(),
             })
     }
 
-    /// The circuit in words. A handler's own words are left out: they may tell of a message.
+    /// Describes the circuit's state. Handlers' error texts are omitted, because they may reveal
+    /// message content.
     #[must_use]
     pub fn health(&self, now: Timestamp) -> String {
         let Some(outage) = self.circuit.outage() else {

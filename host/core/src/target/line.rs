@@ -1,4 +1,4 @@
-//! The queues that wait for a target, first come first served; each stands in it once.
+//! A first-in, first-out list of the queues waiting for a target, without duplicates.
 
 use std::collections::BTreeMap;
 

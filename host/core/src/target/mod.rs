@@ -1,9 +1,9 @@
-//! A target: what the handlers of some queues call, with the limits that protect it.
+//! A target is an external service that the handlers of some queues call. This module enforces its
+//! concurrency limit, rate limit and circuit breaker.
 //!
-//! It is asked twice: by the loop between steps 12 and 14 ([`Target::admit`]), and by a running
-//! task before it takes messages ([`Target::allow`]). A task that is refused ends, so nothing waits
-//! with a slot or a message in flight; its queue waits behind the others. Only an open circuit is
-//! stored.
+//! The limits are checked before a task starts ([`Target::admit`]) and before a running task takes
+//! messages ([`Target::allow`]). A refused task ends, so it holds no slot or message while waiting,
+//! and its queue joins the back of the waiting list. Only an open circuit is persisted.
 
 mod circuit;
 mod explain;
@@ -25,17 +25,18 @@ use crate::trigger::process::{Ask, End, Report};
 use crate::trigger::rule::evaluate;
 use crate::trigger::{HoldReason, Step, TaskId, Verdict};
 
-/// How long a task runs before it gives way to a waiting queue with fewer tasks, milliseconds.
+/// Milliseconds that a task may run before it yields to a waiting queue with fewer tasks.
 pub const TURN: Millis = 100;
 
-/// What a task wants to take.
+/// The messages that a task asks permission to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// Up to so many messages, to begin a unit of work.
+    /// Up to this many messages, to begin a unit of work.
     NewUnit(usize),
-    /// One more for its open unit.
+    /// One more message for the open unit of work.
     OneMore,
-    /// One more for a unit that must stay whole. It is never refused; the next unit waits longer.
+    /// One more message for a unit that must not be split. This is never refused; the next unit
+    /// waits longer instead.
     RestOfUnit,
 }
 
@@ -43,19 +44,20 @@ pub enum Wanted {
 struct Running {
     queue: QueueName,
     started: Timestamp,
-    /// It has yet to take its first message, which was counted at its start.
+    /// Whether the task has yet to take its first message, which the rate limit counted when the
+    /// task started.
     is_new: bool,
     was_refused: bool,
     /// Whether a failure before its first get was counted.
     failed_early: bool,
 }
 
-/// One target and its queues.
+/// The limits and state that the queues of one target share.
 #[derive(Debug)]
 pub struct Target {
     name: TargetName,
     queues: BTreeMap<QueueName, TargetAttributes>,
-    /// The strictest of what its queues say.
+    /// The strictest limits among the target's queues.
     limits: TargetAttributes,
     tasks: BTreeMap<TaskId, Running>,
     line: line::Line,
@@ -64,7 +66,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// A target without queues.
+    /// Creates a target without queues.
     #[must_use]
     pub fn new(name: TargetName) -> Self {
         Self {
@@ -78,7 +80,7 @@ impl Target {
         }
     }
 
-    /// A queue joins or changes what it says; with `None` it leaves.
+    /// Adds a queue or updates its limits, or removes the queue if `says` is `None`.
     pub fn set_queue(
         &mut self,
         queue: &QueueName,
@@ -104,8 +106,8 @@ impl Target {
         }
     }
 
-    /// Asked before [`crate::trigger::run`]. Answers in its place if the queue would start a task
-    /// that the target does not allow; the queue then stands in line.
+    /// Checks the target's limits before [`crate::trigger::run`]. If they block a task that the
+    /// queue would start, adds the queue to the waiting list and returns the report to use instead.
     pub fn admit(
         &mut self,
         entry: &mut QueueEntry,
@@ -122,7 +124,8 @@ impl Target {
         self.line.join(&entry.name);
         entry.gate.stop_waiting();
         ledger.forget(&entry.name);
-        // The others are asked when they come to the front.
+        // Only the first waiting queue needs a timer. The others are evaluated when they reach the
+        // front.
         let until = until.filter(|_| self.waiting().next() == Some(&entry.name));
         Some(Report {
             trace: [Step::CheckRule, Step::CheckMaxTasks, Step::NextQueue]
@@ -132,12 +135,14 @@ impl Target {
         })
     }
 
-    /// Something else holds the queue, so it must not hold up those behind it.
+    /// Removes a queue from the waiting list because something else blocks it, so that it does not
+    /// delay other queues.
     pub fn leave_line(&mut self, queue: &QueueName) {
         self.line.leave(queue);
     }
 
-    /// Why the queue may not start a task, and when time alone changes that.
+    /// Returns the reason why the queue may not start a task, with the time at which that ends if
+    /// it is known.
     fn hold(&self, queue: &QueueName, now: Timestamp) -> Option<(HoldReason, Option<Timestamp>)> {
         let name = self.name.clone();
         let is_behind = self.waiting().next().is_some_and(|first| first != queue);
@@ -160,7 +165,7 @@ impl Target {
             .is_some_and(|max| self.running() >= max as usize)
     }
 
-    /// An admitted queue starts a task. While the circuit is open, that is the probe.
+    /// Records that a queue has started a task. If the circuit is open, that task is the probe.
     pub fn started(&mut self, task: TaskId, queue: &QueueName, now: Timestamp) {
         self.pace.spend(now);
         self.circuit.set_probe(Some(task));
@@ -174,7 +179,7 @@ impl Target {
         self.tasks.insert(task, running);
     }
 
-    /// A task has ended. True if it was refused messages.
+    /// Records that a task has ended. Returns whether the target had refused it messages.
     pub fn ended(&mut self, task: TaskId) -> bool {
         if self.circuit.is_probe(task) {
             self.circuit.set_probe(None);
@@ -186,7 +191,7 @@ impl Target {
         running.was_refused
     }
 
-    /// How many messages the task may take now; with none it is to end.
+    /// Returns how many messages the task may take now. Zero means that the task must end.
     pub fn allow(&mut self, task: TaskId, wanted: Wanted, now: Timestamp) -> usize {
         let Some(running) = self.tasks.get(&task) else {
             return 0;
@@ -228,19 +233,20 @@ impl Target {
         is_over_limit || (now.since(running.started) >= TURN && self.waiting().any(has_fewer))
     }
 
-    /// So many of the messages that were allowed were not there.
+    /// Refunds the rate limit for messages that were allowed but not available.
     pub fn unused(&mut self, messages: usize) {
         self.pace.refund(messages);
     }
 
-    /// A handler has succeeded.
+    /// Records a successful handler call.
     pub fn succeeded(&mut self, task: TaskId, message: Sequence) {
         if self.limits.breaker {
             self.circuit.succeeded(task, message, &self.limits);
         }
     }
 
-    /// A handler has failed. If that is not to be charged: how long the message waits at least.
+    /// Records a failed handler call. If it should not count as a failed attempt, returns the
+    /// minimum delay before the retry.
     pub fn failed(&mut self, call: FailedCall, now: Timestamp) -> Option<Millis> {
         let is_excused = self.limits.breaker && self.circuit.failed(call, &self.limits, now);
         is_excused.then_some(self.limits.pause)
@@ -270,29 +276,29 @@ impl Target {
         }
     }
 
-    /// Its name.
+    /// Returns the target's name.
     #[must_use]
     pub fn name(&self) -> &TargetName {
         &self.name
     }
 
-    /// The limits that hold.
+    /// Returns the effective limits.
     #[must_use]
     pub fn limits(&self) -> &TargetAttributes {
         &self.limits
     }
 
-    /// Its queues, by name.
+    /// Iterates over the target's queues in name order.
     pub fn queues(&self) -> impl ExactSizeIterator<Item = &QueueName> {
         self.queues.keys()
     }
 
-    /// The queues that wait to start a task, the next one first.
+    /// Iterates over the queues waiting to start a task, in the order in which they will be served.
     pub fn waiting(&self) -> impl ExactSizeIterator<Item = &QueueName> {
         self.line.queues()
     }
 
-    /// Tasks in process.
+    /// Returns the number of running tasks.
     #[must_use]
     pub fn running(&self) -> usize {
         self.tasks.len()

@@ -1,18 +1,19 @@
-//! Spaces messages evenly at a rate. Idle time is not saved up for a burst.
+//! A rate limiter that spaces messages evenly. It allows no burst after an idle period.
 
 use crate::definition::Rate;
 use crate::time::Timestamp;
 
 const NANOS_A_MILLI: u128 = 1_000_000;
 
-/// Lateness that is made up for, nanoseconds: else timers and starts would lower a high rate.
+/// The lateness in nanoseconds that may be caught up. Without it, timer and task start delays would
+/// lower high rates.
 const SLACK: u128 = 20 * NANOS_A_MILLI;
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// Nanoseconds between two messages; 0 without a rate.
+    /// The interval between messages in nanoseconds, or 0 if there is no rate limit.
     gap: u128,
-    /// When the next message may go, nanoseconds.
+    /// The earliest time for the next message, in nanoseconds.
     next: u128,
 }
 
@@ -21,7 +22,7 @@ fn nanos(time: Timestamp) -> u128 {
 }
 
 impl Pace {
-    /// The wait since the last message goes by the new rate.
+    /// Changes the rate. The new interval also applies to the wait that is in progress.
     pub(super) fn set_rate(&mut self, rate: Option<Rate>) {
         let gap = rate.map_or(0, Rate::gap);
         if self.next > 0 {
@@ -30,19 +31,19 @@ impl Pace {
         self.gap = gap;
     }
 
-    /// When the next message may go, if not now.
+    /// Returns the time at which the next message is allowed, or `None` if it is allowed now.
     pub(super) fn wait(&self, now: Timestamp) -> Option<Timestamp> {
         let at = u64::try_from(self.next.div_ceil(NANOS_A_MILLI)).unwrap_or(u64::MAX);
         (self.gap > 0 && at > now.0).then_some(Timestamp(at))
     }
 
-    /// Counts one message, whether or not its time has come.
+    /// Counts one message, even if it is not yet allowed.
     pub(super) fn spend(&mut self, now: Timestamp) {
         let is_busy = nanos(now) <= self.next + SLACK;
         self.next = if is_busy { self.next } else { nanos(now) } + self.gap;
     }
 
-    /// Counts as many of `most` messages as may go now.
+    /// Counts up to `most` messages, as many as are allowed now, and returns that number.
     pub(super) fn take(&mut self, most: usize, now: Timestamp) -> usize {
         let mut taken = 0;
         while taken < most && self.wait(now).is_none() {
@@ -52,7 +53,7 @@ impl Pace {
         taken
     }
 
-    /// So many that were counted did not go.
+    /// Refunds messages that were counted but not delivered.
     pub(super) fn refund(&mut self, messages: usize) {
         self.next = self.next.saturating_sub(self.gap * messages as u128);
     }

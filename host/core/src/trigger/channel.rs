@@ -1,6 +1,7 @@
-//! Steps 10 to 66 for a transmission queue, whose application is its channel.
+//! The trigger steps for a transmission queue, whose task is the channel's sender.
 //!
-//! A channel runs no guest, so step 50 reserves nothing and no handler can keep it from starting.
+//! A channel runs no guest code, so it reserves no resources, and handlers cannot keep it from
+//! starting.
 
 use super::explain::{Condition, Explanation, condition_of, conditions};
 
@@ -9,24 +10,24 @@ use super::{ConditionSource, HoldReason, Step, TaskId, Trace, Verdict};
 use crate::queue_table::QueueEntry;
 use crate::time::Timestamp;
 
-/// What the rule must know of a queue's channel.
+/// The state of a transmission queue's channel, as the trigger rule needs it.
 #[derive(Clone, Debug)]
 pub struct ChannelFacts {
-    /// It is missing, stopped or retrying.
+    /// The reason why the channel cannot send: it is missing, stopped or retrying.
     pub hold: Option<HoldReason>,
-    /// When that hold ends by itself.
+    /// The time at which `hold` ends automatically, if it does.
     pub until: Option<Timestamp>,
-    /// It has something to settle with the receiver, even if no message counts.
+    /// Whether the channel must contact the receiver even if no message is eligible.
     pub is_owed: bool,
 }
 
-/// Whether the host and the queue's operator let a channel send.
+/// Returns whether the state of the host and the queue allows the channel to send.
 #[must_use]
 pub fn may_send(facts: &Facts<'_>) -> bool {
     forbidden(facts).is_none_or(|reason| reason == HoldReason::TriggerOffByDepth)
 }
 
-/// The rule for a transmission queue. One task is its most.
+/// Evaluates the trigger rule for a transmission queue, which runs at most one task.
 #[must_use]
 pub fn verdict(facts: &Facts<'_>, channel: &ChannelFacts, now: Timestamp) -> Verdict {
     let until = channel.until.filter(|until| *until > now);
@@ -42,7 +43,7 @@ pub fn verdict(facts: &Facts<'_>, channel: &ChannelFacts, now: Timestamp) -> Ver
     }
 }
 
-/// Has the channel started as `task`, if the verdict is to fire.
+/// Calls `start` to run the channel as `task` if the verdict is to fire. Returns the steps taken.
 pub fn run(
     entry: &mut QueueEntry,
     verdict: &Verdict,
@@ -75,7 +76,7 @@ pub fn run(
     Trace::from_iter(steps)
 }
 
-/// Explains a transmission queue. `state` is its channel in words.
+/// Explains the trigger conditions of a transmission queue. `state` describes its channel.
 #[must_use]
 pub fn explain(
     facts: &Facts<'_>,

@@ -1,19 +1,18 @@
-//! Every condition of a start with its present value, and the one that decides: what
-//! `oncue explain` prints.
+//! The output of `oncue explain`: every condition for starting a task, its current value, and the
+//! condition that decides.
 //!
-//! The values are those the rule looked at, from the same facts, so the page cannot contradict what
-//! happens. Where an attribute's value comes from (default, manifest, operator) is the definition's
-//! to say; here stands only which attribute it is.
+//! It uses the same facts as the trigger rule, so it cannot contradict the rule. It names the
+//! attribute behind a condition, but not the layer that set it.
 
 use crate::canary::canary;
 use crate::definition::TriggerType;
-use crate::quantity::format_millis;
+use crate::quantity::format_duration;
 use crate::time::Timestamp;
 use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
 use crate::trigger::rule::{Facts, Verdict, evaluate, open_for_input, ripe_at, unsigned};
 
-/// The condition of step 54; listed only when it does not hold.
+/// The name of the condition for step 54, which is listed only when it fails.
 const ELSEWHERE: &str = "not-in-process-elsewhere";
 
 /// Where the value of a condition comes from.
@@ -27,11 +26,11 @@ pub enum ConditionSource {
     Messages,
     /// Outside consumers.
     Consumers,
-    /// The tasks of the queue.
+    /// The queue's running tasks.
     Tasks,
     /// The process table and the last start.
     Process,
-    /// The ledger, when the last start was asked for.
+    /// The resource ledger, as of the last attempted start.
     Ledger,
     /// The host and its store.
     Host,
@@ -41,31 +40,32 @@ pub enum ConditionSource {
     Channel,
 }
 
-/// One condition of a start.
+/// One condition for starting a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// A permanent name.
+    /// The condition's permanent name.
     pub name: &'static str,
-    /// Whether it allows a start.
+    /// Whether the condition is met.
     pub holds: bool,
-    /// Its present value, for a person.
+    /// A description of the condition's current value.
     pub value: String,
     /// Where the value comes from.
     pub source: ConditionSource,
-    /// It is the one that keeps the queue from a start.
+    /// Whether this is the condition that prevents a task from starting.
     pub decides: bool,
 }
 
-/// The whole answer to "why does nothing start?".
+/// The explanation of why a queue does or does not start a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// Every condition, in the order in which they are asked.
+    /// All conditions, in evaluation order.
     pub conditions: Vec<Condition>,
-    /// What follows. Unlike [`evaluate`] it knows max-tasks and the last answer of the ledger.
+    /// The overall result. Unlike [`evaluate`], it accounts for `max-tasks` and the last resource
+    /// check.
     pub verdict: Verdict,
 }
 
-/// Explains one queue.
+/// Explains why a queue does or does not start a task.
 #[must_use]
 pub fn explain(facts: &Facts<'_>, now: Timestamp) -> Explanation {
     Explanation {
@@ -74,7 +74,7 @@ pub fn explain(facts: &Facts<'_>, now: Timestamp) -> Explanation {
     }
 }
 
-/// The rule's verdict, then that of step 12, then what step 50 last answered.
+/// Combines the trigger rule with the `max-tasks` check and the result of the last resource check.
 fn verdict(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     let verdict = evaluate(facts, now);
     if matches!(verdict, Verdict::Hold { .. }) {
@@ -129,7 +129,7 @@ pub fn conditions(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
     list
 }
 
-/// The condition that a reason belongs to.
+/// Returns the name of the condition that a hold reason violates.
 pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'static str {
     match reason {
         HoldReason::StoreStopped => "store-writes",
@@ -192,9 +192,9 @@ fn condition(
 fn decided_by_people(facts: &Facts<'_>) -> Vec<Condition> {
     let attributes = facts.attributes;
     let control = match (facts.control, facts.start_owed) {
-        (Control::OffByDepth, true) => "off by depth, a start is owed".to_owned(),
+        (Control::OffByDepth, true) => "off by depth, waiting to start a task".to_owned(),
         (Control::OffByDepth, false) if facts.running > 0 => {
-            "off by depth, its task is in process".to_owned()
+            "off by depth, its task is running".to_owned()
         }
         (control, _) => control.as_str().to_owned(),
     };
@@ -293,9 +293,9 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
     let held_value = held.map_or_else(
         || "not held".to_owned(),
         |held| {
-            let again = format_millis(held.retry_at.since(now));
+            let again = format_duration(held.retry_at.since(now));
             format!(
-                "held at step {}: {}; again in {again}",
+                "held at step {}: {}; next attempt in {again}",
                 held.step, held.reason
             )
         },
@@ -304,9 +304,9 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
     let backoff_value = backoff.map_or_else(
         || "not backing off".to_owned(),
         |backoff| {
-            let again = format_millis(backoff.until.since(now));
+            let again = format_duration(backoff.until.since(now));
             format!(
-                "{} in a row without progress; again in {again}",
+                "{} in a row without progress; next attempt in {again}",
                 backoff.failures
             )
         },
@@ -336,7 +336,7 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
             let value = match &open {
                 None => "no consumer".to_owned(),
                 Some((_, Some(end))) => {
-                    format!("left; lingers for {}", format_millis(end.since(now)))
+                    format!("left; lingers for {}", format_duration(end.since(now)))
                 }
                 Some((_, None)) => format!(
                     "{} waiting gets, {} unsettled leases",
@@ -374,7 +374,7 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
             let ripe = ripe_at(facts);
             let mut value = format!("{counted} of {depth}");
             if let Some(ripe) = ripe {
-                let wait = format_millis(ripe.since(now));
+                let wait = format_duration(ripe.since(now));
                 value.push_str(&format!(", or max-wait in {wait}"));
             }
             let reached = counted >= depth
@@ -389,14 +389,14 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
 
 fn max_tasks(facts: &Facts<'_>) -> Condition {
     let max = facts.attributes.max_tasks;
-    let value = format!("{} of {max} in process", facts.running);
+    let value = format!("{} of {max} running", facts.running);
     let source = ConditionSource::Attribute("max-tasks");
     condition("below-max-tasks", facts.running < max, value, source)
 }
 
 fn resources(facts: &Facts<'_>) -> Condition {
     let held = facts.held.filter(|held| held.reason.is_resources());
-    let value = held.map_or_else(|| "not lacking".to_owned(), |held| held.reason.to_string());
+    let value = held.map_or_else(|| "available".to_owned(), |held| held.reason.to_string());
     condition("resources", held.is_none(), value, ConditionSource::Ledger)
 }
 

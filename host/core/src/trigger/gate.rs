@@ -1,9 +1,9 @@
-//! What a queue remembers between questions (steps 10 to 16, 58, 66, 68): the pending trigger
-//! counter, the indicator, trigger control, back-off, and where the last start was held.
+//! A queue's trigger state between evaluations: the pending-trigger flag, the running tasks (the
+//! indicator), trigger control, backoff and the last blocked start.
 //!
-//! One loop owns every gate. Only [`ControlRecord`] is durable; after a restart the rest starts
-//! empty, because the rule is asked by level. The counter is raised by [`Gate::fire`] alone, which
-//! hands out the guard that lowers it: no path can leave a queue pending.
+//! Only the manager's loop owns gates. Only [`ControlRecord`] is persisted; the rule is
+//! level-triggered, so the rest can start empty after a restart. [`Gate::fire`] sets the pending
+//! flag and returns a guard that clears it, so no code path can leave a trigger pending.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -21,7 +21,7 @@ mod state;
 
 pub use state::{BackOffState, Control, ControlRecord, HeldStart, InProcess, TaskEnd};
 
-/// A queue's own state of triggering.
+/// The trigger state of one queue.
 #[derive(Clone, Debug, Default)]
 pub struct Gate {
     pending: bool,
@@ -32,14 +32,14 @@ pub struct Gate {
     owed: bool,
     control_changed: bool,
     backoff: Option<BackOffState>,
-    /// Boxed: most queues are never held.
+    /// The last blocked start. It is boxed because most queues never have one.
     held: Option<Box<HeldStart>>,
     sequence: u64,
     last_fired: Option<Timestamp>,
 }
 
 impl Gate {
-    /// The gate of a queue that has no control record: trigger control as its definition says.
+    /// Creates the trigger state of a new queue, with trigger control set from its attributes.
     #[must_use]
     pub fn new(attributes: &QueueAttributes) -> Self {
         let control = if attributes.trigger_control {
@@ -53,7 +53,7 @@ impl Gate {
         }
     }
 
-    /// The gate of a queue after a restart.
+    /// Restores a queue's trigger state from its control record after a restart.
     #[must_use]
     pub fn restore(record: ControlRecord, attributes: &QueueAttributes) -> Self {
         let ControlRecord {
@@ -69,12 +69,12 @@ impl Gate {
         gate
     }
 
-    /// Step 10: the rule has fired. Raises the pending trigger counter, and for depth turns the
-    /// trigger off with a start owed.
+    /// Marks a trigger as pending after the rule has fired (step 10). A depth trigger also turns
+    /// itself off and records that a task start is outstanding.
     ///
     /// # Errors
-    /// `trigger-pending` when the counter is up, or the reason of a verdict that is a hold. Then
-    /// nothing has changed.
+    /// Returns `trigger-pending` if a trigger is already pending, or the verdict's reason if it is
+    /// a hold. Nothing changes in either case.
     pub fn fire(
         &mut self,
         verdict: &Verdict,
@@ -104,24 +104,25 @@ impl Gate {
         Ok(Pending { gate: self, record })
     }
 
-    /// Step 54: whether a second trigger process is running for the queue, here or elsewhere.
+    /// Returns whether the queue is at `max_tasks`, or another host is starting a task for it (step
+    /// 54).
     #[must_use]
     pub fn second_is_running(&self, max_tasks: u32) -> bool {
         self.elsewhere || self.running() >= max_tasks
     }
 
-    /// Another host that shares the queue entered (58) or left (66) its trigger process.
+    /// Records whether another host that shares the queue is starting a task for it.
     pub fn set_elsewhere(&mut self, running: bool) {
         self.elsewhere = running;
     }
 
-    /// Whether another host is in its trigger process for the queue.
+    /// Returns whether another host is starting a task for the queue.
     #[must_use]
     pub fn is_elsewhere(&self) -> bool {
         self.elsewhere
     }
 
-    /// Step 58: sets the indicator for a task. Its start is under way from now on.
+    /// Records that a task is starting (step 58).
     pub fn raise(&mut self, task: TaskId) {
         let serves_owed = self.start_owed();
         let entry = InProcess {
@@ -134,8 +135,8 @@ impl Gate {
         self.starting += 1;
     }
 
-    /// The task's first get was answered, with a message or without: its start is over. True when
-    /// that is news; then the rule must be asked.
+    /// Records that a task's first get has returned, which completes its start. Returns `true` the
+    /// first time, and the caller must then evaluate the rule again.
     pub fn first_get_answered(&mut self, task: TaskId) -> bool {
         match self.indicator.get_mut(&task) {
             Some(entry) if entry.starting => {
@@ -147,8 +148,8 @@ impl Gate {
         }
     }
 
-    /// Step 68: the task has ended; clears its indicator, settles what it served, and paces the
-    /// queue when nothing was got done. False when no such task is in process.
+    /// Records that a task has ended (step 68). It re-arms a depth trigger that the task served,
+    /// and backs off if the task made no progress. Returns `false` if the task is unknown.
     pub fn lower(
         &mut self,
         task: TaskId,
@@ -170,7 +171,7 @@ impl Gate {
             return true;
         }
         self.backoff = None;
-        // With manual re-arm nobody would start the failed messages again, so the start stays owed.
+        // With manual re-arm, nothing else would retry the failed messages, so keep the start owed.
         let served = end.ended_ok || attributes.rearm == Rearm::Auto;
         if entry.serves_owed && self.owed && served {
             self.rearm(attributes.rearm);
@@ -178,21 +179,23 @@ impl Gate {
         true
     }
 
-    /// The task was sent away with messages left: a start that it served stays owed.
+    /// Keeps a depth trigger's start outstanding, because its task is being stopped with messages
+    /// left.
     pub fn keep_owed(&mut self, task: TaskId) {
         if let Some(entry) = self.indicator.get_mut(&task) {
             entry.serves_owed = false;
         }
     }
 
-    /// Clears the indicator of a task that a hold at 60 to 64 kept from starting.
+    /// Removes a task from the running tasks, and returns its entry.
     pub(crate) fn clear(&mut self, task: TaskId) -> Option<InProcess> {
         let entry = self.indicator.remove(&task)?;
         self.starting -= u32::from(entry.starting);
         Some(entry)
     }
 
-    /// A start was held: the rule answers with the reason until it is cleared or `refire` is over.
+    /// Records a blocked start. The rule reports `reason` until the hold is cleared or `refire` has
+    /// passed.
     pub fn hold(&mut self, step: Step, reason: HoldReason, refire: Millis, now: Timestamp) {
         let since = self.held_since(&reason, now);
         self.held = Some(Box::new(HeldStart {
@@ -203,7 +206,7 @@ impl Gate {
         }));
     }
 
-    /// A start failed (64, or in the task's first moments): held with the reason, and backed off.
+    /// Records that a task failed to start, and backs off before the next attempt.
     pub fn start_failed(&mut self, why: String, backoff: Backoff, now: Timestamp) {
         self.back_off(backoff, now);
         let retry_at = self.backoff.map_or(now, |state| state.until);
@@ -225,12 +228,12 @@ impl Gate {
         same.map_or(now, |held| held.since)
     }
 
-    /// The last start went through.
+    /// Clears the hold after a task has started successfully.
     pub(crate) fn started(&mut self) {
         self.held = None;
     }
 
-    /// Nothing more should be running, so no resources are waited for.
+    /// Clears a hold for lack of resources, because the queue no longer needs another task.
     pub fn stop_waiting(&mut self) {
         if self
             .held
@@ -241,8 +244,8 @@ impl Gate {
         }
     }
 
-    /// Something changed that may have caused a hold or failures: a definition, a component, get,
-    /// an operator's word. The next question is answered as if they had not been.
+    /// Clears the hold and the backoff, after a change to a definition, component or setting that
+    /// may have removed their cause.
     pub fn clear_hold(&mut self) {
         self.held = None;
         self.backoff = None;
@@ -260,8 +263,8 @@ impl Gate {
         });
     }
 
-    /// An operator turns the trigger on or off. On asks the rule afresh: what a depth trigger owed
-    /// is forgotten, and fires again if the depth is there.
+    /// Turns the trigger on or off for an operator. Any outstanding start of a depth trigger is
+    /// dropped; the trigger fires again if the depth is still reached.
     pub fn set_control(&mut self, on: bool) {
         self.owe_start();
         self.write_control(
@@ -275,15 +278,15 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Undoes [`Self::set_control`] when the record of it could not be made durable. Should a task
-    /// have been serving an owed start, the start is owed once more.
+    /// Undoes [`Self::set_control`] after its record could not be persisted. If a task was serving
+    /// an outstanding start, that start is outstanding again.
     pub fn put_control_back(&mut self, record: ControlRecord, attributes: &QueueAttributes) {
         self.write_control(record.control, record.start_owed);
         self.control_changed = false;
         self.fit_control(attributes);
     }
 
-    /// The queue's definition changed.
+    /// Updates the trigger state after the queue's definition changed.
     pub fn attributes_changed(&mut self, old: &QueueAttributes, new: &QueueAttributes) {
         if old.trigger_control != new.trigger_control {
             self.set_control(new.trigger_control);
@@ -292,8 +295,8 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Off by depth means nothing to other types, and an automatic re-arm that waits for no task
-    /// would never come.
+    /// Turns the trigger back on if it is off by depth but would never be re-armed: the type is no
+    /// longer `depth`, or automatic re-arm has no task to wait for.
     fn fit_control(&mut self, attributes: &QueueAttributes) {
         if self.control != Control::OffByDepth {
             return;
@@ -304,7 +307,7 @@ impl Gate {
         }
     }
 
-    /// The queue's depth is zero: a start that is owed and not being served lapses.
+    /// Cancels an outstanding start that no task is serving, because the queue is empty.
     pub fn lapse(&mut self, rearm: Rearm) {
         if self.start_owed() {
             self.rearm(rearm);
@@ -320,7 +323,7 @@ impl Gate {
         self.write_control(control, false);
     }
 
-    /// No task in process serves what is owed from now on.
+    /// Marks all running tasks as not serving the next outstanding start.
     fn owe_start(&mut self) {
         self.indicator
             .values_mut()
@@ -337,13 +340,14 @@ impl Gate {
         self.owed = owed;
     }
 
-    /// The control record, when it changed since this was last asked: the caller makes it durable.
+    /// Returns the control record if it has changed since the last call. The caller must persist
+    /// it.
     #[must_use]
     pub fn take_control_change(&mut self) -> Option<ControlRecord> {
         std::mem::take(&mut self.control_changed).then(|| self.control_record())
     }
 
-    /// The durable part.
+    /// Returns the part of the trigger state that is persisted.
     #[must_use]
     pub fn control_record(&self) -> ControlRecord {
         ControlRecord {
@@ -352,19 +356,20 @@ impl Gate {
         }
     }
 
-    /// Nothing is pending, in process or owed, and no change of control waits to be written.
+    /// Returns whether there is no pending trigger, running task, outstanding start or unsaved
+    /// change.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.pending && self.indicator.is_empty() && !self.owed && !self.control_changed
     }
 
-    /// Whether a trigger is pending.
+    /// Returns whether a trigger is pending.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.pending
     }
 
-    /// Tasks in process, those starting included.
+    /// Returns the number of running tasks, including those that are starting.
     #[must_use]
     pub fn running(&self) -> u32 {
         if canary("indicator-cleared-early") {
@@ -373,62 +378,62 @@ impl Gate {
         u32::try_from(self.indicator.len()).unwrap_or(u32::MAX)
     }
 
-    /// Starts under way.
+    /// Returns the number of tasks that have not completed their first get.
     #[must_use]
     pub fn starting(&self) -> u32 {
         self.starting
     }
 
-    /// The tasks in process, oldest first.
+    /// Iterates over the running tasks, oldest first.
     pub fn tasks(&self) -> impl Iterator<Item = InProcess> + '_ {
         self.indicator.values().copied()
     }
 
-    /// Trigger control.
+    /// Returns whether the trigger is on, or who turned it off.
     #[must_use]
     pub fn control(&self) -> Control {
         self.control
     }
 
-    /// A depth trigger owes a start that no task in process serves.
+    /// Returns whether a depth trigger has fired and no running task is serving it.
     #[must_use]
     pub fn start_owed(&self) -> bool {
         self.owed && !self.indicator.values().any(|entry| entry.serves_owed)
     }
 
-    /// The back-off, until the next progress or until it is cleared.
+    /// Returns the current backoff. It lasts until a task makes progress or the hold is cleared.
     #[must_use]
     pub fn backoff(&self) -> Option<&BackOffState> {
         self.backoff.as_ref()
     }
 
-    /// Where the last start was held.
+    /// Returns the last blocked start, if the hold is still in place.
     #[must_use]
     pub fn held(&self) -> Option<&HeldStart> {
         self.held.as_deref()
     }
 
-    /// How many triggers have fired since the host's start.
+    /// Returns how many times the trigger has fired since the host started.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// When the last one fired.
+    /// Returns when the trigger last fired.
     #[must_use]
     pub fn last_fired(&self) -> Option<Timestamp> {
         self.last_fired
     }
 }
 
-/// `initial`, doubled `times` times, at most `max`; milliseconds.
+/// Returns `initial` doubled `times` times, capped at `max`.
 pub(crate) fn doubled(initial: Millis, times: u32, max: Millis) -> Millis {
     let factor = 1_u64.checked_shl(times).unwrap_or(u64::MAX);
     initial.saturating_mul(factor).min(max)
 }
 
-/// A pending trigger: the span from step 10 to step 66. Gives access to its gate, and lowers the
-/// counter when it ends, on whatever path.
+/// A guard for a pending trigger, from step 10 to step 66. It dereferences to the gate, and clears
+/// the pending flag when it is dropped.
 #[must_use = "the trigger is settled as soon as this is dropped"]
 #[derive(Debug)]
 pub struct Pending<'a> {
@@ -437,13 +442,13 @@ pub struct Pending<'a> {
 }
 
 impl Pending<'_> {
-    /// The trigger record.
+    /// Returns the record of why and when the trigger fired.
     #[must_use]
     pub fn record(&self) -> &TriggerRecord {
         &self.record
     }
 
-    /// Step 66. The same as dropping it, said aloud.
+    /// Clears the pending flag (step 66). This is an explicit form of dropping the guard.
     pub fn settle(self) {}
 }
 

@@ -1,22 +1,22 @@
-//! Every reason not to start a task, each with the numbers a person needs to act on it.
+//! The reasons why a queue starts no task, each with the numbers that an operator needs.
 //!
-//! The names are permanent: programs match on them. A reason is not an error: nobody is refused.
+//! The names are permanent, because programs match on them. A hold reason is a state, not an error.
 
 use crate::names::{ManagerName, ProcessName, TargetName};
 
-/// What was paused by an operator.
+/// The scope of an operator's pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PausedBy {
-    /// The queue alone.
+    /// Only this queue is paused.
     Queue,
-    /// The process definition, so every queue bound to it.
+    /// The process is paused, and with it every queue bound to it.
     Process,
-    /// The whole host.
+    /// The whole host is paused.
     Host,
 }
 
 impl PausedBy {
-    /// The word for it.
+    /// Returns the name of the paused scope.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -27,26 +27,26 @@ impl PausedBy {
     }
 }
 
-/// Why nothing is started for a queue.
+/// The reason why no task is started for a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HoldReason {
     /// No message is on the queue.
     Empty,
-    /// Messages are ready, none of them of the trigger priority.
+    /// All ready messages are below the trigger priority.
     BelowTriggerPriority {
-        /// Ready messages below it.
+        /// The number of ready messages below the trigger priority.
         waiting: u64,
         /// The trigger priority.
         priority: u8,
     },
     /// Messages wait for their delay, or for the time to which a handler deferred them.
     Delayed {
-        /// Put with a delay.
+        /// The number of messages that were put with a delay.
         delayed: u64,
-        /// Deferred by a handler.
+        /// The number of messages that a handler deferred.
         deferred: u64,
     },
-    /// Outside consumers have the messages under leases.
+    /// This many messages are leased to external consumers.
     Leased(u64),
     /// The messages are in open units of work.
     InOpenUnit(u64),
@@ -58,25 +58,25 @@ pub enum HoldReason {
     TriggerOffByDepth,
     /// The trigger type is none.
     TriggerTypeNone,
-    /// An operator paused it.
+    /// An operator paused the queue, its process or the host.
     Paused(PausedBy),
     /// Gets are disabled by the definition.
     GetDisabled,
-    /// An outside consumer has the queue open for input.
+    /// An external consumer is reading from the queue.
     ConsumerOpen {
-        /// Gets that wait now.
+        /// The number of gets that are waiting for a message.
         waiting: u32,
-        /// Unsettled leases of such gets.
+        /// The number of unsettled leases from gets without a selector.
         leases: u64,
     },
-    /// As many tasks are in process as the queue may have.
+    /// The queue already runs its maximum number of tasks.
     AtMaxTasks {
-        /// Tasks in process.
+        /// The number of running tasks.
         running: u32,
-        /// The most allowed.
+        /// The queue's `max-tasks`.
         max: u32,
     },
-    /// Enough starts are under way for what counts, or another trigger process serves the queue.
+    /// Enough tasks are already starting for the eligible messages, here or on another host.
     AlreadyInProcess,
     /// Too little memory is left in the ledger.
     InsufficientMemory {
@@ -85,11 +85,12 @@ pub enum HoldReason {
         /// Bytes left for this queue.
         free: u64,
     },
-    /// Too little memory is left on the machine. Same name as the one above: the cure is the same.
+    /// The machine has too little physical memory. It is reported under the same name as a shortage
+    /// in the ledger, because the fix is the same.
     InsufficientHostMemory {
         /// Bytes a task needs.
         wanted: u64,
-        /// Bytes of real headroom.
+        /// Bytes of physical memory available.
         free: u64,
     },
     /// Too little fuel is left in the ledger.
@@ -101,10 +102,10 @@ pub enum HoldReason {
     },
     /// Every task slot is taken.
     NoTaskSlot {
-        /// How many there are.
+        /// The total number of slots.
         slots: u32,
     },
-    /// No machine could run the task, however idle; the text says why of each.
+    /// No machine could run the task even if idle. The text gives the reason for each machine.
     NoWorker(String),
     /// The queue names no process definition, or one that is not defined.
     NoProcess(Option<ProcessName>),
@@ -116,57 +117,59 @@ pub enum HoldReason {
     ComponentQuarantined(String),
     /// The task could not be started; the text says why.
     StartFailed(String),
-    /// Tasks without progress or failed starts came before; the next is paced.
+    /// The queue is backing off after failed starts or tasks that made no progress.
     BackingOff {
-        /// How many, since the last progress.
+        /// The number of such failures since the last progress.
         failures: u32,
     },
-    /// Fewer messages count than the trigger depth asks for.
+    /// The number of eligible messages is below the trigger depth.
     WaitingForDepth {
-        /// Messages that count.
+        /// The number of eligible messages.
         counted: u64,
         /// The trigger depth.
         depth: u64,
     },
-    /// The messages' groups are busy: a task or a consumer holds another member.
+    /// This many messages are blocked because a task or consumer holds another member of their
+    /// group.
     GroupBusy(u64),
     /// Failed messages wait to be tried again.
     RetryDelay(u64),
-    /// Messages are set aside, because nothing could take them.
+    /// This many messages are parked because no backout queue could accept them.
     ParkedMessage(u64),
-    /// No channel has this transmission queue.
+    /// No channel uses this transmission queue.
     NoChannel,
-    /// Its channel is stopped; the text names it and says why.
+    /// The queue's channel is stopped. The text names the channel and the cause.
     ChannelStopped(String),
-    /// Its channel's last try failed; the text names it and says why.
+    /// The queue's channel failed to deliver and is retrying. The text names the channel and the
+    /// cause.
     ChannelRetrying(String),
     /// The store stopped writing.
     StoreStopped,
     /// The host is stopping.
     Draining,
-    /// The queues of its target run as many tasks as they may together.
+    /// The queue's target has reached its limit on concurrent tasks.
     TargetBusy(TargetName),
-    /// Its target's rate allows no message yet.
+    /// The queue's target has reached its rate limit.
     RateLimited(TargetName),
-    /// Its target is taken to be down.
+    /// The circuit breaker of the queue's target is open.
     CircuitOpen(TargetName),
-    /// That queue manager holds its messages.
+    /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
-    /// It moves from or to this queue manager.
+    /// The queue is being moved from or to this queue manager.
     Moving,
-    /// Its process may put to or get from a queue that moves.
+    /// The queue's process may put to or get from a queue that is being moved.
     UsesMovingQueue,
 }
 
-/// Makes the permanent names and their list from one list: a reason without a name does not
-/// compile, and what has a name is listed.
+/// Generates both `as_str` and the list of names from one table, so that every reason has a listed
+/// name.
 macro_rules! names {
     ($($reason:pat => $name:literal,)+) => {
         /// The permanent names, in the order of the documentation.
         pub const ALL_NAMES: [&str; [$($name),+].len()] = [$($name),+];
 
         impl HoldReason {
-            /// The permanent name.
+            /// Returns the reason's permanent name.
             #[must_use]
             pub const fn as_str(&self) -> &'static str {
                 match self {
@@ -219,9 +222,9 @@ names! {
 }
 
 impl HoldReason {
-    /// True when messages that become ready can change the answer. False for what only an event of
-    /// another kind can: a task's end, its first get, an operator's word. `starting` tells whether
-    /// one more start waits for the starts under way, however many messages count (type first).
+    /// Returns whether newly ready messages could end this hold. Other holds end only through
+    /// events such as a task ending. `starting` is true if a `first` trigger is waiting for a
+    /// starting task, however many messages arrive.
     #[must_use]
     pub const fn wakes_on_messages(&self, starting: bool) -> bool {
         match self {
@@ -232,7 +235,7 @@ impl HoldReason {
         }
     }
 
-    /// True when the start was decided and resources lacked (step 52).
+    /// Returns whether the trigger fired but resources were short (step 52).
     #[must_use]
     pub const fn is_resources(&self) -> bool {
         matches!(

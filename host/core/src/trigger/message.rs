@@ -1,53 +1,55 @@
-//! The trigger record, placed at step 10, and the trigger message that step 64 makes of it.
+//! The trigger record, created when a trigger fires (step 10), and the trigger message that is
+//! built from it for the task (step 64).
 //!
-//! Neither is ever on a queue's depth, neither is durable: after a restart the rule is asked anew.
+//! Neither is put on a queue or persisted. After a restart, the rule is simply evaluated again.
 
 use crate::definition::{ProcessAttributes, QueueAttributes, TriggerType};
 use crate::names::{ProcessName, QueueName};
 use crate::time::Timestamp;
 use crate::trigger::rule::Cause;
 
-/// What step 10 notes when the rule fires.
+/// The record of why and when a trigger fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerRecord {
     /// Why the rule fired.
     pub cause: Cause,
-    /// Messages that counted when it fired.
+    /// The number of eligible messages when the trigger fired.
     pub depth: u64,
-    /// How many triggers this queue has fired since the host's start, this one included.
+    /// How many times this queue's trigger has fired since the host started, including this time.
     pub sequence: u64,
-    /// When it fired.
+    /// When the trigger fired.
     pub fired_at: Timestamp,
 }
 
-/// What a task is started with: the record, completed from the definitions as they are now.
+/// The information passed to a task when it starts: the trigger record plus values from the current
+/// definitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerMessage {
     /// Name of the queue manager.
     pub manager: String,
     /// The queue that triggered.
     pub queue: QueueName,
-    /// The process definition that serves it.
+    /// The process that serves the queue.
     pub process: ProcessName,
-    /// First, every or depth.
+    /// The queue's trigger type: first, every or depth.
     pub trigger_type: TriggerType,
-    /// The queue's own text for its handler.
+    /// The queue's `trigger-data` attribute.
     pub trigger_data: String,
     /// Component name and digest: `route-orders.wasm@3f9a...`.
     pub application_id: String,
-    /// The process definition's text.
+    /// The process's `environment-data` attribute.
     pub environment_data: String,
-    /// The process definition's other text.
+    /// The process's `user-data` attribute.
     pub user_data: String,
-    /// Messages that counted when the trigger fired.
+    /// The number of eligible messages when the trigger fired.
     pub depth: u64,
-    /// Number of the trigger within the queue.
+    /// How many times this queue's trigger has fired since the host started.
     pub sequence: u64,
     /// When the trigger fired.
     pub fired_at: Timestamp,
 }
 
-/// What a process contributes to a trigger message.
+/// The process's part of a trigger message.
 #[derive(Clone, Copy, Debug)]
 pub struct Application<'a> {
     /// Name of the process definition.
@@ -58,7 +60,7 @@ pub struct Application<'a> {
 }
 
 impl TriggerMessage {
-    /// Completes the trigger record (step 64).
+    /// Builds the trigger message from a trigger record and the current definitions (step 64).
     #[must_use]
     pub fn complete(
         record: &TriggerRecord,

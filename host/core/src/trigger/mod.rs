@@ -1,13 +1,12 @@
-//! Triggering: when a queue gets a task, decided by numbered steps that are the product's words.
+//! Triggering decides when a queue gets a task. Its numbered steps also appear in logs and in the
+//! manual.
 //!
-//! [`rule`] says whether something more should be running, by the present state alone. [`gate`] is
-//! what a queue remembers between questions: the pending trigger counter, the indicator, control,
-//! back-off. [`process`] performs steps 10 to 68 over them. [`hold`] names every reason not to
-//! start.
+//! [`rule`] decides from the current state whether another task should run. [`gate`] holds a
+//! queue's state between evaluations. [`process`] performs steps 10 to 68, using
+//! [`crate::admission`], [`crate::queue_table`] and [`crate::process_table`]. [`hold`] lists the
+//! reasons for not starting a task.
 //!
-//! Refuses to do: start anything, read a clock, write a record. The caller starts the task between
-//! steps 64 and 66 and makes the control record durable. Neighbours: [`crate::queue_table`] is
-//! asked at 60, [`crate::process_table`] at 62, [`crate::admission`] at 50.
+//! The caller starts the task between steps 64 and 66, and persists the trigger's control record.
 
 use std::fmt;
 
@@ -34,7 +33,7 @@ pub use process::{Ask, End, Report, Start, finish, run};
 pub use rule::{Cause, Facts, Verdict, evaluate};
 pub use step::{Step, Trace};
 
-/// Identity of a task: unique within a host, growing with time. Also the fence of its indicator.
+/// A task id. Ids are unique within a host and increase over time.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,8 +1,9 @@
-//! Steps 10 to 68 in one place: ask the rule, reserve, look up, have the task started.
+//! Trigger steps 10 to 68: evaluate the rule, reserve resources, look up the component and start
+//! the task.
 //!
-//! [`run`] is called for one queue at one moment and leaves nothing half done: the pending counter
-//! is settled and every grant is either in the answer or back in the ledger. It does not start the
-//! task itself: the caller's closure does, between 64's decision and 66. [`finish`] is step 68.
+//! [`run`] handles one queue at one moment. When it returns, no trigger is pending, and every grant
+//! is either in the result or back in the ledger. The caller's closure starts the task. [`finish`]
+//! performs step 68.
 
 use crate::admission::{Demand, Grant, Ledger, Shortage};
 use crate::definition::QueueAttributes;
@@ -17,41 +18,41 @@ use crate::trigger::message::{Application, TriggerMessage};
 use crate::trigger::rule::{Verdict, evaluate};
 use crate::trigger::step::{Step, Trace};
 
-/// What holds for the whole host.
+/// The host-wide state that the trigger rule depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostState {
     /// The queue manager's name.
     pub manager: String,
-    /// An operator paused the host.
+    /// Whether an operator has paused the host.
     pub paused: bool,
-    /// The host is stopping.
+    /// Whether the host is shutting down.
     pub draining: bool,
-    /// The store stopped writing.
+    /// Whether the store has stopped accepting writes.
     pub store_stopped: bool,
-    /// What step 50 reserves for a queue to which nothing is bound.
+    /// The resources to reserve for a queue that has no process.
     pub default_demand: Demand,
 }
 
-/// One question for one queue.
+/// The inputs of one trigger evaluation for one queue.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask<'a> {
     pub host: &'a HostState,
     /// The process table.
     pub processes: &'a ProcessTable,
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
-    /// Identity of the task, should one be started. Used up only when step 58 is passed.
+    /// The id to give the task if one is started. It is consumed only if step 58 is reached.
     pub task: TaskId,
-    /// Why no machine fits, if none does: step 50 then asks no ledger.
+    /// The reason why no machine can run the task, if none can. No resources are reserved then.
     pub unplaced: Option<&'a HoldReason>,
 }
 
-/// What the caller's closure starts (step 64).
+/// The task that the caller's closure must start (step 64).
 #[derive(Clone, Debug)]
 pub struct Start<'a> {
-    /// Identity of the task.
+    /// The new task's id.
     pub task: TaskId,
-    /// What the task is told.
+    /// The trigger message to pass to the task.
     pub message: TriggerMessage,
     /// The process definition.
     pub process: &'a ProcessEntry,
@@ -59,47 +60,47 @@ pub struct Start<'a> {
     pub version: &'a ComponentVersion,
 }
 
-/// How one question ended.
+/// The result of one trigger evaluation.
 #[derive(Debug)]
 pub enum End {
-    /// Nothing is to be started (16).
+    /// No task needs to start (step 16).
     NextQueue {
         reason: HoldReason,
-        /// When time alone can change that.
+        /// The time at which the hold ends by itself, if it does.
         until: Option<Timestamp>,
     },
-    /// A start is due and the resources are not there (52, also when an exchange was refused).
+    /// A task should start, but resources are short (step 52).
     InsufficientResources(Shortage),
-    /// A second trigger process is running for the queue (56).
+    /// Another task start already serves the queue (step 56).
     AlreadyInProcess,
-    /// The start was held at 52 for want of a machine, at 60 or 62, or failed at 64.
+    /// The start was blocked by a missing machine, process or component, or it failed.
     Held {
         step: Step,
         reason: HoldReason,
-        /// When it is tried again without any event.
+        /// The time at which the start is retried if nothing changes earlier.
         retry_at: Timestamp,
     },
-    /// The task is started. The grant goes back at [`finish`].
+    /// The task has started. Pass its grant to [`finish`] when it ends.
     Started {
         task: TaskId,
-        /// What it holds of the ledger.
+        /// The resources reserved for the task.
         grant: Grant,
     },
 }
 
-/// The path and the end of one question.
+/// The steps and the result of one trigger evaluation.
 #[derive(Debug)]
 pub struct Report {
     /// The steps passed, in order.
     pub trace: Trace,
-    /// How it ended.
+    /// The result of the evaluation.
     pub end: End,
 }
 
-/// Asks the rule for one queue and, if it fires, performs the trigger process (steps 10 to 66).
+/// Evaluates a queue's trigger rule and starts a task if it fires (steps 10 to 66).
 ///
-/// After it the caller writes [`crate::trigger::Gate::take_control_change`] down, and asks again
-/// after a start: a second task may be due where max-tasks allows.
+/// Afterwards the caller must persist [`crate::trigger::Gate::take_control_change`]. If a task
+/// started, it must call this again, because `max-tasks` may allow another.
 pub fn run<S>(entry: &mut QueueEntry, ledger: &mut Ledger, ask: &Ask<'_>, start: S) -> Report
 where
     S: FnOnce(&Start<'_>) -> Result<(), String>,
@@ -166,8 +167,8 @@ where
     }
 }
 
-/// Step 68: the task has ended. Clears its indicator and returns its grant; the caller asks the
-/// rule again, for this queue and for those that wait for resources.
+/// Records that a task has ended and releases its resources (step 68). The caller must then
+/// evaluate this queue again, and any queues waiting for resources.
 pub fn finish(
     entry: &mut QueueEntry,
     ledger: &mut Ledger,
@@ -182,7 +183,7 @@ pub fn finish(
     std::iter::once(Step::ClearIndicator).collect()
 }
 
-/// The trigger process of one queue: what steps 50 to 68 work on.
+/// The state that steps 50 to 68 use while starting a task for one queue.
 struct Process<'a> {
     name: &'a QueueName,
     attributes: &'a QueueAttributes,
@@ -191,7 +192,7 @@ struct Process<'a> {
     trace: Trace,
 }
 
-/// Why a start ended after step 58.
+/// The reason why a task start was abandoned after step 58.
 enum Stop {
     Resources(Shortage),
     At(Step, HoldReason),
@@ -251,7 +252,8 @@ impl Process<'_> {
         }
     }
 
-    /// Steps 60 to 64. The grant comes back on every path.
+    /// Looks up the process and component, and starts the task (steps 60 to 64). Returns the grant
+    /// on every path.
     fn look_up_and_start<S>(
         &mut self,
         grant: Grant,
@@ -309,7 +311,7 @@ impl Process<'_> {
         }
     }
 
-    /// A stop after step 58 passes 66 and 68 at once.
+    /// Abandons a start after step 58, performing steps 66 and 68 immediately.
     fn stop(&mut self, mut pending: Pending<'_>, grant: Grant, stop: Stop) -> End {
         let Ask { now, task, .. } = *self.ask;
         let refire = self.attributes.refire_interval;

@@ -1,8 +1,8 @@
-//! The trigger rule: should something more be running for this queue, given its state now?
+//! The trigger rule, which decides from a queue's current state whether another task should run.
 //!
-//! One pure function, asked at every event that can matter; it looks at levels, never at edges, so
-//! a lost event costs time and never a message. It knows everything but max-tasks, which is for
-//! step 12. The order of its checks is the order in which a person would have to act.
+//! It is a pure function, evaluated on every relevant event. It is level-triggered, so a lost event
+//! can delay a message but never lose it. `max-tasks` is checked separately, in step 12. The checks
+//! are in the order in which an operator would have to fix them.
 
 use crate::canary::canary;
 use crate::definition::{QueueAttributes, TriggerType};
@@ -11,39 +11,42 @@ use crate::time::Timestamp;
 use crate::trigger::gate::{BackOffState, Control, HeldStart};
 use crate::trigger::hold::{HoldReason, PausedBy};
 
-/// What the rule looks at. All expiries, delays and retries due at `now` have been applied.
+/// The inputs of the trigger rule. All expiries, delays and retries due at `now` must already be
+/// applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     /// The queue's resolved attributes.
     pub attributes: &'a QueueAttributes,
     /// Whether the trigger is on.
     pub control: Control,
-    /// A depth trigger fired and no task is serving it: [`crate::trigger::Gate::start_owed`].
+    /// Whether a depth trigger has fired and no task is serving it. See
+    /// [`crate::trigger::Gate::start_owed`].
     pub start_owed: bool,
-    /// What the queue holds.
+    /// The number of messages in each state.
     pub counts: &'a Counts,
-    /// Tasks in process, those starting included.
+    /// The number of running tasks, including those that are starting.
     pub running: u32,
-    /// Starts under way: from step 58 until the task's first get is answered, or it ends.
+    /// The number of tasks that have started but not completed their first get.
     pub starting: u32,
-    /// Another host that shares the queue is in its trigger process. Steps 54 and 56 look at it,
-    /// not the rule.
+    /// Whether another host that shares the queue is starting a task for it. Only steps 54 and 56
+    /// use this.
     pub elsewhere: bool,
-    /// What an operator paused, if anything.
+    /// The pause that applies to the queue, if any.
     pub paused: Option<PausedBy>,
-    /// The host is stopping.
+    /// Whether the host is shutting down.
     pub draining: bool,
-    /// The store stopped writing.
+    /// Whether the store has stopped accepting writes.
     pub store_stopped: bool,
-    /// Unselective gets of outside consumers that wait now.
+    /// The number of external gets without a selector that are waiting for a message.
     pub waiting_inputs: u32,
-    /// When the last outside consumer closed the queue for input.
+    /// When the last external consumer became inactive.
     pub last_input_closed: Option<Timestamp>,
-    /// Present after a task without progress or a failed start.
+    /// The backoff after a failed start or a task without progress, if any.
     pub backoff: Option<&'a BackOffState>,
-    /// Where the last start was held.
+    /// The last blocked start, if any.
     pub held: Option<&'a HeldStart>,
-    /// Put time of the oldest message that counts. Only looked at for depth with a max-wait.
+    /// The put time of the oldest eligible message. Used only by depth triggers with a maximum
+    /// wait.
     pub oldest_counted: Option<Timestamp>,
     /// When the next of the queue's waiting messages falls due, or the next lease ends.
     pub next_due: Option<Timestamp>,
@@ -52,20 +55,20 @@ pub struct Facts<'a> {
 /// Why the rule fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// Messages count, and no start is under way.
+    /// A message is eligible, and no task is starting.
     First,
-    /// More messages count than starts are under way.
+    /// There are more eligible messages than starting tasks.
     Every,
-    /// As many messages count as the trigger depth asks for.
+    /// The number of eligible messages has reached the trigger depth.
     DepthReached,
-    /// The oldest message that counts is older than the trigger's max-wait.
+    /// The oldest eligible message is older than `trigger-max-wait`.
     MaxWait,
     /// The depth trigger fired before, and no task has served it.
     StartOwed,
 }
 
 impl Cause {
-    /// The word for it.
+    /// Returns the cause's keyword.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -78,21 +81,21 @@ impl Cause {
     }
 }
 
-/// The rule's answer.
+/// The result of evaluating the trigger rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Something more should be running.
+    /// Another task should be started.
     Fire(Cause),
-    /// Nothing more.
+    /// No further task should be started.
     Hold {
         reason: HoldReason,
-        /// When time alone can change the answer; `None` when only an event can.
+        /// The time at which the hold ends by itself, or `None` if only an event can end it.
         until: Option<Timestamp>,
     },
 }
 
 impl Verdict {
-    /// A hold that only an event ends.
+    /// Creates a hold that only an event can end.
     #[must_use]
     pub fn hold(reason: HoldReason) -> Self {
         Self::Hold {
@@ -105,7 +108,7 @@ impl Verdict {
         Self::Hold { reason, until }
     }
 
-    /// The reason of a hold.
+    /// Returns the hold reason, or `None` if the trigger fires.
     #[must_use]
     pub fn reason(&self) -> Option<&HoldReason> {
         match self {
@@ -115,7 +118,7 @@ impl Verdict {
     }
 }
 
-/// Answers the rule. Costs the same whatever the queue holds.
+/// Evaluates the trigger rule, in constant time.
 #[must_use]
 pub fn evaluate(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     let verdict = forbidden(facts)
@@ -131,25 +134,25 @@ pub fn evaluate(facts: &Facts<'_>, now: Timestamp) -> Verdict {
 }
 
 impl Facts<'_> {
-    /// Messages that count.
+    /// Returns the number of messages that are eligible to fire the trigger.
     #[must_use]
     pub fn counted(&self) -> u64 {
         unsigned(self.counts.counted(self.attributes.trigger_priority))
     }
 
-    /// Until when an outside consumer that left still has the queue open for input.
+    /// Returns the time until which the last external consumer still counts as active.
     #[must_use]
     pub fn linger_end(&self) -> Option<Timestamp> {
         Some(self.last_input_closed?.after(self.attributes.input_linger))
     }
 }
 
-/// A count for people and for comparison: a passing negative total is nothing.
+/// Converts a count to unsigned. A total can be negative briefly, which is treated as zero.
 pub(crate) fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }
 
-/// What someone decided: nothing starts, whatever the queue holds.
+/// Returns the setting or host state that forbids starting any task, regardless of the messages.
 pub(super) fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     if facts.store_stopped {
         return Some(HoldReason::StoreStopped);
@@ -179,8 +182,8 @@ pub(super) fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     None
 }
 
-/// Why no message counts: first what a person must cure, then what time cures, then what a task or
-/// a consumer will end.
+/// Explains why no message is eligible. It reports first what needs an operator, then what time
+/// resolves, then what a task or consumer resolves.
 fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     if facts.counted() > 0 {
         return None;
@@ -217,10 +220,11 @@ fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     Some(Verdict::until(reason, until))
 }
 
-/// A start was held or failed, or tasks made no progress: repeats are paced.
+/// Returns a hold if the queue must wait after a blocked start, a failed start or tasks without
+/// progress.
 fn paced(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     if let Some(held) = facts.held
-        // Resources are asked for anew each time: they may have come back.
+        // Resources are checked again each time, because they may have been released.
         && !held.reason.is_resources()
         && now < held.retry_at
     {
@@ -243,7 +247,8 @@ fn first(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     }
 }
 
-/// Whether an outside consumer has the queue open for input, and when that ends by itself.
+/// Returns a hold if an external consumer is active on the queue, with the time at which that ends
+/// if it is known.
 pub(crate) fn open_for_input(
     facts: &Facts<'_>,
     now: Timestamp,
@@ -259,7 +264,7 @@ pub(crate) fn open_for_input(
 }
 
 fn every(facts: &Facts<'_>) -> Verdict {
-    // What is owed is computed, never stored, so it survives everything.
+    // The number of tasks to start is derived from the counts, so it cannot be lost in a crash.
     if facts.counted() > u64::from(facts.starting) {
         Verdict::Fire(Cause::Every)
     } else {
@@ -268,7 +273,7 @@ fn every(facts: &Facts<'_>) -> Verdict {
 }
 
 fn depth(facts: &Facts<'_>, now: Timestamp) -> Verdict {
-    // `forbidden` has let pass: on, or off by depth with a start owed that nothing serves.
+    // After `forbidden`, being off by depth implies a start that no task is serving.
     if facts.control == Control::OffByDepth {
         return Verdict::Fire(Cause::StartOwed);
     }
@@ -284,7 +289,7 @@ fn depth(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     Verdict::until(HoldReason::WaitingForDepth { counted, depth }, ripe)
 }
 
-/// When the oldest message that counts will be older than max-wait.
+/// Returns the time at which the oldest eligible message exceeds `trigger-max-wait`.
 pub(crate) fn ripe_at(facts: &Facts<'_>) -> Option<Timestamp> {
     let age = facts.attributes.trigger_max_wait?;
     Some(facts.oldest_counted?.after(age.saturating_add(1)))

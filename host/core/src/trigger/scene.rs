@@ -1,4 +1,4 @@
-//! What the tests of triggering share: names, a fixed present, and facts that start unremarkable.
+//! Shared fixtures for the trigger tests: names, a fixed current time and default facts.
 
 use proptest::option::weighted;
 use proptest::prelude::*;
@@ -12,15 +12,15 @@ use crate::trigger::hold::{HoldReason, PausedBy};
 use crate::trigger::rule::Facts;
 use crate::trigger::step::Step;
 
-/// The present.
+/// The current time in tests.
 pub(crate) const NOW: Timestamp = Timestamp(1_000_000);
 
-/// So many milliseconds from now.
+/// Returns the time `millis` after [`NOW`].
 pub(crate) fn later(millis: u64) -> Timestamp {
     NOW.after(millis)
 }
 
-/// So many milliseconds ago.
+/// Returns the time `millis` before [`NOW`].
 pub(crate) fn ago(millis: u64) -> Timestamp {
     Timestamp(NOW.0 - millis)
 }
@@ -33,7 +33,7 @@ pub(crate) fn process(name: &str) -> ProcessName {
     ProcessName::new(name).expect("a process name")
 }
 
-/// So many ready messages of a priority.
+/// Returns counts with `count` ready messages of one priority.
 pub(crate) fn ready(priority: usize, count: i64) -> Counts {
     let mut counts = Counts::default();
     counts.ready[priority] = count;
@@ -57,7 +57,7 @@ pub(crate) fn held(step: Step, reason: HoldReason, retry_at: Timestamp) -> HeldS
     }
 }
 
-/// Owned facts. By default a queue of type first with one message, which fires.
+/// An owned version of the rule's facts, for building test cases.
 #[derive(Clone, Debug)]
 pub(crate) struct Scene {
     pub(crate) attributes: QueueAttributes,
@@ -120,7 +120,7 @@ impl Scene {
     }
 }
 
-/// Any counts at all, most of them zero.
+/// Generates arbitrary counts, most of them zero.
 fn any_counts() -> impl Strategy<Value = Counts> {
     let ready = prop::array::uniform10(prop_oneof![4 => Just(0_i64), 1 => 0..5_i64]);
     let others = prop::array::uniform8(prop_oneof![2 => Just(0_i64), 1 => 1..4_i64]);
@@ -150,12 +150,12 @@ fn any_counts() -> impl Strategy<Value = Counts> {
     })
 }
 
-/// A time around the present.
+/// Generates a time close to [`NOW`].
 fn any_time() -> impl Strategy<Value = Timestamp> {
     (0_u64..6_000).prop_map(|millis| Timestamp(NOW.0 - 3_000 + millis))
 }
 
-/// What people decided: most of the time nothing stands in the way.
+/// Generates operator settings, most of which allow a start.
 fn any_decisions(trigger: TriggerType, counts: Counts) -> impl Strategy<Value = Scene> {
     let seldom = || prop::bool::weighted(0.1);
     let control = prop_oneof![
@@ -196,7 +196,7 @@ fn any_decisions(trigger: TriggerType, counts: Counts) -> impl Strategy<Value = 
         )
 }
 
-/// What tasks, consumers and earlier starts left behind.
+/// Adds arbitrary tasks, consumers and earlier starts to a scene.
 fn any_past(scene: Scene) -> impl Strategy<Value = Scene> {
     let reason = prop::sample::select(crate::trigger::hold::tests::start_reasons());
     let held = (reason, any_time()).prop_map(|(reason, at)| held(Step::FindVersion, reason, at));
@@ -235,7 +235,7 @@ fn any_past(scene: Scene) -> impl Strategy<Value = Scene> {
         )
 }
 
-/// Any scene at all, for property tests.
+/// Generates an arbitrary scene for property tests.
 pub(crate) fn any_scene() -> impl Strategy<Value = Scene> {
     (prop::sample::select(TriggerType::ALL), any_counts())
         .prop_flat_map(|(trigger, counts)| any_decisions(trigger, counts))

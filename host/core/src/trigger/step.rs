@@ -1,43 +1,42 @@
-//! The numbered steps of the trigger method, and the trace of those that were passed.
+//! The numbered steps of triggering, and a trace of the steps that one evaluation took.
 //!
-//! The numbers are used in logs, in `explain` and in tests; a number never changes its meaning.
+//! The numbers appear in logs, `explain` and tests, and never change their meaning.
 
 use std::fmt;
 
-/// Most steps one trace can hold. The longest path, through an exchange of the grant that is
-/// refused, has ten.
+/// The maximum number of steps in a trace. The longest actual path has ten.
 pub const MAX_TRACE: usize = 16;
 
-/// One step of the method.
+/// One numbered step of triggering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// Step 10. Is a trigger already pending, and does the rule fire?
+    /// Step 10. Check that no trigger is pending, and evaluate the trigger rule.
     CheckRule,
-    /// Step 12. Are as many tasks in process as the queue may have?
+    /// Step 12. Check whether the queue already runs its maximum number of tasks.
     CheckMaxTasks,
-    /// Step 14. Complete the trigger: perform the trigger process.
+    /// Step 14. Begin starting a task, by performing steps 50 to 68.
     CompleteTrigger,
     /// Step 16. Go to the next queue.
     NextQueue,
-    /// Step 50. Are the resources there for a new task?
+    /// Step 50. Reserve a slot, memory and fuel for the new task.
     CheckResources,
     /// Step 52. Insufficient resources.
     NoResources,
-    /// Step 54. Is a second trigger process running for the queue?
+    /// Step 54. Check whether another task start already serves the queue.
     CheckIndicator,
-    /// Step 56. Already in process.
+    /// Step 56. Stop, because another task start already serves the queue.
     AlreadyInProcess,
-    /// Step 58. Set the indicator: trigger in process.
+    /// Step 58. Record that a task is starting for the queue.
     SetIndicator,
-    /// Step 60. Queue table: queue to process entry.
+    /// Step 60. Look up the queue's process definition.
     FindProcess,
-    /// Step 62. Process table: process entry to component version.
+    /// Step 62. Look up the process's component version.
     FindVersion,
     /// Step 64. Complete the trigger message, start the task.
     StartTask,
     /// Step 66. Decrement the pending trigger counter.
     DecrementPending,
-    /// Step 68. Clear the indicator, return the grant, ask the rule again.
+    /// Step 68. Record that the task has ended, release its resources and evaluate the rule again.
     ClearIndicator,
 }
 
@@ -60,7 +59,7 @@ impl Step {
         Self::ClearIndicator,
     ];
 
-    /// The permanent number.
+    /// Returns the step's permanent number.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -81,17 +80,17 @@ impl Step {
         }
     }
 
-    /// What the step does, in one sentence.
+    /// Describes the step in one sentence.
     #[must_use]
     pub const fn sentence(self) -> &'static str {
         match self {
             Self::CheckRule => {
                 "Is a trigger already pending for the queue, and does its rule fire?"
             }
-            Self::CheckMaxTasks => "Are as many tasks in process for the queue as it may have?",
+            Self::CheckMaxTasks => "Is the queue already running its maximum number of tasks?",
             Self::CompleteTrigger => "Complete the trigger: perform the trigger process.",
             Self::NextQueue => "Go to the next queue.",
-            Self::CheckResources => "Are memory, fuel and a task slot there for a new task?",
+            Self::CheckResources => "Are memory, fuel and a task slot available for a new task?",
             Self::NoResources => "Insufficient resources: the queue waits until some are returned.",
             Self::CheckIndicator => "Is a second trigger process running for the queue?",
             Self::AlreadyInProcess => {
@@ -104,7 +103,9 @@ impl Step {
             }
             Self::StartTask => "Complete the trigger message and start the task.",
             Self::DecrementPending => "Decrement the pending trigger counter.",
-            Self::ClearIndicator => "Clear the indicator, return the grant and ask the rule again.",
+            Self::ClearIndicator => {
+                "Clear the indicator, release the resources and evaluate the rule again."
+            }
         }
     }
 }
@@ -115,11 +116,11 @@ impl fmt::Display for Step {
     }
 }
 
-/// The steps that one question passed, in order. At most [`MAX_TRACE`]; later ones are not kept. A
-/// plain value: a question that is asked for every event allocates nothing for it.
+/// The steps that one trigger evaluation took, in order, up to [`MAX_TRACE`]. It is stored inline,
+/// because evaluations happen on every event and must not allocate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Trace {
-    /// Those behind `length` are all the same, so that traces compare by what they hold.
+    /// The steps. Unused elements all have the same value, so that derived equality works.
     steps: [Step; MAX_TRACE],
     length: usize,
 }
@@ -140,7 +141,7 @@ impl fmt::Debug for Trace {
 }
 
 impl Trace {
-    /// Notes a step.
+    /// Appends a step.
     pub fn pass(&mut self, step: Step) {
         debug_assert!(
             self.length < MAX_TRACE,
@@ -157,19 +158,19 @@ impl Trace {
         self.steps.get(..self.length).unwrap_or_default()
     }
 
-    /// Whether a step was passed.
+    /// Returns whether the trace contains the step.
     #[must_use]
     pub fn has(&self, step: Step) -> bool {
         self.steps().contains(&step)
     }
 
-    /// The numbers of the steps.
+    /// Returns the numbers of the steps.
     #[must_use]
     pub fn numbers(&self) -> Vec<u8> {
         self.steps().iter().map(|step| step.number()).collect()
     }
 
-    /// The last step.
+    /// Returns the last step.
     #[must_use]
     pub fn last(&self) -> Option<Step> {
         self.steps().last().copied()

@@ -93,7 +93,7 @@ fn lengths_in_stored_data_are_not_believed() {
 fn long_values_and_endless_files_are_refused() {
     check(|cases| {
         let long = "9".repeat(MIB);
-        cases.refused("is past", 64 * KIB, || parse_size(&long));
+        cases.refused("is larger than", 64 * KIB, || parse_size(&long));
         cases.refused("128", 64 * KIB, || QueueName::new(&long));
         let fields = "* ".repeat(2000) + "UTC";
         cases.refused("2000 fields", MIB, || Schedule::parse(&fields));

@@ -1,4 +1,4 @@
-//! A queue on its way to another store: read out here, adopted there.
+//! Support for moving a queue between stores: exporting its messages and keys, and importing them.
 
 use std::ops::Bound;
 
@@ -11,7 +11,7 @@ use crate::names::QueueName;
 use crate::unit_of_work::{Adopted, IdempotencyKey, UsedKey};
 
 impl Model {
-    /// The first `max` messages by arrival, whatever their state.
+    /// Returns the first `max` messages in arrival order, in any state.
     pub fn earliest(&mut self, queue: &QueueName, max: usize) -> Vec<(&Message, State)> {
         let Some(contents) = self.queues.get_mut(queue) else {
             return Vec::new();
@@ -30,7 +30,7 @@ impl Model {
             .collect()
     }
 
-    /// Up to `max` idempotency keys after `after`, in order.
+    /// Returns up to `max` idempotency keys that sort after `after`, in order.
     #[must_use]
     pub fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Vec<UsedKey> {
         let all = self.queues.get(queue).into_iter().flat_map(|it| &it.keys);

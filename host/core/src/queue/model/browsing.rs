@@ -1,6 +1,6 @@
-//! Looking at messages page by page. A page starts behind a place, not behind a message, so it
-//! stays where it is when messages come and go; a message that changes its state between two pages
-//! may be met twice or not at all.
+//! Paginated browsing. A cursor names a position rather than a message, so it stays valid when
+//! messages are added or removed. A message that changes state between two pages may appear twice
+//! or not at all.
 
 use std::fmt;
 use std::ops::Bound;
@@ -13,11 +13,10 @@ use crate::message::{Message, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 
-/// The states in the order of a browse.
+/// The number of sections in a browse, one per message state.
 const SECTIONS: u8 = 6;
 
-/// A place in a browse: a section of one state, and a place in its order. Written as text it is a
-/// cursor.
+/// A position in a browse: the section for one message state, and a sort key within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrowseCursor {
     section: u8,
@@ -45,7 +44,7 @@ impl FromStr for BrowseCursor {
                 Sequence(u64::from_str_radix(sequence, 16).map_err(drop)?),
             ),
         };
-        // Only what is written above is read: no signs, no zeros in front, no section that is none.
+        // Accept only the canonical form: no signs, no leading zeros and no unknown section.
         if place.section < SECTIONS && place.to_string() == text {
             Ok(place)
         } else {
@@ -54,13 +53,12 @@ impl FromStr for BrowseCursor {
     }
 }
 
-/// A page: messages with their states, and the place of the last one when more follow.
+/// A page of messages with their states, and the cursor for the next page if there is one.
 pub type ModelPage<'a> = (Vec<(&'a Message, State)>, Option<BrowseCursor>);
 
 impl Model {
-    /// Up to `max` unexpired messages behind `after`: those that are ready by priority and arrival
-    /// (members of a group by their own), then the others by state. `None` when there is no such
-    /// queue.
+    /// Returns up to `max` unexpired messages after the cursor: first the ready ones by priority
+    /// and arrival, then the others by state. Returns `None` if the queue does not exist.
     #[must_use]
     pub fn browse(
         &mut self,
@@ -90,8 +88,8 @@ impl Model {
     }
 }
 
-/// Every place behind `after` with a message of its section. Walks the queue once for each section
-/// that has any.
+/// Iterates over the positions of all messages after the cursor. It scans the queue once per
+/// non-empty section.
 fn places(
     contents: &Contents,
     after: Option<BrowseCursor>,

@@ -1,5 +1,5 @@
-//! The messages of one queue, their indexes and their counts, kept in step by `insert` and `remove`
-//! alone.
+//! The messages of one queue, with their indexes and counts. Only `insert` and `remove` keep these
+//! consistent.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -21,8 +21,8 @@ pub(super) struct Remembered {
     pub(super) until: Timestamp,
 }
 
-/// Who bears a correlation id of those that anyone may take. Mostly it is one: an order of its own
-/// would cost more than the message.
+/// The available messages that have one correlation id. There is usually just one, which is stored
+/// without a set to save memory.
 #[derive(Debug)]
 enum Bearers {
     One(Key),
@@ -42,7 +42,7 @@ impl Bearers {
         }
     }
 
-    /// Answers whether none is left.
+    /// Removes a message, and returns whether none is left.
     fn remove(&mut self, key: Key) -> bool {
         match self {
             Self::One(first) => *first == key,
@@ -56,27 +56,28 @@ impl Bearers {
 
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// In boxes of their own: a map of a million that grows moves no messages.
+    /// The messages, boxed so that growing a large map does not move them.
     entries: QuickMap<Sequence, Box<MessageEntry>>,
-    /// Everything in order, for browsing. Made when somebody first browses and kept up until the
-    /// queue is empty: few queues are looked at, and each message would pay for it twice.
+    /// An ordered index of all messages, for browsing. Few queues are browsed, so it is built on
+    /// first use and dropped when the queue is empty.
     everything: Option<BTreeSet<Key>>,
-    /// What anyone may take: free messages of no group, and the first of each free group.
+    /// The messages that any owner may take: free messages without a group, and the first member of
+    /// each unblocked group.
     open: PriorityOrder,
-    /// The same, by correlation id. Made when one is first asked for and kept up until the queue is
-    /// empty: few queues are ever asked so, and a table of very many texts is a pause for all
-    /// whenever it grows.
+    /// The messages in `open`, indexed by correlation id. Few queues need it, and resizing it is
+    /// slow, so it is built on first use and dropped when the queue is empty.
     correlated: Option<HashMap<String, Bearers>>,
-    /// What one owner may take besides: the next of the groups in its hand.
+    /// For each owner, the next member of each group that the owner has in flight. Only that owner
+    /// may take them.
     own: QuickMap<OwnerId, BTreeSet<Key>>,
-    /// Of each group and priority the first ready member.
+    /// The first ready member of each group at each priority.
     firsts: BTreeSet<Key>,
     groups: HashMap<String, ModelGroup>,
     pub(super) keys: HashMap<String, Remembered>,
     pub(super) counts: Counts,
-    /// How the counts differ from what was told.
+    /// The change in counts since the last report.
     untold: Counts,
-    /// The counts may differ from what was told, and the model knows it.
+    /// Whether the queue is already on the model's list of changed queues.
     pub(super) is_touched: bool,
 }
 
@@ -94,7 +95,7 @@ impl Contents {
             .expect("an index names only messages that are there")
     }
 
-    /// Every message, in no order.
+    /// Iterates over all messages, in no particular order.
     pub(super) fn all(&self) -> impl Iterator<Item = &MessageEntry> {
         self.entries.values().map(AsRef::as_ref)
     }
@@ -114,7 +115,8 @@ impl Contents {
         }
     }
 
-    /// What the owner of `want` may take, in order, before time and suspicion are looked at.
+    /// Iterates in delivery order over the messages that the owner may take, including expired
+    /// messages and suspects.
     pub(super) fn candidates<'a>(
         &'a self,
         want: &Want<'a>,
@@ -215,7 +217,8 @@ impl Contents {
         entry
     }
 
-    /// Changes who holds a message; answers what is to be known of it before and after.
+    /// Sets or clears the owner that holds a message. Returns the message's indexed properties
+    /// before and after.
     pub(super) fn hold(
         &mut self,
         sequence: Sequence,
@@ -231,7 +234,7 @@ impl Contents {
             self.insert(entry);
             return (before, after);
         }
-        // Of no group: it stays where it is, and only its own place in the order changes.
+        // Without a group, only this message's own index entry changes.
         let (key, was_free) = (entry.key(), entry.member_state() == MemberState::Free);
         for counts in [&mut self.counts, &mut self.untold] {
             entry.count(counts, entry.own_state(), -1);
@@ -249,8 +252,8 @@ impl Contents {
         (before, after)
     }
 
-    /// Adds a message to the counts, or takes it from them. Free members are counted by their
-    /// group's listing.
+    /// Adds a message to the counts (`sign` 1) or subtracts it (-1). Free group members are counted
+    /// through their group instead.
     fn count(&mut self, entry: &MessageEntry, sign: i64) {
         let is_counted =
             entry.message.header.group.is_none() || entry.member_state() != MemberState::Free;
@@ -262,7 +265,7 @@ impl Contents {
         }
     }
 
-    /// Brings indexes and counts up to a group's present members.
+    /// Updates the indexes and counts after a group's members changed.
     fn relist(&mut self, name: &str) {
         let group = self
             .groups
@@ -305,20 +308,20 @@ impl Contents {
         }
     }
 
-    /// Has the order for browsing, from now on.
+    /// Builds the index for browsing if it does not exist yet.
     pub(super) fn line_up(&mut self) {
         let all = || self.entries.values().map(|entry| entry.key()).collect();
         self.everything.get_or_insert_with(all);
     }
 
-    /// Every message behind a place, in the order for browsing.
+    /// Iterates over the messages after a position, in browse order.
     pub(super) fn behind(&self, place: Bound<Key>) -> impl Iterator<Item = &Key> {
         let everything = self.everything.as_ref();
         let everything = everything.expect("who browses has had it made");
         everything.range((place, Bound::Unbounded))
     }
 
-    /// Has the index by correlation id, from now on.
+    /// Builds the correlation id index if it does not exist yet.
     pub(super) fn correlate(&mut self) {
         if self.correlated.is_some() {
             return;
@@ -352,12 +355,12 @@ impl Contents {
         }
     }
 
-    /// How the counts differ from what was last told, which they are from now on.
+    /// Returns and resets the change in counts since the last report.
     pub(super) fn take_untold(&mut self) -> Counts {
         std::mem::take(&mut self.untold)
     }
 
-    /// The counts by the letter of the rule, from the messages alone.
+    /// Recomputes the counts directly from the messages, without using the indexes.
     pub(super) fn recount(&self) -> Counts {
         let mut sum = Counts::default();
         for entry in self.all() {
@@ -383,7 +386,7 @@ impl Contents {
     }
 }
 
-/// Notes that a message bears a correlation id.
+/// Adds a message to the correlation id index.
 fn bear(correlated: &mut HashMap<String, Bearers>, id: &str, key: Key) {
     match correlated.get_mut(id) {
         Some(bearers) => bearers.insert(key),

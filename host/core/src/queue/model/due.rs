@@ -1,4 +1,4 @@
-//! What comes due: the ends of waits, leases and lives.
+//! Claims messages whose delay, lease or lifetime has ended.
 
 use super::entry::Location;
 use super::{Claimed, KEYS_FORGOTTEN_PER_CLAIM, Model, Over};
@@ -8,8 +8,8 @@ use crate::time::Timestamp;
 use crate::unit_of_work::OwnerId;
 
 impl Model {
-    /// Claims up to `max` messages that are due at `now`, the longest due first. Also forgets keys
-    /// that ended.
+    /// Claims up to `max` messages that are due at `now`, earliest first. It also removes expired
+    /// idempotency keys.
     pub fn claim_due(&mut self, owner: OwnerId, now: Timestamp, max: usize) -> Vec<Claimed> {
         self.forget_keys(now);
         let mut claimed = Vec::new();
@@ -25,7 +25,7 @@ impl Model {
         claimed
     }
 
-    /// When the next message is due.
+    /// Returns the time at which the next message is due.
     #[must_use]
     pub fn next_due(&self) -> Option<Timestamp> {
         self.due.first_key_value().map(|((time, _), _)| *time)
@@ -52,8 +52,8 @@ impl Model {
             let Some((until, queue, key)) = self.key_ends.pop_first() else {
                 return;
             };
-            // The key may have been used again since, or its queue made anew: then another end
-            // stands for it.
+            // The key may have been reused since, or its queue recreated. It then has a later
+            // expiry.
             if let Some(contents) = self.queues.get_mut(&queue)
                 && contents
                     .keys

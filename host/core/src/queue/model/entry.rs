@@ -1,4 +1,4 @@
-//! A message in a queue: where it stands, who holds it, and as what it counts.
+//! A stored message with its delivery state.
 
 use super::State;
 use super::group::{Holder, MemberState};
@@ -8,17 +8,17 @@ use crate::queue::Counts;
 use crate::time::Timestamp;
 use crate::unit_of_work::{LeaseToken, OwnerId, Wait};
 
-/// A message, where it stands, and who holds it.
+/// A stored message with its delivery state and current owner.
 #[derive(Clone, Debug)]
 pub(super) struct MessageEntry {
     pub(super) message: Message,
-    /// Where it stands, and where a release leaves it.
+    /// The state that the message returns to when its owner releases it.
     pub(super) location: Location,
-    /// The owner who took it.
+    /// The owner that currently holds the message, if any.
     pub(super) holder: Option<OwnerId>,
 }
 
-/// Where a message stands when no owner has it.
+/// The state of a message while no owner holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     Free,
@@ -52,7 +52,8 @@ impl MessageEntry {
         self.message.header.expires.is_some_and(|time| time <= now)
     }
 
-    /// When it is to be claimed.
+    /// Returns the time at which the message must be claimed, because its wait, lease or lifetime
+    /// ends.
     pub(super) fn due(&self) -> Option<Timestamp> {
         let expires = self.message.header.expires;
         match (self.holder, self.location) {
@@ -74,7 +75,7 @@ impl MessageEntry {
         }
     }
 
-    /// The state, except that a free message may be held by its group.
+    /// Returns the message's state, ignoring whether its group blocks it.
     pub(super) fn own_state(&self) -> State {
         match (self.holder, self.location) {
             (Some(_), _) => State::InUnit,
@@ -89,7 +90,7 @@ impl MessageEntry {
         i64::try_from(self.message.body.len()).expect("a body fits into memory")
     }
 
-    /// Adds it to counts in that state, without its bytes; with -1 takes it from them.
+    /// Adds `sign` (1 or -1) to the count for `state`. The byte count is not changed.
     pub(super) fn count(&self, counts: &mut Counts, state: State, sign: i64) {
         let field = match state {
             State::Ready => &mut counts.ready[priority(self.key())],
@@ -114,7 +115,7 @@ impl MessageEntry {
         }
     }
 
-    /// What a change of who holds it may alter beside its queue's own indexes.
+    /// Returns the properties that store-wide indexes depend on.
     pub(super) fn outside(&self) -> Outside {
         Outside {
             due: self.due(),
@@ -123,7 +124,7 @@ impl MessageEntry {
     }
 }
 
-/// What the model knows of a message beside its queue.
+/// The properties of a message that store-wide indexes track, as opposed to its queue's indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) due: Option<Timestamp>,

@@ -1,5 +1,5 @@
-//! One group of one queue: which of its members may be taken, and by whom. The rule stands at the
-//! head of the model.
+//! Tracks which members of one message group may be taken, and by which owner. The rules are in the
+//! documentation of the parent module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,21 +7,21 @@ use super::order::{Key, key, priority};
 use crate::message::{PRIORITIES, Sequence};
 use crate::unit_of_work::OwnerId;
 
-/// How a message stands towards its group.
+/// The state of a message as it affects the other members of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// Neither in flight nor set back.
+    /// The message is not in flight, waiting or parked.
     Free,
     /// Taken, claimed or leased.
     InFlight(Holder),
-    /// Waiting or parked: holds the members behind it.
+    /// The message is waiting or parked, and blocks later members.
     SetBack,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Holder {
     Owner(OwnerId),
-    /// Any outside consumer: no owner follows a lease.
+    /// An external consumer. No further member may be taken while it has the lease.
     Lease,
 }
 
@@ -30,20 +30,20 @@ pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],
     set_back: BTreeSet<Sequence>,
     in_flight: BTreeMap<Holder, usize>,
-    /// What the queue's indexes and counts now say of this group.
+    /// The group's current contribution to the queue's indexes and counts.
     pub(super) listed: Listing,
 }
 
-/// What a group adds to its queue's indexes and counts.
+/// A group's contribution to its queue's indexes and counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing {
     pub(super) ready: [i64; PRIORITIES],
     pub(super) held: i64,
-    /// Whom anyone may take.
+    /// The member that any owner may take.
     pub(super) open: Option<Key>,
-    /// Whom only that owner may take.
+    /// The member that only the given owner may take.
     pub(super) own: Option<(OwnerId, Key)>,
-    /// Of each priority the first that is ready.
+    /// The first ready member at each priority.
     pub(super) firsts: Vec<Key>,
 }
 
@@ -79,17 +79,17 @@ impl ModelGroup {
             && self.free.iter().all(BTreeSet::is_empty)
     }
 
-    /// Whether a free member is ready; else it is held.
+    /// Returns whether a free member is ready, as opposed to blocked by its group.
     pub(super) fn is_ready(&self, sequence: Sequence) -> bool {
         self.in_flight.is_empty() && sequence < self.barrier()
     }
 
-    /// The first member that holds those behind it.
+    /// Returns the sequence number of the first waiting or parked member, which blocks later ones.
     fn barrier(&self) -> Sequence {
         self.set_back.first().copied().unwrap_or(Sequence(u64::MAX))
     }
 
-    /// What the group adds now.
+    /// Computes the group's current contribution to its queue's indexes and counts.
     pub(super) fn list(&self) -> Listing {
         let barrier = self.barrier();
         let mut listing = Listing::default();
@@ -133,8 +133,7 @@ fn length(count: usize) -> i64 {
     i64::try_from(count).expect("memory ends before an i64 does")
 }
 
-/// How many stand before `barrier`. Walks the shorter side, which is empty in the usual cases:
-/// nothing is set back, or the first member is.
+/// Counts the members before `barrier`. It scans only the shorter side, which is usually empty.
 fn count_before(set: &BTreeSet<Sequence>, barrier: Sequence) -> usize {
     let (mut before, mut behind) = (set.range(..barrier), set.range(barrier..));
     let mut walked = 0;

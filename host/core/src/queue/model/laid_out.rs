@@ -1,6 +1,6 @@
-//! A unit of work laid out for the model: whatever needs memory, or gives it back, is beside the
-//! commit. Who shares a model behind a lock lays out before it takes the lock and lets go of what
-//! is left after it: a first touch of a large page takes milliseconds, and all would wait.
+//! A unit of work with all of its memory allocated in advance. Callers prepare it before they lock
+//! the model and drop it after unlocking, because a page fault under the lock can stall every
+//! thread for milliseconds.
 
 use super::entry::{Location, MessageEntry};
 use crate::message::{Attempts, Body, Message, MessageId};
@@ -9,15 +9,15 @@ use crate::queue::checks::PutView;
 use crate::time::Timestamp;
 use crate::unit_of_work::{IdempotencyKey, Put, PutAnswer, Unit, Wait};
 
-/// A unit ready to be committed; afterwards what is left of it.
+/// A unit of work prepared for commit. After the commit it holds the memory that is to be freed.
 #[derive(Debug)]
 pub struct LaidOut {
-    /// Without its puts.
+    /// The unit, with its puts moved to `puts`.
     pub(super) unit: Unit,
     pub(super) puts: Vec<LaidPut>,
-    /// Room for one answer per put.
+    /// Preallocated space for one result per put.
     pub(super) answers: Vec<PutAnswer>,
-    /// Messages that are gone; has room for one per settle.
+    /// The messages removed by the commit, with space preallocated for one per settlement.
     #[expect(
         clippy::vec_box,
         reason = "they come in boxes, and are not moved out of them"
@@ -25,7 +25,7 @@ pub struct LaidOut {
     pub(super) gone: Vec<Box<MessageEntry>>,
 }
 
-/// A put as the message that it is going to be.
+/// A put whose message entry is already allocated.
 #[derive(Debug)]
 pub(super) struct LaidPut {
     pub(super) queue: QueueName,
@@ -35,7 +35,7 @@ pub(super) struct LaidPut {
 }
 
 impl LaidOut {
-    /// The unit, its puts apart.
+    /// Returns the unit without its puts.
     #[must_use]
     pub fn unit(&self) -> &Unit {
         &self.unit
@@ -45,7 +45,8 @@ impl LaidOut {
 impl From<Unit> for LaidOut {
     fn from(mut unit: Unit) -> Self {
         let puts = std::mem::take(&mut unit.puts);
-        // Collecting would shrink the old list in place, which costs more than a new one.
+        // `collect` would shrink the old vector in place, which is slower than allocating a new
+        // one.
         let mut laid = Vec::with_capacity(puts.len());
         laid.extend(puts.into_iter().map(LaidPut::from));
         Self {
@@ -100,7 +101,7 @@ impl From<Put> for LaidPut {
     }
 }
 
-/// A delay that is over at the put is none.
+/// Returns whether a delay ends after the put time. Otherwise it is ignored.
 fn is_ahead(until: Timestamp, put_time: Timestamp) -> bool {
     until > put_time
 }

@@ -1,28 +1,28 @@
-//! Sets of messages in the two orders in which they can be taken.
+//! Ordered sets of messages that can be iterated by priority or by arrival.
 
 use std::collections::BTreeSet;
 
 use crate::message::{MAX_PRIORITY, Sequence};
 
-/// A message's place in the order of priority: the inverse priority, then the sequence.
+/// A sort key for delivery by priority: the inverted priority, then the sequence number.
 pub(super) type Key = (u8, Sequence);
 
-/// The key of a message of that priority. A priority past the highest counts as the highest.
+/// Builds a message's sort key. A priority above the maximum is treated as the maximum.
 pub(super) fn key(priority: u8, sequence: Sequence) -> Key {
     (MAX_PRIORITY - priority.min(MAX_PRIORITY), sequence)
 }
 
-/// The priority in a key.
+/// Returns the priority encoded in a sort key.
 pub(super) fn priority(key: Key) -> usize {
     usize::from(MAX_PRIORITY - key.0)
 }
 
-/// The keys of one priority.
+/// Iterates over the keys that have the given priority.
 pub(super) fn of_priority(set: &BTreeSet<Key>, priority: u8) -> impl Iterator<Item = &Key> {
     set.range(key(priority, Sequence(0))..=key(priority, Sequence(u64::MAX)))
 }
 
-/// Messages by priority, and within one by arrival.
+/// A set of messages ordered by priority and then by arrival.
 #[derive(Debug, Default)]
 pub(super) struct PriorityOrder {
     pub(super) by_priority: BTreeSet<Key>,
@@ -50,7 +50,7 @@ impl PriorityOrder {
             .chain(by_arrival.into_iter().flatten())
     }
 
-    /// All by arrival alone: of each priority the next, and of those the first.
+    /// Iterates in arrival order, by merging the sequences of all priorities.
     fn by_arrival(&self) -> impl Iterator<Item = Key> {
         let mut priorities: Vec<_> = (0..=MAX_PRIORITY)
             .map(|priority| of_priority(&self.by_priority, priority).peekable())
@@ -66,7 +66,8 @@ impl PriorityOrder {
     }
 }
 
-/// The messages of `order` and `more` together, in one of the two orders.
+/// Merges `order` and `more` into one sequence, in arrival order if `fifo` is set and otherwise by
+/// priority.
 pub(super) fn merged<'a>(
     order: Option<&'a PriorityOrder>,
     mut more: Vec<Key>,

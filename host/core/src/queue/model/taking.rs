@@ -1,4 +1,4 @@
-//! Taking messages into an owner's hand, and giving them back as they were.
+//! Takes messages for an owner, and releases them unchanged.
 
 use super::{Model, Selection, Want};
 use crate::message::{Message, MessageId, Sequence};
@@ -6,14 +6,14 @@ use crate::names::QueueName;
 use crate::unit_of_work::{LeaseToken, OwnerId};
 
 impl Model {
-    /// Takes messages in order. `None` when there is no such queue.
+    /// Takes messages in delivery order. Returns `None` if the queue does not exist.
     pub fn take(&mut self, want: &Want<'_>) -> Option<Vec<Message>> {
         let mut taken = Vec::new();
         self.take_into(want, &mut taken).then_some(taken)
     }
 
-    /// The same with a list of the caller's, who may have room in it. Answers whether there is such
-    /// a queue.
+    /// Like [`Self::take`], but appends to `taken` to reuse its allocation. Returns whether the
+    /// queue exists.
     pub fn take_into(&mut self, want: &Want<'_>, taken: &mut Vec<Message>) -> bool {
         let Some(chosen) = self.choose(want) else {
             return false;
@@ -23,7 +23,7 @@ impl Model {
         true
     }
 
-    /// What a take gives.
+    /// Selects the messages that a take should return.
     fn choose(&mut self, want: &Want<'_>) -> Option<Vec<Sequence>> {
         if let Selection::Correlation(_) = want.selection {
             self.queues.get_mut(want.queue)?.correlate();
@@ -54,18 +54,19 @@ impl Model {
         Some(chosen)
     }
 
-    /// Whether an owner holds a suspect that is not overdue.
+    /// Returns whether a message interrupted by a crash is in flight and still blocks other such
+    /// messages.
     #[must_use]
     pub fn has_suspect_in_flight(&self) -> bool {
         self.suspects_in_flight > self.suspects_overdue
     }
 
-    /// One more suspect may be taken beside those in flight.
+    /// Stops the suspects now in flight from blocking others, so that one more can be taken.
     pub fn mark_suspects_overdue(&mut self) {
         self.suspects_overdue = self.suspects_in_flight;
     }
 
-    /// Gives one message back as it was. Does nothing unless `owner` holds it.
+    /// Returns a message to its queue unchanged. Does nothing unless `owner` holds it.
     pub fn release(&mut self, owner: OwnerId, queue: &QueueName, sequence: Sequence) {
         if self.holds(owner, queue, sequence) {
             self.hold(queue, sequence, None);

@@ -1,4 +1,4 @@
-//! Applying a unit of work: first everything is checked, then everything is done.
+//! Applies a unit of work to the model. All checks run before any change is made.
 
 use super::contents::Remembered;
 use super::entry::{Location, MessageEntry};
@@ -51,7 +51,8 @@ impl Lookup for &Model {
     }
 }
 
-/// Most lists of a unit are empty, and even then a drain has to be dropped.
+/// Drains a list, skipping empty ones. Most lists of a unit are empty, and dropping a `Drain` is
+/// not free.
 fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
     if !list.is_empty() {
         list.drain(..).for_each(each);
@@ -59,19 +60,19 @@ fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
 }
 
 impl Model {
-    /// Applies a unit, all or nothing.
+    /// Applies a unit of work atomically.
     ///
     /// # Errors
-    /// [`RefusedUnit`], with the first fault.
+    /// Returns a [`RefusedUnit`] for the first check that fails.
     pub fn commit(&mut self, unit: Unit) -> Result<Receipt, RefusedUnit> {
         self.commit_laid_out(&mut LaidOut::from(unit))
     }
 
-    /// The same with a unit that was laid out before. What is left of it is for the caller to let
-    /// go of.
+    /// Like [`Model::commit`], but for a prepared unit. The caller drops `laid` afterwards, outside
+    /// any lock.
     ///
     /// # Errors
-    /// As [`Model::commit`].
+    /// The same as [`Model::commit`].
     pub fn commit_laid_out(&mut self, laid: &mut LaidOut) -> Result<Receipt, RefusedUnit> {
         let applied = self.apply(laid);
         if let (Err(_), Some(chain)) = (&applied, &laid.unit.chain) {
@@ -136,7 +137,7 @@ impl Model {
         }
     }
 
-    /// Answers the message if it is gone.
+    /// Applies one settlement. Returns the message if it was removed.
     fn settle(&mut self, settle: Settle) -> Option<Box<MessageEntry>> {
         let mut entry = self.lift(&settle.queue, settle.sequence);
         entry.holder = None;

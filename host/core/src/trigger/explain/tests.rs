@@ -61,7 +61,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
         first,
         |scene| scene.running = 1,
         "below-max-tasks",
-        "1 of 1 in process",
+        "1 of 1 running",
     );
     check(
         first,
@@ -72,7 +72,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             })
         },
         "not-backing-off",
-        "2 in a row without progress; again in 150ms",
+        "2 in a row without progress; next attempt in 150ms",
     );
     check(
         first,
@@ -96,7 +96,8 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             ))
         },
         "start-not-held",
-        "held at step 60: the queue names no process; set its process attribute; again in 1s",
+        "held at step 60: the queue names no process; set its process attribute; next attempt in \
+         1s",
     );
     check(TriggerType::Depth, |_| (), "depth-reached", "1 of 100");
     check(TriggerType::None, |_| (), "trigger-type", "none");
@@ -104,7 +105,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
         TriggerType::Depth,
         |scene| (scene.control, scene.running) = (Control::OffByDepth, 1),
         "trigger-control",
-        "off by depth, its task is in process",
+        "off by depth, its task is running",
     );
     check(
         TriggerType::Every,

@@ -1,4 +1,4 @@
-//! The parts of a gate, as plain values.
+//! The value types that make up a queue's trigger state.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +15,12 @@ pub enum Control {
     On,
     /// Off until an operator turns it on.
     OffByOperator,
-    /// A depth trigger fired; on again by its re-arm rule, or by an operator.
+    /// Off because a depth trigger fired. Its re-arm rule or an operator turns it on again.
     OffByDepth,
 }
 
 impl Control {
-    /// The words for it.
+    /// Returns a short description of the state.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,78 +31,79 @@ impl Control {
     }
 }
 
-/// The durable part of a gate.
+/// The part of a queue's trigger state that is persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ControlRecord {
-    /// Trigger control.
+    /// Whether the trigger is on, or who turned it off.
     pub control: Control,
-    /// A depth trigger fired and no task has yet served it to its end.
+    /// Whether a depth trigger has fired and no task has finished serving it.
     pub start_owed: bool,
 }
 
-/// Paces a queue whose tasks make no progress.
+/// The backoff state of a queue whose tasks make no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackOffState {
-    /// Tasks without progress and failed starts since the last progress.
+    /// The number of failed starts and tasks without progress since the last progress.
     pub failures: u32,
-    /// Nothing starts before.
+    /// The earliest time at which the next task may start.
     pub until: Timestamp,
 }
 
-/// Where the last start was held, until the hold is cleared or the start is tried again.
+/// The record of a blocked task start. It is kept until the hold is cleared or the start is
+/// retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldStart {
     pub reason: HoldReason,
-    /// At which step: 52, 60, 62 or 64.
+    /// The trigger step at which the start was blocked: 52, 60, 62 or 64.
     pub step: Step,
-    /// Since when it is held for a reason of this name.
+    /// The time since which starts have been blocked for this kind of reason.
     pub since: Timestamp,
-    /// When the start is tried again without any event.
+    /// The time at which the start is retried if nothing changes earlier.
     pub retry_at: Timestamp,
 }
 
-/// One task in process.
+/// A running task of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InProcess {
     pub task: TaskId,
-    /// Its first get has not been answered yet: its start is under way.
+    /// Whether the task is still starting, meaning that its first get has not returned.
     pub starting: bool,
-    /// It was started for the start that a depth trigger owes.
+    /// Whether the task was started to serve a depth trigger that had fired.
     pub(super) serves_owed: bool,
 }
 
-/// How a task ended, as far as its queue's gate is concerned.
+/// The facts about an ended task that affect its queue's trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEnd {
-    /// A message it got left the counted set durably: committed, rejected, moved, charged or
-    /// deferred to a due time.
+    /// Whether the task committed, rejected, moved, deferred or scheduled a retry for at least one
+    /// message.
     pub progress: bool,
-    /// The handler returned ok.
+    /// Whether the handler returned successfully.
     pub ended_ok: bool,
-    /// The task never ran; the text says why. Such an end is no progress.
+    /// The reason why the task could not start, if it never ran.
     pub start_failed: Option<String>,
-    /// It looked and was given nothing, because others had taken all that there was: no progress,
-    /// and nothing to pace either.
+    /// Whether the task found no message because other tasks had taken them all. This causes no
+    /// backoff.
     pub found_nothing: bool,
 }
 
 impl TaskEnd {
-    /// A task that ended well and got something done.
+    /// A task that succeeded and made progress.
     pub const DONE: Self = Self {
         progress: true,
         ended_ok: true,
         start_failed: None,
         found_nothing: false,
     };
-    /// A task that ended well and got nothing done.
+    /// A task that succeeded but made no progress.
     pub const IDLE: Self = Self {
         progress: false,
         ended_ok: true,
         start_failed: None,
         found_nothing: false,
     };
-    /// A task that failed and got nothing done.
+    /// A task that failed and made no progress.
     pub const FAILED: Self = Self {
         progress: false,
         ended_ok: false,

@@ -1,11 +1,11 @@
-//! The sentence of each reason: the fact with its numbers, then what to do where someone can.
+//! The message for each hold reason: the facts with their numbers, and the fix if there is one.
 
 use std::fmt;
 
 use super::HoldReason;
 use crate::quantity::{format_bytes, format_count, number_of};
 
-/// "1 message is", "3 messages are": every sentence about messages starts so.
+/// Returns "1 message is" or "N messages are".
 fn messages(count: u64) -> String {
     if count == 1 {
         "1 message is".to_owned()
@@ -14,10 +14,10 @@ fn messages(count: u64) -> String {
     }
 }
 
-/// Bytes for a sentence: exact where a unit divides them, else rounded down to whole units.
+/// Formats a byte count, rounded down to a convenient unit.
 fn shown_bytes(bytes: u64) -> String {
     const UNITS: [u64; 3] = [1 << 30, 1 << 20, 1 << 10];
-    // Below 16 units the error would be large; the next smaller unit is used.
+    // Below 16 units the rounding error would be large, so use the next smaller unit.
     let unit = UNITS
         .into_iter()
         .find(|unit| bytes / unit >= 16)
@@ -43,7 +43,7 @@ impl HoldReason {
         }
     }
 
-    /// The reasons that say why no message counts.
+    /// Formats the reasons that explain why no message is eligible.
     fn fmt_messages(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BelowTriggerPriority { waiting, priority } => {
@@ -77,13 +77,13 @@ impl HoldReason {
                 )
             }
             Self::Leased(count) => {
-                write!(f, "{} leased to outside consumers", messages(*count))
+                write!(f, "{} leased to external consumers", messages(*count))
             }
             Self::InOpenUnit(count) => write!(f, "{} in an open unit of work", messages(*count)),
             Self::GroupBusy(count) => {
                 write!(
                     f,
-                    "{} held back: another of the group is in hand",
+                    "{} waiting for an earlier message of the same group",
                     messages(*count)
                 )
             }
@@ -104,7 +104,7 @@ impl HoldReason {
         }
     }
 
-    /// The reasons found at a target, or at steps 50 to 64.
+    /// Formats the reasons that come from a target's limits or from starting the task.
     fn fmt_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InsufficientMemory { wanted, free } => write!(
@@ -169,13 +169,13 @@ impl HoldReason {
                  succeeds; \"oncue target probe {target}\" tries now"
             ),
             Self::StartFailed(why) => write!(f, "the last start failed: {why}"),
-            _ => f.write_str("another trigger process or enough starts serve the queue"),
+            _ => f.write_str("enough tasks are already starting for the waiting messages"),
         }
     }
 }
 
 impl fmt::Display for HoldReason {
-    /// A whole sentence for a person, without a full stop.
+    /// Formats the reason as a sentence without a final full stop.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty
@@ -200,32 +200,36 @@ impl fmt::Display for HoldReason {
             | Self::CircuitOpen(_)
             | Self::StartFailed(_) => self.fmt_start(f),
             Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
-            Self::NoChannel => f.write_str("no channel has this transmission queue; define one"),
+            Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
             Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
             Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
-            Self::TriggerOffByOperator => f.write_str("the trigger is off by operator; turn it on"),
+            Self::TriggerOffByOperator => {
+                f.write_str("an operator turned the trigger off; turn it on to start tasks")
+            }
             Self::TriggerOffByDepth => f.write_str(
-                "the trigger is off by depth: it fired, and is re-armed after its task or by an \
-                 operator",
+                "the depth trigger fired and turned itself off; it is re-armed after its task or \
+                 by an operator",
             ),
-            Self::TriggerTypeNone => f.write_str("the trigger type is none, which never starts"),
+            Self::TriggerTypeNone => f.write_str(
+                "the trigger type is none, so messages wait for an application to get them",
+            ),
             Self::Paused(by) => write!(f, "the {} is paused; resume it", by.as_str()),
             Self::GetDisabled => f.write_str("get is disabled; enable it"),
             Self::ConsumerOpen {
                 waiting: 0,
                 leases: 0,
-            } => f.write_str("an outside consumer had the queue open for input a moment ago"),
+            } => f.write_str("an external consumer was reading from the queue a moment ago"),
             Self::ConsumerOpen { waiting, leases } => write!(
                 f,
-                "an outside consumer has the queue open for input: {}, {}",
+                "an external consumer is reading from the queue: {}, {}",
                 number_of(u64::from(*waiting), "waiting get"),
                 number_of(*leases, "unsettled lease")
             ),
             Self::AtMaxTasks { running, max } => {
                 let are = if *running == 1 { "is" } else { "are" };
                 let tasks = number_of(u64::from(*running), "task");
-                write!(f, "{tasks} {are} in process, max-tasks is {max}")
+                write!(f, "{tasks} {are} running, max-tasks is {max}")
             }
             Self::BackingOff { failures: 1 } => {
                 f.write_str("backing off after a task without progress or a failed start")
@@ -236,12 +240,12 @@ impl fmt::Display for HoldReason {
             ),
             Self::WaitingForDepth { counted, depth } => {
                 let messages = messages(*counted);
-                write!(f, "{messages} counted, trigger-depth is {depth}")
+                write!(f, "{messages} eligible, trigger-depth is {depth}")
             }
-            // Which of the two is no matter of the rule: `status` says it.
+            // The rule does not know the cause; `oncue status` reports it.
             Self::StoreStopped => f.write_str(
-                "the store does not write: its disk is full (free space, and it goes on) or \
-                     a sync failed (restart the host); the status says which",
+                "the store has stopped writing, because its disk is full (free some space) or a \
+                 sync failed (restart the host); oncue status says which",
             ),
             Self::Draining => f.write_str("the host is stopping and starts nothing new"),
         }

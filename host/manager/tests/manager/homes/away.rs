@@ -107,7 +107,7 @@ fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
         net.at[A]
             .update(manifest)
             .unwrap_err()
-            .contains("for operators")
+            .contains("by an operator")
     );
 }
 

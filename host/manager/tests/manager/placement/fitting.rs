@@ -32,7 +32,7 @@ fn explain_says_what_each_machine_lacks_until_one_fits() {
     assert!(!worker.seat.has_changed());
     worker.change(rig, |it| it.rights.secrets = patterns("k*"));
     rig.drive(worker.seat.changed());
-    explains(rig, "has memory 1 MiB in all, and a task needs 64 MiB");
+    explains(rig, "has only 1 MiB of memory, and a task needs 64 MiB");
     worker.change(rig, |it| it.offer.capacity.memory = 1 << 30);
     explains(rig, "worker \"a\" is loading the component");
     let refused = [("q-1".to_owned(), Err("not\nsigned".to_owned()))];
