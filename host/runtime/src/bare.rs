@@ -17,7 +17,8 @@ use wasmtime::component::{
 use wasmtime::{Engine, Store, StoreContextMut, StoreLimits, StoreLimitsBuilder};
 use wasmtime_wasi::{WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 
-use crate::engine::{Loaded, ON_MESSAGE, Sandbox};
+use crate::contract::ON_MESSAGE;
+use crate::engine::{Loaded, Sandbox};
 use crate::error::PluginError;
 use crate::interfaces::bindings::oncue::handler::types::{
     self, Content, Error, Failure, HostMessage, Metadata, PutOptions,

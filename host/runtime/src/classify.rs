@@ -15,6 +15,7 @@ use crate::interfaces::Guest;
 use crate::limiter::Denied;
 use crate::repair::quickjs;
 use crate::sink::cut;
+use crate::stop::Stop;
 use crate::task::limits::Limits;
 
 /// The most of a backtrace that is kept, in bytes.
@@ -31,30 +32,6 @@ const RECURSION_FRAMES: usize = 8;
 const HOST_CALL_FUEL: &str = "too much data is being copied between the host and the guest";
 const HANDLE_LIMIT: &str = "store handle limit exceeded";
 const ENTER: &str = "cannot enter component instance";
-
-/// Ends a guest from within a host function: the error that the function answers instead of a
-/// value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Stop {
-    /// The guest is to blame.
-    #[error("{detail}")]
-    Limit { outcome: Outcome, detail: String },
-    /// The host is to blame: nothing is charged.
-    #[error("{0}")]
-    Host(String),
-}
-
-impl Stop {
-    /// A limit was reached.
-    pub(crate) fn limit(outcome: Outcome, detail: String) -> Self {
-        Self::Limit { outcome, detail }
-    }
-
-    /// The guest did what it may not.
-    pub(crate) fn trap(detail: String) -> Self {
-        Self::limit(Outcome::Trapped, detail)
-    }
-}
 
 /// What is known of a guest when its call has ended.
 #[derive(Clone, Debug)]

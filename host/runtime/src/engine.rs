@@ -21,14 +21,15 @@ use wasmtime::component::Component;
 use crate::classify::{Facts, classify, sentence};
 use crate::error::PluginError;
 use crate::interfaces::Guest;
-use crate::pool::{InstancePool, PoolSlot, Pools, TABLE_ELEMENTS, host_fault, settings};
+use crate::pool::{
+    InstancePool, PoolSlot, Pools, TABLE_ELEMENTS, host_fault, settings, worker_number,
+};
 use crate::repair::{self, repair};
 use crate::sink::Log;
 use crate::task::deadline::{Deadline, Ended, within};
 use crate::task::instance::new_store;
 use crate::task::limits::Limits;
 use crate::ticker::Ticker;
-use crate::worker;
 
 pub use crate::loaded::{Loaded, Needs};
 pub use crate::pool::{pools, slots};
@@ -36,11 +37,6 @@ pub use crate::pool::{pools, slots};
 /// The shortest time in which a component is tried out, whatever its deadline: a host that is busy
 /// with other compilations must not refuse a plugin for it. Fuel bounds what the guest itself does.
 const TRY_OUT_MIN: Duration = Duration::from_secs(10);
-
-/// The export by which a component is called once for each message.
-pub const ON_MESSAGE: &str = "oncue:handler/on-message@0.1.0";
-/// The export by which a component is told that there is work.
-pub const ON_TRIGGER: &str = "oncue:handler/on-trigger@0.1.0";
 
 /// How a sandbox is made.
 #[derive(Clone, Copy, Debug, Default)]
@@ -204,13 +200,9 @@ impl Sandbox {
         &self.0.compatibility
     }
 
-    pub(crate) fn pools(&self) -> &Pools {
-        &self.0.pools
-    }
-
     /// A place for an instance of the worker whose thread this is.
     pub(crate) fn place(&self) -> PoolSlot<'_> {
-        self.0.pools.place(worker::number())
+        self.0.pools.place(worker_number())
     }
 
     pub(crate) fn ticker(&self) -> &Ticker {
@@ -239,7 +231,7 @@ impl Sandbox {
         let components = components.map_err(|error| {
             PluginError::Incompatible(format!("the compiled component does not fit: {error:#}"))
         })?;
-        Loaded::new(self, &components)
+        Loaded::new(&self.0.pools, &components)
     }
 
     /// Instantiates a component once under its limits, and drops the instance. Needs tokio's timers

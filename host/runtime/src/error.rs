@@ -30,8 +30,8 @@ pub enum PluginError {
     #[error(
         "the component exports {list} and no handler; export \"{message}\" or \
          \"{trigger}\" [{code}]",
-        list = quoted(exports), message = crate::engine::ON_MESSAGE,
-        trigger = crate::engine::ON_TRIGGER, code = self.code()
+        list = quoted(exports), message = crate::contract::ON_MESSAGE,
+        trigger = crate::contract::ON_TRIGGER, code = self.code()
     )]
     NoStyle {
         /// Names of its exports.

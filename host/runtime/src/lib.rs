@@ -19,12 +19,14 @@ pub mod secrets;
 pub mod watch;
 
 mod classify;
+mod contract;
 mod interfaces;
 mod last_words;
 mod limiter;
 mod loaded;
 mod repair;
 mod sink;
+mod stop;
 mod style;
 mod task;
 mod ticker;

@@ -12,11 +12,10 @@ use wasmtime::component::{Component, Instance, InstancePre};
 use wasmtime::{AsContextMut, Engine, Store};
 
 use crate::crashes::VersionTag;
-use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::interfaces::Guest;
 use crate::limiter::{MAX_MEMORIES, MAX_TABLES};
-use crate::pool::InstancePool;
+use crate::pool::{InstancePool, Pools};
 use crate::style::{Bound, STYLES, StyleDef, is_offered};
 
 /// Bytes of a page of linear memory.
@@ -116,7 +115,7 @@ impl Linked {
 impl Loaded {
     /// Links a component, loaded into each pool of the sandbox, and finds out how it wants to be
     /// called.
-    pub(crate) fn new(sandbox: &Sandbox, components: &[Component]) -> Result<Self, PluginError> {
+    pub(crate) fn new(pools: &Pools, components: &[Component]) -> Result<Self, PluginError> {
         let component = components.first().expect("there is always a pool");
         let (shape, engine) = (component.component_type(), component.engine());
         let imports: Vec<_> = shape
@@ -136,7 +135,7 @@ impl Loaded {
         if !unknown.is_empty() {
             return Err(PluginError::UnknownImports { imports: unknown });
         }
-        let pools = sandbox.pools().iter().zip(components);
+        let pools = pools.iter().zip(components);
         let linked: Result<Vec<_>, _> = pools
             .map(|(pool, component)| Linked::new(pool, component))
             .collect();

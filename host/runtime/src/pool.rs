@@ -7,6 +7,7 @@
 //! are in `host/docs/design/sandbox.md`. Together the pools have as many places as one would have:
 //! they share the address space and the memory mappings that the system allows.
 
+use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -19,6 +20,7 @@ use wasmtime::{
 use crate::error::PluginError;
 use crate::interfaces::{self, Guest};
 use crate::limiter::{MAX_MEMORIES, MAX_TABLES};
+use crate::style;
 
 /// Most pools of a process. Every plugin is loaded into each: what an engine knows of it is in
 /// memory so often, its code and data once.
@@ -130,6 +132,21 @@ pub(crate) fn worker_count(told: Option<NonZeroUsize>) -> usize {
     told.or(cores).map_or(1, NonZeroUsize::get)
 }
 
+thread_local! {
+    /// The index of the executor thread that this is, or 0 on any other thread.
+    static WORKER_NUMBER: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Records the index of the current executor thread, which selects the thread's preferred pool.
+pub(crate) fn set_worker_number(number: usize) {
+    WORKER_NUMBER.set(number);
+}
+
+/// Returns the index of the current executor thread, or 0 on any other thread.
+pub(crate) fn worker_number() -> usize {
+    WORKER_NUMBER.get()
+}
+
 /// A pool's settings for so many instances, when there are so many pools.
 fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     let count = |limit: usize| u32::try_from(limit).unwrap_or(u32::MAX);
@@ -207,7 +224,8 @@ pub(crate) struct InstancePool {
 impl InstancePool {
     fn new(engine: Engine, slots: u32, is_worker: bool) -> Result<Self, PluginError> {
         let mut linker = Linker::new(&engine);
-        interfaces::add_to_linker(&mut linker, is_worker).map_err(host_fault)?;
+        interfaces::linker::add_to_linker(&mut linker, is_worker).map_err(host_fault)?;
+        style::add_to_linker(&mut linker).map_err(host_fault)?;
         Ok(Self {
             engine,
             linker,

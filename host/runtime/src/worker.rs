@@ -8,96 +8,30 @@
 //! high lane, else all workers but one would leave a busy queue alone. Timers and locks are
 //! tokio's, on a runtime that is kept for them and runs no guest.
 
-use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use oncue_core::trigger::TaskId;
 use oncue_manager::panics::run_jobs;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Handle, Runtime};
 
+use self::meter::Meter;
 use crate::engine::Sandbox;
 
-/// Guest time after which a task goes to the low lane, in microseconds.
-const HIGH_LANE: u64 = 5_000;
-
-/// A task past that time stays in the high lane while its messages take less than this on average,
-/// in microseconds, and the one in flight less than [`HIGH_LANE`].
-const SHORT_MESSAGE: u64 = 1_000;
+pub(crate) mod meter;
 
 /// How often a worker without a task lets others run and looks again before it sleeps. On a machine
 /// with nothing to spare whoever brings the next message is waiting for this core: a worker asleep
 /// is woken by the first one, pushes the bringer aside and finds just that one. Where nothing else
 /// wants to run a look takes less than a microsecond.
 const LOOKS: u32 = 4;
-
-/// The time that a task has spent on a worker, waits excluded.
-#[derive(Debug, Default)]
-pub(crate) struct Meter {
-    micros: AtomicU64,
-    /// Those of the message in flight, from the first time that it gave way.
-    message: AtomicU64,
-    /// Messages that were begun.
-    messages: AtomicU64,
-    /// A message was begun since the task was last given way to.
-    fresh: AtomicBool,
-    since: Mutex<Option<Instant>>,
-}
-
-impl Meter {
-    fn begin(&self) {
-        *self.since.lock() = Some(Instant::now());
-    }
-
-    fn end(&self) {
-        let Some(since) = self.since.lock().take() else {
-            return;
-        };
-        let spent = micros(since);
-        self.micros.fetch_add(spent, Ordering::Relaxed);
-        // A message that began in between took a part of it, which is not worth a look at the clock
-        // for every message: less than a tick.
-        if self.fresh.swap(false, Ordering::Relaxed) {
-            self.message.store(0, Ordering::Relaxed);
-        } else {
-            self.message.fetch_add(spent, Ordering::Relaxed);
-        }
-    }
-
-    /// The task begins with its next message.
-    pub(crate) fn begin_message(&self) {
-        self.messages.fetch_add(1, Ordering::Relaxed);
-        self.fresh.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the task still belongs to the high lane.
-    fn is_high(&self) -> bool {
-        let spent = self.micros();
-        let short = || {
-            self.message.load(Ordering::Relaxed) <= HIGH_LANE
-                && spent / self.messages.load(Ordering::Relaxed).max(1) <= SHORT_MESSAGE
-        };
-        spent <= HIGH_LANE || short()
-    }
-
-    /// Microseconds up to now.
-    pub(crate) fn micros(&self) -> u64 {
-        let now = self.since.lock().map_or(0, micros);
-        self.micros.load(Ordering::Relaxed) + now
-    }
-}
-
-fn micros(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
 
 type Future_ = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -407,19 +341,9 @@ impl Drop for Workers {
     }
 }
 
-thread_local! {
-    /// The number of the worker whose thread this is; 0 on other threads.
-    static NUMBER: Cell<usize> = const { Cell::new(0) };
-}
-
-/// The number of the worker whose thread this is; 0 on other threads.
-pub(crate) fn number() -> usize {
-    NUMBER.get()
-}
-
 /// A worker's life.
 fn work(pool: &Arc<WorkerPool>, timers: &Handle, number: usize, high_only: bool) {
-    NUMBER.set(number);
+    crate::pool::set_worker_number(number);
     let _entered = timers.enter();
     let mut gave_way = None;
     while let Some(work) = pool.next(high_only, gave_way.take()) {

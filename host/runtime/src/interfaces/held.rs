@@ -20,7 +20,7 @@ use super::Guest;
 use super::http::MAX_OWN_HEADERS;
 use super::keyvalue::Swap;
 use super::types::{MessageHandle, stop};
-use crate::classify::Stop;
+use crate::stop::Stop;
 
 /// Ticks of a running guest from one weighing to the next.
 const TICKS_APART: u32 = 4;

@@ -13,11 +13,9 @@ use super::bindings::wasi::keyvalue::atomics::{self, CasError, HostCas};
 use super::bindings::wasi::keyvalue::batch;
 use super::bindings::wasi::keyvalue::store::{self, Error, HostBucket, KeyResponse};
 use super::types::stop;
-use crate::classify::Stop;
+use crate::stop::Stop;
 
 mod first_draft;
-
-pub(crate) use first_draft::Cursors;
 
 /// Links every version.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {

@@ -11,23 +11,26 @@ use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
-use wasmtime::component::{HasSelf, Linker, ResourceTable};
+use wasmtime::component::ResourceTable;
 use wasmtime_wasi::WasiCtx;
 
-use crate::classify::Stop;
+use self::caller::{Caller, GuestSetup, StyleData};
 use crate::limiter::Limiter;
 use crate::sink::Log;
-use crate::style::{Caller, GuestSetup, STYLES, StyleData};
+use crate::stop::Stop;
 use crate::task::deadline::Deadline;
 use crate::task::limits::Limits;
 
 pub(crate) mod bindings;
 mod budget;
+pub(crate) mod caller;
 mod clocks;
 mod config;
+mod cursors;
 mod held;
 mod http;
 pub(crate) mod keyvalue;
+pub(crate) mod linker;
 mod logging;
 mod queues;
 mod random;
@@ -62,7 +65,7 @@ pub(crate) struct Guest {
     sockets: wasi::Sockets,
     http: http::Http,
     /// Pages of state keys that it is in the midst of.
-    cursors: keyvalue::Cursors,
+    cursors: cursors::Cursors,
     /// The message that it is called for: in every style but the trigger style, from its first call
     /// on.
     pub(crate) in_flight: Option<Arc<Delivered>>,
@@ -116,7 +119,7 @@ impl Guest {
             kept_bytes: 0,
             ticks: 0,
             sockets: wasi::Sockets::default(),
-            cursors: keyvalue::Cursors::default(),
+            cursors: cursors::Cursors::default(),
         }
     }
 
@@ -152,24 +155,4 @@ impl Guest {
         );
         Err(Stop::limit(Outcome::OverMemory, detail).into())
     }
-}
-
-/// Links everything that a guest may import.
-pub(crate) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasmtime::Result<()> {
-    use bindings::oncue::handler;
-
-    wasi::add_to_linker(linker)?;
-    random::add_to_linker(linker)?;
-    http::add_to_linker(linker)?;
-    queues::add_to_linker(linker, is_worker)?;
-    budget::add_to_linker(linker)?;
-    handler::types::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
-    handler::unit_of_work::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
-    keyvalue::add_to_linker(linker)?;
-    logging::add_to_linker(linker)?;
-    config::add_to_linker(linker)?;
-    for def in STYLES {
-        (def.link)(linker)?;
-    }
-    Ok(())
 }

@@ -14,9 +14,9 @@ use wasmtime::component::Resource;
 
 use super::Guest;
 use super::bindings::oncue::handler::types::{self, Error, Host, HostMessage, Metadata};
-use crate::classify::Stop;
+use super::caller::CallResult;
 use crate::sink::cut;
-use crate::style::CallResult;
+use crate::stop::Stop;
 
 /// The most of a guest's own words that is kept as a reason, in bytes.
 pub(crate) const MAX_REASON: usize = 4 << 10;

@@ -26,7 +26,6 @@ mod catalog;
 pub mod check;
 mod compile;
 mod componentize;
-pub(crate) mod contract;
 mod digest;
 mod directory;
 mod form;

@@ -18,9 +18,9 @@ use wasmparser::component_types::{
 use wasmparser::types::TypesRef;
 use wasmparser::{Parser, Payload, ValidPayload, Validator, WasmFeatures};
 
-use super::contract::{Function, Type};
 use super::module::malformed;
 use super::toolchain;
+use crate::contract::{Function, Type};
 
 /// The first four bytes of every WASM file.
 const MAGIC: &[u8; 4] = b"\0asm";

@@ -8,9 +8,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::{NEXT_FAULT, Style, nearest};
 
 use super::bounds::MAX_LISTED;
-use super::contract::difference;
 use super::module::name_all;
 use super::reading::{Export, ExportKind, Import, Interfaces};
+use crate::contract::difference;
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
 use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
 

@@ -21,11 +21,11 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi::p2::bindings::exports::wasi::cli::run::GuestIndices;
 
 use self::pipes::{Body, Capture};
-use super::{
-    Bound, CallResult, Caller, Calling, GuestSetup, HandlerExport, StyleDef, output, unawaited,
-};
+use super::def::{Bound, HandlerExport, StyleDef};
+use super::{output, unawaited};
+use crate::contract::{Function, Type};
 use crate::interfaces::Guest;
-use crate::plugin::contract::{Function, Type};
+use crate::interfaces::caller::{CallResult, Caller, Calling, GuestSetup};
 use crate::sink::Log;
 
 mod environment;

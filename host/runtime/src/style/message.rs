@@ -9,11 +9,13 @@ use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre, Resource};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef, unawaited};
+use super::def::{Bound, HandlerExport, StyleDef};
+use super::unawaited;
+use crate::contract;
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::{on_message, on_owned_message};
+use crate::interfaces::caller::{CallResult, Caller, Calling};
 use crate::interfaces::types::failure;
-use crate::plugin::contract;
 
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::Message,

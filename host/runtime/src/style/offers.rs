@@ -1,6 +1,7 @@
 //! What components may import, by name and version. The linker has the final word on types.
 
-use super::{Offer, STYLES};
+use super::STYLES;
+use super::def::Offer;
 
 /// The package of our interfaces and the version of it that is known here.
 pub(crate) const PACKAGE: &str = "oncue:handler";

@@ -7,8 +7,8 @@ use oncue_core::time::Millis;
 use oncue_manager::contract::port::{PortError, PutOptions};
 use oncue_manager::contract::task::Delivered;
 
-use super::CallResult;
 use crate::interfaces::Guest;
+use crate::interfaces::caller::CallResult;
 use crate::interfaces::types::unput;
 
 /// After how long a message is tried again whose output found its queue full, in milliseconds.

@@ -15,10 +15,12 @@ use wasmtime::component::{
 };
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
+use super::def::{Bound, HandlerExport, Offer, StyleDef};
+use super::unawaited;
+use crate::contract;
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{CallResult, Caller, Calling};
 use crate::interfaces::types::MAX_REASON;
-use crate::plugin::contract;
 use crate::sink::cut;
 
 const HANDLE: &str = "handle-queue-message";

@@ -6,11 +6,13 @@ use oncue_core::trigger::message::TriggerMessage;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Bound, CallResult, HandlerExport, StyleDef, unawaited};
+use super::def::{Bound, HandlerExport, StyleDef};
+use super::unawaited;
+use crate::contract;
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::on_trigger::GuestIndices;
+use crate::interfaces::caller::CallResult;
 use crate::interfaces::types::{failure, trigger_message};
-use crate::plugin::contract;
 
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::Trigger,

@@ -9,8 +9,9 @@ use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Bound, Caller, Calling, GuestSetup};
+use super::def::Bound;
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{Caller, Calling, GuestSetup};
 use crate::sink::{Log, cut};
 
 /// The most of a coroutine's name that goes into a reason, in bytes.

@@ -20,10 +20,12 @@ use wasmtime_wasi_http::p2::bindings::exports::wasi::http::incoming_handler::Gue
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 
 use self::answer::{Answered, Progress};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef, unawaited};
-use crate::classify::Stop;
+use super::def::{Bound, HandlerExport, StyleDef};
+use super::unawaited;
+use crate::contract;
 use crate::interfaces::Guest;
-use crate::plugin::contract;
+use crate::interfaces::caller::{CallResult, Caller, Calling};
+use crate::stop::Stop;
 
 mod answer;
 mod request;

@@ -15,11 +15,13 @@ use wasmtime::component::{
 };
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
+use super::def::{Bound, HandlerExport, Offer, StyleDef};
 use super::sending::{exported, function, put, queue_name, refusal};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
+use super::unawaited;
+use crate::contract::{Function, Type, primitive, record};
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{CallResult, Caller, Calling};
 use crate::interfaces::types::retry;
-use crate::plugin::contract::{Function, Type, primitive, record};
 
 const HANDLER: &str = "wasmcloud:messaging/handler@0.2.0";
 const FUNCTION: &str = "handle-message";

@@ -16,7 +16,7 @@ use oncue_manager::tasks::RoundTrips;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::worker::Meter;
+use crate::worker::meter::Meter;
 
 /// The point at which a guest is ended. Shared between the guest, whose gets may move it, and who
 /// waits for it.

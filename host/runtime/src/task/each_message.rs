@@ -15,9 +15,10 @@ use super::Run;
 use super::deadline::within;
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{CallResult, Caller};
 use crate::loaded::Linked;
 use crate::pool::PoolSlot;
-use crate::style::{Bound, CallResult, Caller, StyleDef};
+use crate::style::{Bound, StyleDef};
 use crate::ticker::IdleTimeout;
 
 /// How long a task that has emptied its queue waits for the next message, in ticks of a

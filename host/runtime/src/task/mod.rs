@@ -19,11 +19,12 @@ use self::limits::Limits;
 use crate::classify::{Facts, classify};
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{CallResult, Caller};
 use crate::pool::PoolSlot;
 use crate::secrets::TaskSecrets;
 use crate::sink::Log;
-use crate::style::{Bound, CallResult, Caller};
-use crate::worker::Meter;
+use crate::style::Bound;
+use crate::worker::meter::Meter;
 
 pub(crate) mod deadline;
 mod each_message;

@@ -10,8 +10,9 @@ use super::Run;
 use super::deadline::within;
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
+use crate::interfaces::caller::CallResult;
 use crate::loaded::Linked;
-use crate::style::{Bound, CallResult};
+use crate::style::Bound;
 
 /// Calls the handler and lets the session commit or undo what is still open.
 pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {

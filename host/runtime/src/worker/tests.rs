@@ -1,7 +1,8 @@
 //! Tests of the workers: nothing is asserted about time, waits have a bound.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::engine::SandboxConfig;

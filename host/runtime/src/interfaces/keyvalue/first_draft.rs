@@ -10,33 +10,6 @@ use super::super::bindings::wasi::keyvalue::store::{Error, Host as _, HostBucket
 use super::super::bindings::wasi::keyvalue::{atomics::Host as _, batch::Host as _};
 use super::Bucket;
 
-/// Cursors of one instance that are remembered; older ones are forgotten.
-const MAX_CURSORS: usize = 256;
-
-/// Where pages of keys go on: a number stands for the key that a page ended with.
-#[derive(Debug, Default)]
-pub(crate) struct Cursors {
-    /// The number of the first one that is remembered.
-    first: u64,
-    keys: std::collections::VecDeque<String>,
-}
-
-impl Cursors {
-    fn keep(&mut self, key: String) -> u64 {
-        if self.keys.len() == MAX_CURSORS {
-            self.keys.pop_front();
-            self.first += 1;
-        }
-        self.keys.push_back(key);
-        self.first + self.keys.len() as u64 - 1
-    }
-
-    fn find(&self, cursor: u64) -> Option<String> {
-        let place = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
-        self.keys.get(place).cloned()
-    }
-}
-
 #[derive(ComponentType, Lower)]
 #[component(record)]
 struct KeyResponse {
@@ -184,28 +157,4 @@ fn batch(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
             Box::new(async move { Ok((store.data_mut().delete_many(bucket, keys).await?,)) })
         },
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cursor_is_known_until_many_newer_ones_are() {
-        let mut cursors = Cursors::default();
-        assert_eq!(cursors.find(0), None);
-        let first = cursors.keep("a".to_owned());
-        let second = cursors.keep("b".to_owned());
-        assert_eq!(cursors.find(first).as_deref(), Some("a"));
-        assert_eq!(cursors.find(second).as_deref(), Some("b"));
-        for _ in 0..MAX_CURSORS - 1 {
-            cursors.keep("c".to_owned());
-        }
-        assert_eq!(
-            (cursors.find(first), cursors.keys.len()),
-            (None, MAX_CURSORS)
-        );
-        assert_eq!(cursors.find(second).as_deref(), Some("b"));
-        assert_eq!(cursors.find(u64::MAX), None);
-    }
 }

@@ -21,8 +21,8 @@ use wasmtime_wasi::async_trait;
 use wasmtime_wasi::cli::{IsTerminal, StdinStream, StdoutStream};
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
-use crate::classify::Stop;
 use crate::sink::Log;
+use crate::stop::Stop;
 
 /// Bytes of a body that are read ahead.
 const PIECE: u64 = 256 << 10;

@@ -17,12 +17,13 @@ use tokio::sync::oneshot::Receiver;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-use super::super::{CallResult, output};
+use super::super::output;
 use super::request::PROPERTY_PREFIX;
-use crate::classify::Stop;
 use crate::interfaces::Guest;
+use crate::interfaces::caller::CallResult;
 use crate::interfaces::types::MAX_REASON;
 use crate::sink::cut;
+use crate::stop::Stop;
 
 /// Body of one answer, in bytes. The queue that it is put to may take less.
 const MAX_BODY: u64 = 64 << 20;

@@ -17,11 +17,13 @@ use wasmtime::component::{
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use self::message::Message;
+use super::def::{Bound, HandlerExport, Offer, StyleDef};
 use super::sending::{exported, function};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
+use super::unawaited;
+use crate::contract::{Function, Type, primitive};
 use crate::interfaces::Guest;
+use crate::interfaces::caller::{CallResult, Caller, Calling};
 use crate::interfaces::types::retry;
-use crate::plugin::contract::{Function, Type, primitive};
 
 mod message;
 mod metadata;

@@ -6,6 +6,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The export by which a component is called once for each message.
+pub(crate) const ON_MESSAGE: &str = "oncue:handler/on-message@0.1.0";
+/// The export by which a component is told that there is work.
+pub(crate) const ON_TRIGGER: &str = "oncue:handler/on-trigger@0.1.0";
+
 /// A type of the component model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Type {
