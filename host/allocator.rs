@@ -1,4 +1,4 @@
-//! The allocator of the programs, and how long it keeps memory that nobody uses. The reasons are in
+//! The global allocator, and how long it retains freed memory. The reasons are in
 //! `host/docs/architecture.md`.
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -39,14 +39,15 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// After so many milliseconds the system gets memory back that nobody uses: longer than a store
-/// takes to fill its next layer, so that it need not ask the system for the pages anew.
+/// The delay before freed memory is returned to the system, in milliseconds. It is longer than the
+/// store takes to fill its next memtable, so that the store can reuse the same pages.
 const KEPT_MILLIS: std::ffi::c_long = 10_000;
 
 /// `mi_option_purge_delay` of mimalloc 3, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;
 
-/// Sets it, unless the environment does (`MIMALLOC_PURGE_DELAY`). Called once, first.
+/// Sets the allocator's purge delay, unless `MIMALLOC_PURGE_DELAY` overrides it. Call this once,
+/// before any other thread starts.
 pub(crate) fn keep_memory() {
     #[expect(
         unsafe_code,

@@ -1,4 +1,4 @@
-//! Run the command line, return its exit code.
+//! The `oncue` program: runs the command line and returns its exit code.
 
 mod allocator;
 

@@ -1,10 +1,10 @@
-//! The bare engine, for benches: what an instance, its call and its end cost with nothing of a
-//! queue manager around them.
+//! A baseline for benchmarks: the cost of creating, calling and dropping an instance without a
+//! queue manager around it.
 //!
-//! The same component, the same guest instructions and the same meters as a task has: a message is
-//! lent to the guest, which looks at it, reads its body and puts a message. But the host it calls
-//! is a stub that keeps nothing, nobody waits for anything, and there is no session, lane or
-//! deadline. A host never does this. Neighbours: [`crate::task`] is what it is the floor of.
+//! The component, the guest's instructions and the metering are the same as in a real task. The
+//! guest borrows a message, reads its body and puts a message. The host functions are stubs that
+//! store nothing and never wait, and there is no session, executor or deadline. Only benchmarks use
+//! this module, as a lower bound for the cost of [`crate::task`].
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,34 +26,33 @@ use crate::interfaces::bindings::oncue::handler::types::{
 use crate::interfaces::types::{MessageHandle, metadata};
 use crate::measure::finish;
 
-/// What the stub answers to a put: as long as an id is.
+/// The message id that the stub returns from every put. It has the length of a real id.
 const ID: &str = "000000000000000000000000";
 
-/// Ticks that never pass: a guest on a thread of its own gives way to nobody.
+/// An epoch deadline that is never reached, because a guest on its own thread need not yield.
 const NEVER: u64 = 1 << 40;
 
 /// How the guest is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calling {
-    /// As tasks are: on a stack of its own, which gives way at each tick.
+    /// On a separate stack that yields at each epoch tick, as in a real task.
     Async,
-    /// On the caller's stack. It could not be interrupted in a host call.
+    /// On the caller's stack. A guest called this way cannot be interrupted during a host call.
     Sync,
 }
 
-/// What came of one instance.
+/// The measurements from running one instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BareEnd {
-    /// When the guest was entered for the first message: the instance was made, its handler not
-    /// yet called.
+    /// The time at which instantiation finished, just before the first call of the handler.
     pub entered: Instant,
-    /// Puts that the guest made.
+    /// The number of puts that the guest made.
     pub puts: u32,
 }
 
-/// A component of message style, linked against a stub.
+/// A message-style component, linked against stub host functions.
 pub struct Bare {
-    /// One for each pool.
+    /// The linked component for each instance pool.
     linked: Vec<Linked>,
     calling: Calling,
     fuel: u64,
@@ -61,10 +60,10 @@ pub struct Bare {
     sandbox: Sandbox,
 }
 
-/// A component in one pool: how it is instantiated there, and its handler.
+/// A component linked for one instance pool, and the index of its handler export.
 type Linked = (InstancePre<BareData>, ComponentExportIndex);
 
-/// The data of a bare `wasmtime::Store`.
+/// The per-instance state in a benchmark's `wasmtime::Store`.
 struct BareData {
     wasi: WasiCtx,
     table: ResourceTable,
@@ -81,10 +80,10 @@ impl std::fmt::Debug for Bare {
 }
 
 impl Bare {
-    /// Links a component that was loaded into the sandbox against the stub.
+    /// Links a loaded component against the stub host functions.
     ///
     /// # Errors
-    /// [`PluginError::Smoke`] for a component that is not of message style.
+    /// [`PluginError::Smoke`] if the component is not of message style.
     pub fn new(sandbox: &Sandbox, loaded: &Loaded, calling: Calling) -> Result<Self, PluginError> {
         let components = loaded.components();
         let linked: wasmtime::Result<Vec<_>> = components
@@ -101,11 +100,11 @@ impl Bare {
         })
     }
 
-    /// Makes an instance, calls it for `message` so many times, and drops it. On the thread of the
-    /// caller, which waits. It is made in the pool that the worker of that number would use.
+    /// Creates an instance, calls its handler `times` times with `message`, and drops the instance.
+    /// Blocks the calling thread, and uses the pool of the executor thread with index `worker`.
     ///
     /// # Errors
-    /// [`PluginError::Smoke`] with what the guest did instead of returning ok.
+    /// [`PluginError::Smoke`] if the guest traps or returns a failure.
     pub fn run(
         &self,
         worker: usize,
@@ -239,7 +238,7 @@ fn link(component: &Component, calling: Calling) -> wasmtime::Result<Linked> {
 
 type Put = (String, Content, PutOptions);
 
-/// The stub: takes what the guest puts over, and forgets it.
+/// Implements `put` by copying the content out of the guest and discarding it.
 fn put(
     mut store: StoreContextMut<'_, BareData>,
     (_, content, _): Put,

@@ -1,8 +1,8 @@
-//! How a call into a guest ended, from what wasmtime says of it: an outcome with a sentence for
-//! people.
+//! Converts a wasmtime error from a guest call into an outcome and a readable description.
 //!
-//! Guest failures and host failures are told apart here and nowhere else, because only the first
-//! charge a message. It decides nothing about the message.
+//! This is the only place that distinguishes guest failures from host failures. The distinction
+//! matters because only a guest failure counts as a failed attempt. The manager decides what
+//! happens to the message.
 
 use oncue_core::cause::{LAST_WORDS, PANIC, THEN};
 use oncue_core::outcome::{CallEnd, Outcome};
@@ -18,38 +18,38 @@ use crate::sink::cut;
 use crate::stop::Stop;
 use crate::task::limits::Limits;
 
-/// The most of a backtrace that is kept, in bytes.
+/// The maximum length of a stored backtrace, in bytes.
 const MAX_BACKTRACE: usize = 4 << 10;
 
-/// The most of a sentence about a trap that is kept, in bytes.
+/// The maximum length of the description of a trap, in bytes.
 const MAX_DETAIL: usize = 1 << 10;
 
-/// Frames of one function in a backtrace from which on it is called a recursion.
+/// The number of frames of one function at which a backtrace is reported as a recursion.
 const RECURSION_FRAMES: usize = 8;
 
-/// Wasmtime has no type for these three; their texts are stable within the pinned version, and a
-/// test holds them.
+/// Fragments of wasmtime error messages, for three errors that have no type to match on. The texts
+/// are stable within the pinned version, and a test checks them.
 const HOST_CALL_FUEL: &str = "too much data is being copied between the host and the guest";
 const HANDLE_LIMIT: &str = "store handle limit exceeded";
 const ENTER: &str = "cannot enter component instance";
 
-/// What is known of a guest when its call has ended.
+/// A guest's limits and state at the end of a call, used to explain a failure.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
-    /// Fuel that it was given.
+    /// The fuel that the guest was given.
     pub(crate) fuel: u64,
-    /// The last growth that it was denied.
+    /// The last request to grow a memory or table that was denied.
     pub(crate) denied: Option<Denied>,
-    /// Most handles.
+    /// The maximum number of resource handles.
     pub(crate) handles: usize,
-    /// Most bytes in one call to the host.
+    /// The maximum number of bytes that the guest may pass in one host call.
     pub(crate) host_call_bytes: u64,
-    /// The end of its standard error.
+    /// The panic or exception message found at the end of the guest's standard error.
     pub(crate) last_words: String,
 }
 
 impl Facts {
-    /// What is known of a guest under these limits.
+    /// Captures the state of `guest`, which ran under `limits`.
     pub(crate) fn new(limits: &Limits, guest: &Guest) -> Self {
         Self {
             fuel: limits.fuel,
@@ -61,7 +61,7 @@ impl Facts {
     }
 }
 
-/// What the guest did or the host lacked, as the rest of a sentence.
+/// Describes how a call ended, as a phrase without a subject, such as "exited with status 1".
 pub(crate) fn sentence(end: &CallEnd) -> String {
     match end {
         CallEnd::Stopped { detail, .. } => detail.clone(),
@@ -70,7 +70,7 @@ pub(crate) fn sentence(end: &CallEnd) -> String {
     }
 }
 
-/// The end of a call that failed in the sandbox.
+/// Converts the error from a guest call into a guest failure or a host failure.
 pub(crate) fn classify(error: &wasmtime::Error, facts: &Facts) -> CallEnd {
     if let Some(reason) = host_failure(error) {
         return CallEnd::HostFailed(reason);
@@ -85,7 +85,7 @@ pub(crate) fn classify(error: &wasmtime::Error, facts: &Facts) -> CallEnd {
     }
 }
 
-/// Why the host could not run the guest, if that is what happened.
+/// Returns the reason if the host, and not the guest, caused the error.
 fn host_failure(error: &wasmtime::Error) -> Option<String> {
     if let Some(Stop::Host(reason)) = error.downcast_ref::<Stop>() {
         return Some(reason.clone());
@@ -140,7 +140,7 @@ fn guest_failure(
     }
 }
 
-/// The denied growth in words.
+/// Describes a denied request to grow a memory or table.
 fn denial(denied: Denied) -> String {
     match denied {
         Denied::Memory { wanted, limit } => {
@@ -154,7 +154,7 @@ fn denial(denied: Denied) -> String {
     }
 }
 
-/// What the guest did, as the rest of a sentence about it.
+/// Describes a trap as a phrase without a subject, such as "ran out of stack".
 fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, text: &str) -> String {
     if let Some(I32Exit(status)) = error.downcast_ref() {
         return format!("exited with status {status}");
@@ -193,7 +193,7 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
     }
 }
 
-/// Whether the preview-1 adapter's fixed buffer was too small for the environment.
+/// Returns whether the environment overflowed the fixed buffer of the WASI preview 1 adapter.
 fn environment_overflowed(backtrace: &WasmBacktrace) -> bool {
     let names = backtrace.frames().iter().filter_map(|it| it.func_name());
     names
@@ -201,7 +201,7 @@ fn environment_overflowed(backtrace: &WasmBacktrace) -> bool {
         .any(|name| matches!(name, "environ_sizes_get" | "environ_get"))
 }
 
-/// The function that fills the backtrace, if one does.
+/// Returns the name of the recursive function that fills the backtrace, if there is one.
 fn recursion(backtrace: &WasmBacktrace) -> Option<String> {
     let frames = backtrace.frames();
     let times = |index: u32| {
@@ -222,7 +222,7 @@ fn recursion(backtrace: &WasmBacktrace) -> Option<String> {
     Some(name)
 }
 
-/// A Rust symbol without the hash and with `::`; any other name as it is.
+/// Removes the hash suffix from a Rust symbol name. Returns any other name unchanged.
 fn demangled(name: &str) -> String {
     match name.rfind("::h") {
         Some(hash) if name.len() - hash == 19 => name[..hash].to_owned(),

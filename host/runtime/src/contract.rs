@@ -1,46 +1,46 @@
-//! Types of functions as trees, what the handlers' functions must be, and the first place where
-//! another differs. Only what a sentence about a wrong world needs: the sandbox's linker has the
-//! final word on every type.
+//! The required types of handler functions, and a comparison that describes the first mismatch.
+//! This exists only to give good error messages. The sandbox's linker makes the authoritative type
+//! check.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The export by which a component is called once for each message.
+/// The interface that a message-style handler exports. It is called once for each message.
 pub(crate) const ON_MESSAGE: &str = "oncue:handler/on-message@0.1.0";
-/// The export by which a component is told that there is work.
+/// The interface that a trigger-style handler exports. It is called when its queue has work.
 pub(crate) const ON_TRIGGER: &str = "oncue:handler/on-trigger@0.1.0";
 
 /// A type of the component model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Type {
-    /// `string`, `u64`, ...
+    /// A primitive type by name, such as `string` or `u64`.
     Primitive(String),
-    /// Named fields in order.
+    /// A record, with its named fields in order.
     Record(Vec<(String, Type)>),
-    /// Named cases in order, with what they carry.
+    /// A variant, with its named cases and their payloads in order.
     Variant(Vec<(String, Option<Type>)>),
-    /// `list<...>`.
+    /// A `list` of the given element type.
     List(Box<Type>),
-    /// `option<...>`.
+    /// An `option` of the given type.
     Option(Box<Type>),
-    /// `result<..., ...>`.
+    /// A `result` with its optional success and error types.
     Result(Option<Box<Type>>, Option<Box<Type>>),
-    /// `tuple<...>`.
+    /// A `tuple` of the given types.
     Tuple(Vec<Type>),
-    /// Names in order.
+    /// An enum, with its case names in order.
     Enum(Vec<String>),
-    /// Names in order.
+    /// A flags type, with its flag names in order.
     Flags(Vec<String>),
-    /// An owned resource, by its name.
+    /// An owned handle to the named resource.
     Own(String),
-    /// A lent resource, by its name.
+    /// A borrowed handle to the named resource.
     Borrow(String),
-    /// Anything else, by its kind.
+    /// Any other type, with a short description such as "a stream".
     Other(String),
 }
 
-/// A function's type.
+/// The signature of a component function.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Function {
     pub(crate) asynchronous: bool,
@@ -61,7 +61,7 @@ pub(crate) fn record(fields: Vec<(&str, Type)>) -> Type {
     )
 }
 
-/// `result<_, failure>`: what both handlers answer.
+/// Returns `result<_, failure>`, the return type of oncue's own handlers.
 fn answer() -> Type {
     let retry = record(vec![
         ("reason", primitive("string")),
@@ -78,7 +78,7 @@ fn answer() -> Type {
     Type::Result(None, Some(Box::new(Type::Variant(cases.collect()))))
 }
 
-/// `on-message`'s `handle`, as in `wit/handlers.wit`.
+/// Returns the signature of `on-message.handle` in `wit/handlers.wit`.
 pub(crate) fn on_message() -> Function {
     Function {
         asynchronous: false,
@@ -87,7 +87,7 @@ pub(crate) fn on_message() -> Function {
     }
 }
 
-/// `on-owned-message`'s `handle`, as in `wit/handlers.wit`.
+/// Returns the signature of `on-owned-message.handle` in `wit/handlers.wit`.
 pub(crate) fn on_owned_message() -> Function {
     Function {
         parameters: vec![("message".to_owned(), Type::Own("message".to_owned()))],
@@ -95,7 +95,7 @@ pub(crate) fn on_owned_message() -> Function {
     }
 }
 
-/// `on-trigger`'s `handle`, as in `wit/handlers.wit`.
+/// Returns the signature of `on-trigger.handle` in `wit/handlers.wit`.
 pub(crate) fn on_trigger() -> Function {
     let kinds = ["first", "every", "depth"].map(str::to_owned).to_vec();
     let trigger = record(vec![
@@ -118,7 +118,7 @@ pub(crate) fn on_trigger() -> Function {
     }
 }
 
-/// `wasi:http/incoming-handler`'s `handle`.
+/// Returns the signature of `handle` in `wasi:http/incoming-handler`.
 pub(crate) fn incoming_handler() -> Function {
     let own = |name: &str, resource: &str| (name.to_owned(), Type::Own(resource.to_owned()));
     Function {
@@ -131,7 +131,7 @@ pub(crate) fn incoming_handler() -> Function {
     }
 }
 
-/// `handle-queue-message` of `fermyon:spin-sqs@2.0.0`.
+/// Returns the signature of `handle-queue-message` in `fermyon:spin-sqs@2.0.0`.
 pub(crate) fn handle_queue_message() -> Function {
     let variant = |cases: Vec<(&str, Type)>| {
         let cases = cases.into_iter();
@@ -165,8 +165,8 @@ pub(crate) fn handle_queue_message() -> Function {
     }
 }
 
-/// Where `found` first differs from `wanted`, as it follows after "its function handle"; `None`
-/// when it does not. Names of parameters do not count.
+/// Describes the first difference between two signatures, as a phrase that follows the function's
+/// name. Returns `None` if they match. Parameter names are ignored.
 pub(crate) fn difference(wanted: &Function, found: &Function) -> Option<String> {
     if found.asynchronous != wanted.asynchronous {
         return Some(
@@ -206,7 +206,7 @@ fn placed(whole: &str, place: &[String], text: &str) -> String {
     }
 }
 
-/// The way to the first difference, and what it is.
+/// The path to the first mismatch within a type, and a description of the mismatch.
 type Difference = (Vec<String>, String);
 
 fn within(step: String, difference: Option<Difference>) -> Option<Difference> {
@@ -326,7 +326,7 @@ fn names_differ<'a>(
 }
 
 impl Type {
-    /// The type in a word or two.
+    /// Returns a short description of the type, such as "a record".
     fn kind(&self) -> String {
         match self {
             Self::Primitive(name) => name.clone(),

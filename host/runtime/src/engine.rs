@@ -1,10 +1,9 @@
-//! The sandbox of the process: components are compiled for it, loaded into its pools
-//! ([`crate::pool`]) and tried out.
+//! The process's sandbox: compiles components, loads them into the instance pools ([`crate::pool`])
+//! and smoke-tests them.
 //!
-//! A second one would reserve the address space twice, and a third would not fit, so a [`Sandbox`]
-//! is made once and cloned. Where a plugin's bytes come from, and that
-//! compiled code is the code that was compiled, is the plugin directory's business: a file given to
-//! [`Sandbox::load`] is trusted.
+//! A [`Sandbox`] is created once and cloned, because a second would reserve the address space again
+//! and a third would not fit. [`Sandbox::load`] trusts the file that it is given. The plugins
+//! directory is responsible for verifying compiled code.
 
 use std::hash::{Hash, Hasher};
 use std::path::Path;
@@ -34,45 +33,47 @@ use crate::ticker::Ticker;
 pub use crate::loaded::{Loaded, Needs};
 pub use crate::pool::{pools, slots};
 
-/// The shortest time in which a component is tried out, whatever its deadline: a host that is busy
-/// with other compilations must not refuse a plugin for it. Fuel bounds what the guest itself does.
+/// The minimum time allowed for a smoke test, even if the plugin's deadline is shorter. A host that
+/// is busy compiling must not refuse a plugin for being slow. Fuel still limits the guest's work.
 const TRY_OUT_MIN: Duration = Duration::from_secs(10);
 
-/// How a sandbox is made.
+/// The settings for creating a [`Sandbox`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SandboxConfig {
-    /// Instances at a time; none: what the system allows. Never more than that.
+    /// The maximum number of concurrent instances. `None` or a larger value means the system's
+    /// maximum.
     pub slots: Option<u32>,
-    /// Pools that they are spread over ([`pools`]): one when not said, at most
-    /// [`crate::pool::MAX_POOLS`], and fewer where there are few slots.
+    /// The number of instance pools (see [`pools`]); 0 means 1. It is capped at
+    /// [`crate::pool::MAX_POOLS`], and reduced if there are few slots.
     pub pools: usize,
 }
 
-/// What a sandbox can give and enforce. A demand past it is refused when a plugin is loaded.
+/// The resources that a sandbox can provide. A plugin that needs more is refused at load time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SandboxLimits {
-    /// Instances at a time.
+    /// The maximum number of concurrent instances.
     pub slots: u32,
-    /// Linear memory of one instance, in bytes.
+    /// The maximum linear memory of one instance, in bytes.
     pub max_memory: u64,
-    /// Table elements of one instance.
+    /// The maximum number of table elements of one instance.
     pub max_table_elements: u64,
-    /// False when the system refused the pool: instances cost more to make.
+    /// Whether instances come from a pool. If no pool could be reserved, instantiation is slower.
     pub pooled: bool,
 }
 
-/// What it took to instantiate a component once.
+/// The measured cost of instantiating a component once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Smoked {
-    /// Time, with the check of what it exports.
+    /// The time taken, including the type check of the exports.
     pub time: Duration,
-    /// Fuel: what the guest's own start-up burns, before any message.
+    /// The fuel that the guest's start-up code consumed before any message.
     pub fuel: u64,
-    /// Linear memory of the instance, in bytes.
+    /// The peak linear memory of the instance, in bytes.
     pub memory: u64,
 }
 
-/// The pools, and who advances their epochs. Cloning shares it; one is made for the process.
+/// The instance pools and the thread that advances their epochs. Clones share the same pools, and a
+/// process creates only one sandbox.
 #[derive(Clone)]
 pub struct Sandbox(Arc<Inner>);
 
@@ -91,8 +92,10 @@ impl std::fmt::Debug for Sandbox {
     }
 }
 
-/// Compiles a component to what [`Sandbox::load`] reads. For a child process: it takes time and
-/// memory without bound of its own, about 30 MB for each MB of the component.
+/// Compiles a component to the native code that [`Sandbox::load`] reads.
+///
+/// Call this in a child process, because it does not limit its own time or memory. It needs about
+/// 30 MB for each MB of the component.
 ///
 /// # Errors
 /// [`PluginError::NotComponent`] and [`PluginError::CompileFailed`].
@@ -114,11 +117,11 @@ pub fn compile(component: &[u8]) -> Result<Vec<u8>, PluginError> {
     })
 }
 
-/// Names the engine that [`compile`] compiles for; equal to [`Sandbox::compatibility`] of the same
-/// build.
+/// Returns the compatibility hash of the engine that [`compile`] targets. It equals
+/// [`Sandbox::compatibility`] in the same build.
 ///
 /// # Errors
-/// The engine cannot be made.
+/// Fails if the engine cannot be created.
 pub fn compile_compatibility() -> Result<String, PluginError> {
     Ok(compatibility(
         &Engine::new(&settings()).map_err(host_fault)?,
@@ -126,8 +129,8 @@ pub fn compile_compatibility() -> Result<String, PluginError> {
     ))
 }
 
-/// The engine's own compatibility hash and the version of the host's adaptation of files, under a
-/// hash that is the same in every run.
+/// Hashes wasmtime's compatibility data together with the version of the host's preprocessing of
+/// components. The result is the same in every run.
 fn compatibility(engine: &Engine, adaptation: u32) -> String {
     struct Stable(Sha256);
     impl Hasher for Stable {
@@ -135,7 +138,7 @@ fn compatibility(engine: &Engine, adaptation: u32) -> String {
             self.0.update(bytes);
         }
         fn finish(&self) -> u64 {
-            // Only what is written counts here.
+            // The result is read from the SHA-256 state instead.
             0
         }
     }
@@ -151,15 +154,15 @@ fn compatibility(engine: &Engine, adaptation: u32) -> String {
 }
 
 impl Sandbox {
-    /// Makes the sandbox of this process.
+    /// Creates the sandbox of this process.
     ///
     /// # Errors
-    /// [`PluginError::Io`] when the system refuses what even an engine without a pool needs.
+    /// [`PluginError::Io`] if the system lacks the resources even for an engine without a pool.
     pub fn new(config: SandboxConfig) -> Result<Self, PluginError> {
         Self::make(config, false)
     }
 
-    /// The same on a worker, where a put may have to wait for the owner.
+    /// Creates the sandbox of a remote worker, where a put may have to wait for the store's owner.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -187,20 +190,20 @@ impl Sandbox {
         })))
     }
 
-    /// What it can give and enforce.
+    /// Returns the resources that this sandbox can provide.
     #[must_use]
     pub fn limits(&self) -> SandboxLimits {
         self.0.limits
     }
 
-    /// Names the engine: compiled code fits this engine if it was compiled under the same name. 64
-    /// hexadecimal digits.
+    /// Returns the engine's compatibility hash as 64 hexadecimal digits. Compiled code can only be
+    /// loaded by an engine with the same hash.
     #[must_use]
     pub fn compatibility(&self) -> &str {
         &self.0.compatibility
     }
 
-    /// A place for an instance of the worker whose thread this is.
+    /// Reserves a slot for one instance, preferring the pool of the current executor thread.
     pub(crate) fn place(&self) -> PoolSlot<'_> {
         self.0.pools.place(worker_number())
     }
@@ -209,12 +212,12 @@ impl Sandbox {
         &self.0.ticker
     }
 
-    /// Loads what [`compile`] made and links it. The caller has verified that the file is what the
-    /// compiler wrote, by a digest that is kept elsewhere: the code in it runs as it stands.
+    /// Loads and links the output of [`compile`]. The file runs as native code, so the caller must
+    /// first verify it against a digest that is stored separately.
     ///
     /// # Errors
-    /// [`PluginError::Incompatible`] for another engine's code or a truncated file; else why the
-    /// component cannot run here.
+    /// [`PluginError::Incompatible`] if the file is truncated or was compiled for another engine.
+    /// Other variants say why the component cannot run on this host.
     pub fn load(&self, serialized: &Path) -> Result<Loaded, PluginError> {
         #[expect(
             unsafe_code,
@@ -234,11 +237,11 @@ impl Sandbox {
         Loaded::new(&self.0.pools, &components)
     }
 
-    /// Instantiates a component once under its limits, and drops the instance. Needs tokio's timers
-    /// around it.
+    /// Instantiates a component once under its limits and drops the instance. Must run in a tokio
+    /// runtime with timers enabled.
     ///
     /// # Errors
-    /// [`PluginError::Smoke`] with what the guest did, in words.
+    /// [`PluginError::Smoke`] describes how the guest failed.
     pub async fn smoke(
         &self,
         loaded: &Loaded,
@@ -277,7 +280,7 @@ impl Sandbox {
             Ended::Done(Err(error)) => {
                 let facts = Facts::new(&limits, store.data());
                 match classify(&error, &facts) {
-                    // No room now: the plugins directory tries again later.
+                    // The host lacks resources at the moment. The plugins directory retries later.
                     CallEnd::HostFailed(reason) => Err(PluginError::Io(format!(
                         "the component could not be tried: {reason}"
                     ))),

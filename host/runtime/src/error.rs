@@ -1,32 +1,34 @@
-//! Why a component cannot be run here. Guests' own failures are outcomes ([`crate::classify`]), not
-//! errors, and `wasmtime::Error` becomes one of these or an outcome before it leaves the crate.
+//! The errors that prevent a component from running on this host.
+//!
+//! A guest's own failures are outcomes ([`crate::classify`]), not errors. Every `wasmtime::Error`
+//! is converted to one or the other before it leaves the crate.
 
 use oncue_core::code::Code;
 
-/// A component, or a demand of its definition, that this sandbox refuses. Each text is a whole
-/// sentence but for the code, which the display adds.
+/// The reason why the sandbox refuses a component or its definition. Each string is a complete
+/// message, to which `Display` appends the error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PluginError {
     /// The bytes are not a component of the WebAssembly component model.
     #[error("{0} [{code}]", code = self.code())]
     NotComponent(String),
-    /// The compiled form is of another engine, or damaged: compile again.
+    /// The compiled code is damaged or was made for another engine, and must be compiled again.
     #[error("{0} [{code}]", code = self.code())]
     Incompatible(String),
-    /// It imports what this host does not offer.
+    /// The component imports interfaces that this host does not offer.
     #[error(
         "the component imports {list}, which this host does not offer; build it against the \
          worlds of oncue:handler and wasi:cli 0.2 [{code}]",
         list = quoted(imports), code = self.code()
     )]
     UnknownImports {
-        /// Names of the imports.
+        /// The names of the unknown imports.
         imports: Vec<String>,
     },
-    /// An import or export has a known name and another type.
+    /// An import or export has a known name but the wrong type.
     #[error("{0} [{code}]", code = self.code())]
     WrongWorld(String),
-    /// It exports no known handler.
+    /// The component exports no known handler interface.
     #[error(
         "the component exports {list} and no handler; export \"{message}\" or \
          \"{trigger}\" [{code}]",
@@ -34,27 +36,27 @@ pub enum PluginError {
         trigger = crate::contract::ON_TRIGGER, code = self.code()
     )]
     NoStyle {
-        /// Names of its exports.
+        /// The names of the component's exports.
         exports: Vec<String>,
-        /// Names of its imports.
+        /// The names of the component's imports.
         imports: Vec<String>,
     },
-    /// It asks for more than the sandbox can give or enforce.
+    /// The component needs more resources than the sandbox can provide or enforce.
     #[error("{0} [{code}]", code = self.code())]
     Demand(String),
-    /// It is a component and does not compile.
+    /// The file is a component but does not compile.
     #[error("{0} [{code}]", code = self.code())]
     CompileFailed(String),
-    /// It compiles and cannot be instantiated under its limits.
+    /// The component compiles but cannot be instantiated under its limits.
     #[error("{0} [{code}]", code = self.code())]
     Smoke(String),
-    /// A file or the operating system failed.
+    /// A file operation or another request to the operating system failed.
     #[error("{0} [{code}]", code = self.code())]
     Io(String),
 }
 
 impl PluginError {
-    /// The permanent code.
+    /// Returns the stable error code.
     #[must_use]
     pub fn code(&self) -> Code {
         match self {
@@ -69,7 +71,7 @@ impl PluginError {
     }
 }
 
-/// Names in quotes with commas; `nothing` for none.
+/// Joins the quoted names with commas, or returns `nothing` if there are none.
 fn quoted(names: &[String]) -> String {
     if names.is_empty() {
         return "nothing".to_owned();

@@ -1,8 +1,7 @@
-//! [`TaskHost`] over the sandbox: starts the task of a session on the workers, if its component is
-//! loaded.
+//! Implements [`TaskHost`] with the sandbox: starts a session's task on the executor threads if its
+//! component is loaded.
 //!
-//! It decides nothing: what is to run, whether there is room, and what becomes of the messages is
-//! the manager's.
+//! The manager decides what runs, whether there is capacity, and what happens to the messages.
 
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
@@ -19,42 +18,44 @@ use crate::secrets::{Secrets, TaskSecrets};
 use crate::task;
 use crate::worker::Workers;
 
-/// The component versions that can be started, by digest. Cloning shares them. The plugins
-/// directory puts them in and takes them out; a task keeps the version that it began with.
+/// The loaded component versions, keyed by digest. Clones share the same map.
+///
+/// The plugins directory adds and removes versions. A running task keeps the version that it
+/// started with.
 #[derive(Clone, Debug, Default)]
 pub struct Components(Arc<RwLock<HashMap<String, Arc<Loaded>>>>);
 
 impl Components {
-    /// Adds a version; one of the same digest is the same code.
+    /// Adds a version, replacing any version with the same digest and therefore the same code.
     pub fn insert(&self, digest: String, loaded: Arc<Loaded>) {
         self.0.write().insert(digest, loaded);
     }
 
-    /// Takes a version out. Tasks that run keep it.
+    /// Removes a version. Running tasks keep using it.
     pub fn remove(&self, digest: &str) -> Option<Arc<Loaded>> {
         self.0.write().remove(digest)
     }
 
-    /// The version of that digest.
+    /// Returns the version with the given digest.
     #[must_use]
     pub fn get(&self, digest: &str) -> Option<Arc<Loaded>> {
         self.0.read().get(digest).cloned()
     }
 
-    /// How many there are.
+    /// Returns the number of loaded versions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.read().len()
     }
 
-    /// True when there is none.
+    /// Returns whether no version is loaded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Runs tasks in the sandbox. Dropping it drops the tasks that run: stop the manager first.
+/// Runs tasks in the sandbox. Dropping it aborts the running tasks, so stop the manager first.
 pub struct WasmTaskHost {
     sandbox: Sandbox,
     components: Components,
@@ -72,10 +73,10 @@ impl std::fmt::Debug for WasmTaskHost {
 }
 
 impl WasmTaskHost {
-    /// Starts the workers, one for each core unless told otherwise.
+    /// Starts `workers` executor threads, or one for each core if `workers` is `None`.
     ///
     /// # Errors
-    /// [`PluginError::Io`] when the system refuses a thread.
+    /// [`PluginError::Io`] if a thread cannot be started.
     pub fn new(
         sandbox: Sandbox,
         components: Components,
@@ -91,14 +92,14 @@ impl WasmTaskHost {
         })
     }
 
-    /// The same with another place for secrets than the environment.
+    /// Sets where the secrets of plugins are looked up.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = secrets;
         self
     }
 
-    /// Tasks that run or wait for a worker.
+    /// Returns the number of tasks that have started and not yet ended.
     #[must_use]
     pub fn tasks(&self) -> usize {
         self.workers.live()

@@ -1,22 +1,22 @@
-//! The cause of a trap, read from the end of standard error: the author's own words, and the file
-//! and line of the author's own code where the language prints them.
+//! Extracts the cause of a trap from the end of standard error: the panic or exception message, and
+//! the location in the handler's own source if the language prints one.
 
 use crate::sink::cut;
 
-/// Bytes of the words, and of their place.
+/// The maximum lengths of the message and of its source location, in bytes.
 const MAX_WORDS: usize = 300;
 const MAX_PLACE: usize = 120;
 
-/// A line of Rust's panic message that helps nobody who reads a task record.
+/// The start of a line in Rust's panic output that is useless in a task record.
 const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
 
-/// How Python begins to say what was raised.
+/// The first line of a Python traceback.
 const TRACEBACK: &str = "Traceback (most recent call last):";
 
-/// How Rust begins to say why it panics, behind the thread's name.
+/// The text that follows the thread name in a Rust panic message.
 const PANIC: &str = " panicked at ";
 
-/// Files of a project that are not its author's.
+/// Path prefixes of generated and third-party files in a handler's project.
 const NOT_OWN: [&str; 5] = [
     "oncue/",
     "oncue_entry/",
@@ -25,10 +25,11 @@ const NOT_OWN: [&str; 5] = [
     "out/bundle.js",
 ];
 
-/// What was said, and where.
+/// An error message and, if known, its source location.
 type Cause = (String, Option<String>);
 
-/// The exception or panic of a known language, else the last two lines as one.
+/// Returns the exception or panic message in `text`. If no known language's format matches, returns
+/// the last two lines joined together.
 pub(crate) fn of(text: &str) -> String {
     let cause = python(text).or_else(|| quickjs(text)).or_else(|| go(text));
     let (words, place) = cause.unwrap_or_else(|| (last_lines(text), None));
@@ -51,9 +52,9 @@ fn is_own(file: &str) -> bool {
     !NOT_OWN.iter().any(|folder| file.starts_with(folder))
 }
 
-/// The exception is the first line below the last traceback that is not indented. What stands below
-/// it is its interpreter's own panic, the same every time; a second panic there is another
-/// message's, and the traceback is not the last word.
+/// Parses a Python exception, which is the first unindented line after the last traceback. The
+/// interpreter's own panic always follows it. A second panic belongs to another message, so the
+/// traceback is then ignored.
 fn python(text: &str) -> Option<Cause> {
     let (_, traceback) = text.rsplit_once(TRACEBACK)?;
     if traceback.matches(PANIC).count() > 1 {
@@ -73,7 +74,7 @@ fn python(text: &str) -> Option<Cause> {
     (!class.contains(' ')).then(|| (named.to_owned(), place))
 }
 
-/// The engine's binding prints the exception in Rust's debug form.
+/// Parses a JavaScript exception, which the QuickJS binding prints in Rust's debug format.
 fn quickjs(text: &str) -> Option<Cause> {
     let (_, exception) = text.rsplit_once("Exception { message: Some(\"")?;
     let (message, stack) = exception.split_once("\"), stack: ")?;
@@ -87,8 +88,8 @@ fn quickjs(text: &str) -> Option<Cause> {
     Some((parts.join("\\"), place))
 }
 
-/// Each frame is two lines: the function, then its file. The author's files lie in and below the
-/// folder of package `main`.
+/// Parses a Go panic. Each frame has two lines, the function and then its file. The handler's own
+/// files are those under the directory of package `main`.
 fn go(text: &str) -> Option<Cause> {
     let (before, stack) = text.split_once("\n\ngoroutine ")?;
     let is_cause = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");

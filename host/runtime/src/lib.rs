@@ -1,11 +1,12 @@
-//! The sandbox: runs handlers under their limits. The only crate that names wasmtime, wasmtime-wasi
-//! and notify.
+//! The sandbox, which runs handlers under their limits. This is the only crate that uses wasmtime,
+//! wasmtime-wasi and notify.
 //!
-//! It knows no queue, no trigger and no policy: a [`oncue_manager::tasks::TaskSession`] acts for
-//! the guest, and `wasmtime::Error` becomes an outcome or a [`PluginError`] before it leaves. Start
-//! at [`host`] for how a task is started, at `task` for how it runs, at
-//! `style` for how it is called, at [`engine`] for the
-//! settings, at `interfaces` for what a guest may call.
+//! It knows nothing about queues, triggers or policy: a [`oncue_manager::tasks::TaskSession`] acts
+//! on behalf of the guest. Every `wasmtime::Error` becomes an outcome or a [`PluginError`] before
+//! it leaves the crate.
+//!
+//! [`host`] starts a task, `task` runs it, and `style` calls its handler. `interfaces` has the
+//! functions that a guest may call, and [`engine`] compiles and loads components.
 
 pub mod bare;
 pub mod crashes;
@@ -32,7 +33,7 @@ mod task;
 mod ticker;
 mod worker;
 
-/// The version of wasmtime inside.
+/// The version of wasmtime that this program is built with.
 pub const WASMTIME_VERSION: &str = "48.0.12";
 
 pub use engine::{Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits, Smoked};

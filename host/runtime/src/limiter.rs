@@ -1,52 +1,51 @@
-//! Memory and tables of one instance: growth past the limit is denied, the peak and the denial are
-//! kept.
+//! Limits the memory and tables of one instance, and records the peak use and the last denial.
 //!
-//! It never ends a guest. A guest that survives a denied growth goes on; if it traps afterwards,
-//! the denial kept here makes the outcome `over-memory` ([`crate::classify`]).
+//! The limiter never terminates a guest. A guest may continue after a denied growth. If it then
+//! traps, the recorded denial makes the outcome `over-memory` ([`crate::classify`]).
 
 use wasmtime::ResourceLimiter;
 
-/// Core instances of one component: an interpreter with its adapters has some twenty.
+/// The maximum number of core instances in one component. An interpreter needs about twenty.
 const MAX_INSTANCES: usize = 64;
-/// Linear memories of one component, as many as the pool gives.
+/// The maximum number of linear memories in one component, which matches the pool's setting.
 pub(crate) const MAX_MEMORIES: usize = 4;
-/// Tables of one component, as many as the pool gives.
+/// The maximum number of tables in one component, which matches the pool's setting.
 pub(crate) const MAX_TABLES: usize = 32;
 
-/// A growth that was denied.
+/// A denied request to grow a memory or table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Denied {
-    /// Linear memory, in bytes, all memories of the instance together.
+    /// The instance's linear memories together would have exceeded the limit.
     Memory {
-        /// What it would have had.
+        /// The total size that was requested, in bytes.
         wanted: u64,
-        /// What it may have.
+        /// The maximum total size, in bytes.
         limit: u64,
     },
-    /// Table elements, all tables of the instance together.
+    /// The instance's tables together would have exceeded the limit.
     Table {
-        /// What it would have had.
+        /// The total number of elements that was requested.
         wanted: u64,
-        /// What it may have.
+        /// The maximum total number of elements.
         limit: u64,
     },
 }
 
-/// Counts what an instance has, and says no.
+/// Tracks the memory and table sizes of one instance, and denies growth beyond their limits.
 #[derive(Debug)]
 pub(crate) struct Limiter {
     memory_limit: u64,
     table_limit: u64,
     memory: u64,
     tables: u64,
-    /// The last growth that was allowed: taken back when it failed for another reason.
+    /// The size of the last allowed memory growth, which is subtracted again if the growth fails.
     last: u64,
     peak_memory: u64,
     denied: Option<Denied>,
 }
 
 impl Limiter {
-    /// A limiter for one instance: bytes of memory, elements of tables.
+    /// Creates a limiter. `memory_limit` is in bytes and `table_limit` in elements.
     pub(crate) fn new(memory_limit: u64, table_limit: u64) -> Self {
         Self {
             memory_limit,
@@ -59,23 +58,23 @@ impl Limiter {
         }
     }
 
-    /// Forgets a denial that the last message lived through.
+    /// Clears a denial that the previous call survived, so that it is not blamed for a later trap.
     pub(crate) fn begin_call(&mut self) {
         self.denied = None;
     }
 
-    /// The most linear memory it had, in bytes.
+    /// Returns the instance's peak linear memory, in bytes.
     pub(crate) fn peak_memory(&self) -> u64 {
         self.peak_memory
     }
 
-    /// The last growth that was denied.
+    /// Returns the last denied request to grow a memory or table.
     pub(crate) fn denied(&self) -> Option<Denied> {
         self.denied
     }
 }
 
-/// The total after one part grows from `current` to `desired`.
+/// Returns the new total after one memory or table grows from `current` to `desired`.
 fn total(total: u64, current: usize, desired: usize) -> u64 {
     total
         .saturating_sub(current as u64)

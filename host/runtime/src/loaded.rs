@@ -1,7 +1,6 @@
-//! A component that is compiled, linked and looked through: how it is called, what it imports and
-//! exports, what it needs.
+//! A compiled and linked component, with its styles, imports, exports and resource needs.
 //!
-//! The style is found by shape, never by name. It starts no task.
+//! Styles are detected from the exports, never from the file name. This module starts no task.
 
 use std::fmt;
 
@@ -18,10 +17,10 @@ use crate::limiter::{MAX_MEMORIES, MAX_TABLES};
 use crate::pool::{InstancePool, Pools};
 use crate::style::{Bound, STYLES, StyleDef, is_offered};
 
-/// Bytes of a page of linear memory.
+/// The size of a page of linear memory, in bytes.
 const PAGE: u64 = 64 << 10;
 
-/// What an instance needs before it has done anything. A limit below it can never be met.
+/// The resources that an instance needs just to start. It cannot run under lower limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// The largest initial linear memory, in bytes.
@@ -32,7 +31,7 @@ pub struct Needs {
 
 /// A component that is ready to be instantiated.
 pub struct Loaded {
-    /// One for each pool, in the order of the pools. Never empty.
+    /// The linked component for each instance pool, in pool order. Never empty.
     linked: Vec<Linked>,
     imports: Vec<String>,
     exports: Vec<String>,
@@ -58,10 +57,10 @@ impl fmt::Debug for Loaded {
     }
 }
 
-/// A component in one pool.
+/// A component that is linked for one instance pool.
 pub(crate) struct Linked {
     pre: InstancePre<Guest>,
-    /// The styles it has, in the order of the table. Never empty.
+    /// The styles that the component supports, in the order of [`STYLES`]. Never empty.
     bound: Vec<(&'static StyleDef, Bound)>,
 }
 
@@ -77,7 +76,7 @@ impl Linked {
         Ok(Self { pre, bound })
     }
 
-    /// The image that instances start from, off the first task's path.
+    /// Builds the initial memory image now, so that the first task does not have to.
     fn prepare(&self) -> Result<(), PluginError> {
         let prepared = self.pre.component().initialize_copy_on_write_image();
         prepared.map_err(|error| {
@@ -87,19 +86,19 @@ impl Linked {
         })
     }
 
-    /// Its handler of that style.
+    /// Returns the component's handler for `style`, if it exports one.
     pub(crate) fn bound(&self, style: Style) -> Option<(&'static StyleDef, &Bound)> {
         let mut bound = self.bound.iter();
         let (def, handler) = bound.find(|(def, _)| def.style == style)?;
         Some((def, handler))
     }
 
-    /// A new instance.
+    /// Creates an instance of the component in `store`.
     pub(crate) async fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Instance> {
         self.pre.instantiate_async(&mut *store).await
     }
 
-    /// Instantiates it and checks the types of every handler that it exports.
+    /// Instantiates the component and checks the type of every handler that it exports.
     pub(crate) async fn try_out(&self, store: &mut Store<Guest>) -> wasmtime::Result<()> {
         let instance = self.instantiate(store).await?;
         for (_, bound) in &self.bound {
@@ -113,8 +112,7 @@ impl Linked {
 }
 
 impl Loaded {
-    /// Links a component, loaded into each pool of the sandbox, and finds out how it wants to be
-    /// called.
+    /// Links a component and detects its styles. `components` has one copy for each pool.
     pub(crate) fn new(pools: &Pools, components: &[Component]) -> Result<Self, PluginError> {
         let component = components.first().expect("there is always a pool");
         let (shape, engine) = (component.component_type(), component.engine());
@@ -153,18 +151,18 @@ impl Loaded {
         })
     }
 
-    /// The component in the pool of that number.
+    /// Returns the linked component for the pool with the given index.
     pub(crate) fn in_pool(&self, number: usize) -> &Linked {
         let linked = self.linked.get(number).or(self.linked.first());
         linked.expect("it is loaded into each pool")
     }
 
-    /// How it may be called, by the handlers that it exports. Never empty.
+    /// Returns the styles for which the component exports a handler. There is at least one.
     pub fn styles(&self) -> impl Iterator<Item = Style> {
         self.in_pool(0).bound.iter().map(|(def, _)| def.style)
     }
 
-    /// How it is called unless its definition says otherwise: the first of the table that fits.
+    /// Returns the style that is used unless the definition sets one: the first supported style.
     #[must_use]
     pub fn style(&self) -> Style {
         self.styles()
@@ -172,36 +170,36 @@ impl Loaded {
             .expect("a component without a style is not loaded")
     }
 
-    /// Its handler of that style, in whatever pool.
+    /// Returns the handler for `style` in the first pool, if the component exports one.
     pub(crate) fn bound(&self, style: Style) -> Option<(&'static StyleDef, &Bound)> {
         self.in_pool(0).bound(style)
     }
 
-    /// Names of its imports.
+    /// Returns the names of the component's imports.
     #[must_use]
     pub fn imports(&self) -> &[String] {
         &self.imports
     }
 
-    /// Names of its exports.
+    /// Returns the names of the component's exports.
     #[must_use]
     pub fn exports(&self) -> &[String] {
         &self.exports
     }
 
-    /// What an instance needs at least.
+    /// Returns the resources that an instance needs just to start.
     #[must_use]
     pub fn needs(&self) -> Needs {
         self.needs
     }
 
-    /// The component in each pool.
+    /// Returns the copy of the component in each pool.
     pub(crate) fn components(&self) -> impl Iterator<Item = &Component> {
         self.linked.iter().map(|linked| linked.pre.component())
     }
 }
 
-/// Whether an import has functions or resources; types alone need nobody.
+/// Returns whether an import has functions or resources. Plain types need no implementation.
 fn acts(item: &ComponentItem, engine: &Engine) -> bool {
     match item {
         ComponentItem::Type(_) => false,
@@ -212,7 +210,7 @@ fn acts(item: &ComponentItem, engine: &Engine) -> bool {
     }
 }
 
-/// What an instance needs, or why no slot can hold it.
+/// Returns the resources that an instance needs to start, or an error if they exceed a pool slot.
 fn needs(component: &Component) -> Result<Needs, PluginError> {
     let Some(wanted) = component.resources_required() else {
         let why =

@@ -1,5 +1,5 @@
-//! How much fuel this machine burns in a second: measured at a start, for the ledger's capacity.
-//! Fuel counts work and not time, so the figure is a scale and no promise.
+//! Measures at start-up how much fuel this machine consumes per second, to size the host's fuel
+//! capacity. Fuel counts instructions and not time, so the result is only an estimate.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::task::deadline::Deadline;
 use crate::task::instance::new_store;
 use crate::task::limits::Limits;
 
-/// No machine is taken for slower than this, in fuel per second and core.
+/// The lower limit for the measured fuel rate, in fuel per second per core.
 pub const MIN_FUEL_RATE: u64 = 4_000_000_000;
-/// Nor for faster.
+/// The upper limit for the measured fuel rate, in fuel per second per core.
 pub const MAX_FUEL_RATE: u64 = 9_000_000_000;
 
-/// Turns of the loop: some ten milliseconds.
+/// The number of iterations of the benchmark loop, which take about ten milliseconds.
 const TURNS: i32 = 3_000_000;
-/// The best of so many runs counts; the others were disturbed.
+/// The number of measurements. The fastest counts, since other load can only slow a run down.
 const RUNS: u32 = 3;
 
 /// A core module with one function, `f`: so many turns of a multiplication, an exclusive or and a
@@ -52,9 +52,9 @@ const LOOP: &[u8] = &[
 ];
 
 impl Sandbox {
-    /// Fuel that one core burns in a second, between [`MIN_FUEL_RATE`] and [`MAX_FUEL_RATE`]. Takes
-    /// some tens of milliseconds; the caller keeps the answer. The lower bound where it cannot be
-    /// measured.
+    /// Measures the fuel that one core consumes per second, clamped between [`MIN_FUEL_RATE`] and
+    /// [`MAX_FUEL_RATE`]. Returns the minimum if the measurement fails. This takes tens of
+    /// milliseconds, so the caller should cache the result.
     #[must_use]
     pub fn measure_fuel_rate(&self) -> u64 {
         let measured = (0..RUNS).filter_map(|_| self.run_loop().ok()).max();
@@ -63,7 +63,7 @@ impl Sandbox {
             .clamp(MIN_FUEL_RATE, MAX_FUEL_RATE)
     }
 
-    /// Fuel per second of one run.
+    /// Runs the benchmark loop once and returns the fuel consumed per second.
     fn run_loop(&self) -> wasmtime::Result<u64> {
         let limits = Limits::new(&ProcessAttributes::default());
         let deadline = Arc::new(Deadline::new(limits.deadline, limits.task_deadline));
@@ -79,7 +79,7 @@ impl Sandbox {
     }
 }
 
-/// The time of all turns.
+/// Runs the benchmark loop and returns the elapsed time.
 async fn turn(store: &mut Store<Guest>, module: &Module) -> wasmtime::Result<Duration> {
     let instance = Instance::new_async(&mut *store, module, &[]).await?;
     let function = instance.get_typed_func::<i32, i32>(&mut *store, "f")?;
@@ -88,7 +88,8 @@ async fn turn(store: &mut Store<Guest>, module: &Module) -> wasmtime::Result<Dur
     Ok(begun.elapsed())
 }
 
-/// Polls until it is done. The loop inside is bounded, and gives way only to come back.
+/// Polls `future` in a busy loop until it completes. Only suitable for guest code that yields but
+/// never waits.
 pub(crate) fn finish<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());

@@ -1,11 +1,10 @@
-//! The pools that instances are made in: what the system has room for, the engines' settings, and
-//! who has a place where.
+//! The instance pools: their sizes, their engines' settings, and the allocation of slots.
 //!
-//! Each pool has an engine of its own. Threads that make instances in one engine hinder each other
-//! at every step, since its locks and counts are shared; so a host has a pool for each worker, up
-//! to [`MAX_POOLS`], and a worker makes its instances in its own while there is room. The reasons
-//! are in `host/docs/design/sandbox.md`. Together the pools have as many places as one would have:
-//! they share the address space and the memory mappings that the system allows.
+//! Each pool has its own engine, because threads that instantiate in the same engine contend for
+//! its locks and counters. A host has one pool for each executor thread, up to [`MAX_POOLS`], and a
+//! thread uses its own pool while that has free slots. See `host/docs/design/sandbox.md`. The total
+//! number of slots does not depend on the number of pools, because all pools share the system's
+//! limits on address space and memory mappings.
 
 use std::cell::Cell;
 use std::num::NonZeroUsize;
@@ -22,55 +21,57 @@ use crate::interfaces::{self, Guest};
 use crate::limiter::{MAX_MEMORIES, MAX_TABLES};
 use crate::style;
 
-/// Most pools of a process. Every plugin is loaded into each: what an engine knows of it is in
-/// memory so often, its code and data once.
+/// The maximum number of instance pools in a process. Each pool holds its own copy of every
+/// plugin's metadata, while code and data are shared.
 pub const MAX_POOLS: usize = 4;
 
-/// Most instances at a time, whatever the system allows.
+/// The maximum number of concurrent instances, even if the system would allow more.
 const MAX_SLOTS: u32 = 10_000;
-/// Fewest for which a pool is worth its while.
+/// The smallest number of slots for which a pool is worthwhile.
 const MIN_SLOTS: u32 = 16;
-/// Memory mappings of one live instance.
+/// The number of memory mappings that one live instance uses.
 const MAPS_PER_SLOT: u64 = 6;
-/// Memory mappings left for everything else in the process.
+/// The number of memory mappings reserved for the rest of the process.
 const SPARE_MAPS: u64 = 5_000;
-/// The usual bound of mappings, where the system does not tell.
+/// The value assumed for `vm.max_map_count` if it cannot be read.
 const USUAL_MAPS: u64 = 65_530;
 
-/// Places of a pool beyond its slots, so that a new plugin can be tried out while every slot runs a
-/// task.
+/// Extra slots in each pool, so that a new plugin can be smoke-tested while all regular slots are
+/// in use.
 const SPARE_PLACES: u32 = 2;
-/// Most linear memories of all pools together: 80 TiB of the 128 that a process can address.
+/// The maximum number of linear memories in all pools. They reserve 80 TiB of a process's 128 TiB
+/// of address space.
 const ALL_MEMORIES: u32 = 2 * MAX_SLOTS;
-/// Most tables of all pools together.
+/// The maximum number of tables in all pools together.
 const ALL_TABLES: u32 = 4 * MAX_SLOTS;
 
-/// Core instances of one component; Python with its libraries and adapters has some thirty.
+/// The maximum number of core instances in one component. Python needs about thirty.
 const CORE_INSTANCES: u32 = 64;
-/// Largest core instance, in bytes without its memory and tables: those of interpreters pass one
-/// MiB.
+/// The maximum size of a core instance without its memory and tables, in bytes. Interpreters need
+/// more than 1 MiB.
 const CORE_INSTANCE_BYTES: usize = 4 << 20;
-/// Table elements that the pool holds for one table.
+/// The number of elements that the pool reserves for each table.
 pub(crate) const TABLE_ELEMENTS: usize = 1_000_000;
-/// Memory of an instance that stays with its slot: what an interpreter touches. Needs the page-map
-/// scan.
+/// The bytes of linear memory that stay resident when a slot is freed, enough for the pages that an
+/// interpreter touches. Only used if the kernel supports `PAGEMAP_SCAN`.
 const KEEP_MEMORY: usize = 2 << 20;
-/// The same for tables.
+/// The bytes of table memory that stay resident when a slot is freed.
 const KEEP_TABLE: usize = 64 << 10;
-/// Slots of all pools together that keep their memory while nothing uses them.
+/// The number of unused slots, in all pools together, that keep their memory resident.
 const WARM_SLOTS: u32 = 100;
-/// Slots given back to the system at once, where there is no page-map scan.
+/// The number of freed slots that are decommitted in one batch if `PAGEMAP_SCAN` is unavailable.
 const GIVE_BACK: usize = 16;
-/// Native stack that a guest may use, in bytes. Compilers give a guest 1 MiB of stack in its own
-/// memory, and interpreters size their recursion by that; this is enough for that one to end first.
+/// The native stack that a guest may use, in bytes. Compilers give a guest a 1 MiB stack in linear
+/// memory, and interpreters limit their recursion to fit it. The native stack is large enough for
+/// that stack to run out first.
 const GUEST_STACK: usize = 4 << 20;
-/// Stack for the host's functions that a guest calls at its deepest, in bytes.
+/// The stack reserved for host functions that are called when the guest's stack is full, in bytes.
 const HOST_STACK: usize = 1536 << 10;
-/// Frames of a backtrace: enough to see a recursion.
+/// The maximum number of frames in a backtrace, which is enough to recognise a recursion.
 const BACKTRACE_FRAMES: usize = 32;
 
-/// How many instances may live at a time: as configured, and never past what the system's bound of
-/// memory mappings allows. Past that bound the host itself would be refused memory.
+/// Returns the maximum number of concurrent instances: the configured number, capped by the
+/// system's limit on memory mappings. Beyond that limit, the host's own allocations would fail.
 #[must_use]
 pub fn slots(configured: Option<u32>) -> u32 {
     let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
@@ -101,7 +102,8 @@ fn refused_proposals() -> WasmFeatures {
     WasmFeatures::all() - (allowed - WasmFeatures::GC_TYPES)
 }
 
-/// What decides how code is compiled; the same for the pool and for the child that compiles.
+/// Returns the engine settings that affect compilation. The pools and the compiler process share
+/// them.
 pub(crate) fn settings() -> Config {
     // Every engine is created from these settings, so this precedes the first one.
     crate::crashes::install_handlers();
@@ -119,14 +121,14 @@ pub(crate) fn settings() -> Config {
     config
 }
 
-/// How many pools a host has with so many workers, of which there is one for each core unless told
-/// otherwise.
+/// Returns the number of instance pools for `workers` executor threads. `None` means one thread for
+/// each core.
 #[must_use]
 pub fn pools(workers: Option<NonZeroUsize>) -> usize {
     worker_count(workers).min(MAX_POOLS)
 }
 
-/// How many workers there are: as told, or one for each core.
+/// Returns the number of executor threads: the configured number, or one for each core.
 pub(crate) fn worker_count(told: Option<NonZeroUsize>) -> usize {
     let cores = std::thread::available_parallelism().ok();
     told.or(cores).map_or(1, NonZeroUsize::get)
@@ -147,14 +149,14 @@ pub(crate) fn worker_number() -> usize {
     WORKER_NUMBER.get()
 }
 
-/// A pool's settings for so many instances, when there are so many pools.
+/// Returns the allocator settings for one of `pools` pools with `slots` slots each.
 fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     let count = |limit: usize| u32::try_from(limit).unwrap_or(u32::MAX);
     let mut pool = PoolingAllocationConfig::new();
     let places = slots.saturating_add(SPARE_PLACES);
     let for_all = |each: u32| places.saturating_mul(each);
-    // Every place has room for the largest component that is loaded. Core instances are only
-    // counted; memories and tables take address space, which bounds them in the largest pools.
+    // Every slot fits the largest component allowed. Core instances are only counted, but memories
+    // and tables use address space, which caps their number in the largest pools.
     pool.total_component_instances(places)
         .total_core_instances(for_all(CORE_INSTANCES))
         .total_memories(for_all(count(MAX_MEMORIES)).min(ALL_MEMORIES / pools))
@@ -168,20 +170,22 @@ fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
         .max_component_instance_size(CORE_INSTANCE_BYTES)
         .table_elements(TABLE_ELEMENTS)
         .max_unused_warm_slots(WARM_SLOTS.div_ceil(pools))
-        // The limiter has the last word; a slot is all that 32 bits can address anyway.
+        // The limiter enforces the real limit. A slot reserves a full 32-bit range anyway.
         .max_memory_size(usize::try_from(limits::MAX_MEMORY).unwrap_or(usize::MAX));
     if PoolingAllocationConfig::is_pagemap_scan_available() {
         pool.pagemap_scan(Enabled::Yes)
             .linear_memory_keep_resident(KEEP_MEMORY)
             .table_keep_resident(KEEP_TABLE);
     } else {
-        // Without the scan, what is kept is zeroed whole at each end: dearer than new pages.
+        // Without the scan, all resident memory is zeroed on release, which costs more than new
+        // pages.
         pool.decommit_batch_size(GIVE_BACK);
     }
     pool
 }
 
-/// A pooled engine; with fewer slots, and at last without a pool, where the address space is short.
+/// Creates an engine with a pool. If address space is short, retries with fewer slots and finally
+/// without a pool. Returns the engine, its slot count, and whether it is pooled.
 fn pooled(slots: u32, pools: u32) -> Result<(Engine, u32, bool), PluginError> {
     let mut fewer = slots;
     while fewer >= MIN_SLOTS.min(slots) {
@@ -210,14 +214,14 @@ fn with_pool(slots: u32, pools: u32) -> wasmtime::Result<Engine> {
     Engine::new(&config)
 }
 
-/// One pool, and what guests are linked against in its engine. On a cache line of its own: each
-/// instance is counted in and out.
+/// An instance pool with its engine and linker. It has its own cache line because every instance
+/// updates the slot counter.
 #[repr(align(128))]
 pub(crate) struct InstancePool {
     pub(crate) engine: Engine,
     pub(crate) linker: Linker<Guest>,
     slots: u32,
-    /// Places that are taken.
+    /// The number of slots in use.
     taken: AtomicU32,
 }
 
@@ -235,22 +239,22 @@ impl InstancePool {
     }
 }
 
-/// All pools of the process. Never empty.
+/// All instance pools of the process. There is at least one.
 pub(crate) struct Pools {
     all: Vec<InstancePool>,
-    /// False when the system refused even one.
+    /// False if not even one pool could be reserved, so instances are allocated on demand.
     pub(crate) pooled: bool,
 }
 
 impl Pools {
-    /// Reserves up to `wanted` pools with `slots` places together; fewer where the address space is
+    /// Reserves up to `wanted` pools with `slots` slots in total, or fewer if address space is
     /// short.
     ///
     /// # Errors
-    /// [`PluginError::Io`] when the system refuses what even an engine without a pool needs.
+    /// [`PluginError::Io`] if the system lacks the resources even for an engine without a pool.
     pub(crate) fn reserve(slots: u32, wanted: usize, is_worker: bool) -> Result<Self, PluginError> {
         let wanted = u32::try_from(wanted.clamp(1, MAX_POOLS)).unwrap_or(1);
-        // A pool of few places is one that is full too often.
+        // A pool with few slots would be full too often.
         let wanted = wanted.min(slots.div_ceil(MIN_SLOTS)).max(1);
         let (engine, each, pooled) = pooled(slots.div_ceil(wanted), wanted)?;
         let mut all = vec![InstancePool::new(engine, each, is_worker)?];
@@ -266,7 +270,7 @@ impl Pools {
         Ok(Self { all, pooled })
     }
 
-    /// Places of all of them together.
+    /// Returns the total number of slots in all pools.
     pub(crate) fn slots(&self) -> u32 {
         self.all.iter().map(|pool| pool.slots).sum()
     }
@@ -275,13 +279,13 @@ impl Pools {
         self.all.iter()
     }
 
-    /// The pool that all have.
+    /// Returns the first pool, which always exists.
     pub(crate) fn first(&self) -> &InstancePool {
         self.all.first().expect("there is always one")
     }
 
-    /// A place for one instance: in the pool of that worker while there is room, else in another.
-    /// When all are full it is a spare one; past those the engine refuses.
+    /// Reserves a slot in the pool of executor thread `worker`, or in another pool if that one is
+    /// full. If all are full, takes a spare slot. Once those run out, instantiation fails.
     pub(crate) fn place(&self, worker: usize) -> PoolSlot<'_> {
         let (from, to) = self.all.split_at(worker % self.all.len());
         let (from, to) = (from.iter().enumerate(), to.iter().enumerate());
@@ -299,11 +303,11 @@ impl Pools {
     }
 }
 
-/// A place for one instance in a pool, until it is dropped. The instance goes first.
+/// A reserved slot in an instance pool, released on drop. Drop the instance before its slot.
 pub(crate) struct PoolSlot<'a> {
     number: usize,
     pool: &'a InstancePool,
-    /// Places that were taken in the pool when this one was, itself among them.
+    /// The number of slots in use in the pool just after this one was reserved.
     taken: u32,
 }
 
@@ -317,7 +321,7 @@ impl<'a> PoolSlot<'a> {
         }
     }
 
-    /// The pool's number, by which a component is found in it.
+    /// Returns the index of the slot's pool, which selects the copy of the component to use.
     pub(crate) fn number(&self) -> usize {
         self.number
     }

@@ -1,9 +1,9 @@
-//! Secrets of plugins: from files or the environment, for handlers whose process is granted them by
-//! name. Their values are in no definition, record or log.
+//! Reads secrets from files or the environment, for handlers whose process is granted them by name.
+//! Their values never appear in a definition, record or log.
 //!
-//! What a handler writes itself is searched for the values before it is kept: a value of at least
-//! eight bytes, as it is. A handler that wants to give a secret away can: it may put it where it
-//! may put at all.
+//! A handler's output is redacted before it is stored: exact occurrences of any value of at least
+//! eight bytes are replaced. This does not stop a handler from leaking a secret on purpose, for
+//! example by putting it to a queue.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,32 +11,32 @@ use std::path::PathBuf;
 use oncue_core::text::read_text;
 use oncue_manager::contract::recording::placeholder;
 
-/// Before a secret's name in the environment.
+/// The prefix of the host's environment variables that hold secrets.
 const VARIABLE: &str = "ONCUE_SECRET_";
 
-/// Where systemd puts credentials.
+/// The environment variable in which systemd passes the path of its credentials directory.
 const CREDENTIALS: &str = "CREDENTIALS_DIRECTORY";
 
-/// Longest value, in bytes.
+/// The maximum length of a secret's value, in bytes.
 const MAX_VALUE: u64 = 64 << 10;
 
-/// Shortest value that is looked for in what a handler writes, in bytes: a shorter one would be
-/// found everywhere.
+/// The minimum length of a secret that is redacted from a handler's output, in bytes. A shorter
+/// value would match too much unrelated text.
 const MIN_HIDDEN: usize = 8;
 
-/// Shortest end of a value, in bytes, that is taken away where the tail of a log begins in its
-/// midst.
+/// The minimum length of a secret's suffix that is removed from the start of a truncated log, in
+/// bytes.
 const MIN_END: usize = 4;
 
-/// Where secrets are looked for: directories with a file for each, then the environment.
+/// Looks up secrets, first in directories with one file per secret and then in the environment.
 #[derive(Clone, Debug, Default)]
 pub struct Secrets {
     directories: Vec<PathBuf>,
 }
 
 impl Secrets {
-    /// In this directory first, then in that of systemd's credentials, then in variables such as
-    /// `ONCUE_SECRET_DB_PASSWORD`.
+    /// Creates a lookup that searches `directory`, then systemd's credentials directory, then
+    /// environment variables such as `ONCUE_SECRET_DB_PASSWORD`.
     #[must_use]
     pub fn new(directory: Option<PathBuf>) -> Self {
         let credentials = std::env::var_os(CREDENTIALS).map(PathBuf::from);
@@ -46,10 +46,10 @@ impl Secrets {
         }
     }
 
-    /// The values of names, as they are now.
+    /// Reads the current values of the named secrets.
     ///
     /// # Errors
-    /// The first one that is not there or is no text; never its value.
+    /// Fails for the first secret that is missing or is not text. The error never contains a value.
     pub(crate) fn resolve(&self, names: &[String]) -> Result<TaskSecrets, SecretError> {
         let values = names
             .iter()
@@ -57,10 +57,10 @@ impl Secrets {
         values.collect::<Result<_, _>>().map(TaskSecrets::new)
     }
 
-    /// The value of one name, as it is now.
+    /// Reads the current value of one secret.
     ///
     /// # Errors
-    /// Why it is not there or is no text.
+    /// Fails if the secret is missing or is not text.
     pub fn find(&self, name: &str) -> Result<String, SecretError> {
         for directory in &self.directories {
             let path = directory.join(name);
@@ -92,8 +92,8 @@ impl Secrets {
 #[error("{0} [start-failed]")]
 pub struct SecretError(pub String);
 
-/// The name of the variable in which a handler finds a secret: upper case, anything but letters
-/// and digits as `_`.
+/// Returns the name of the environment variable in which a handler finds a secret: the secret's
+/// name in upper case, with `_` for every character that is not a letter or digit.
 pub(crate) fn variable(name: &str) -> String {
     let mapped = name.chars().map(|char| match char.to_ascii_uppercase() {
         char if char.is_ascii_alphanumeric() => char,
@@ -102,7 +102,7 @@ pub(crate) fn variable(name: &str) -> String {
     mapped.collect()
 }
 
-/// The value without the line's end that editors leave, if an environment can hold it.
+/// Removes a trailing newline, and rejects a value that is empty or contains a NUL.
 fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
     if value.ends_with('\n') {
         value.pop();
@@ -120,7 +120,7 @@ fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
     Err(SecretError(format!("secret \"{name}\" {fact}")))
 }
 
-/// What one task was given: names and values, the longest value first.
+/// The names and values of the secrets given to one task, sorted by descending value length.
 #[derive(Default)]
 pub(crate) struct TaskSecrets(Vec<(String, String)>);
 
@@ -133,24 +133,24 @@ impl std::fmt::Debug for TaskSecrets {
 
 impl TaskSecrets {
     pub(crate) fn new(mut values: Vec<(String, String)>) -> Self {
-        // The longest first: a value may be part of another.
+        // Redact the longest value first, because it may contain a shorter one.
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
         Self(values)
     }
 
-    /// For a replay, which reads no real secret.
+    /// Creates placeholder values for a replay, which must not read real secrets.
     pub(crate) fn placeholders(names: &[String]) -> Self {
         let values = names.iter().map(|name| (name.clone(), placeholder(name)));
         Self::new(values.collect())
     }
 
-    /// The value of a name.
+    /// Returns the value of the secret called `name`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(its, _)| its == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Names and values.
+    /// Returns the name and value of every secret.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
         let all = self.0.iter();
         all.map(|(name, value)| (name.as_str(), value.as_str()))
@@ -160,7 +160,7 @@ impl TaskSecrets {
         self.all().filter(|(_, value)| value.len() >= MIN_HIDDEN)
     }
 
-    /// A text without the values in it.
+    /// Replaces each secret value in `text` with `[secret NAME]`.
     pub(crate) fn redact(&self, text: String) -> String {
         let mut text = text;
         for (name, value) in self.hidden() {
@@ -171,7 +171,8 @@ impl TaskSecrets {
         text
     }
 
-    /// The same for the end of a text: it may begin in the midst of a value.
+    /// Redacts a text whose beginning was cut off, and which may therefore start in the middle of a
+    /// secret.
     pub(crate) fn redact_tail(&self, text: String) -> String {
         let text = self.redact(text);
         let ends = self.hidden().filter_map(|(_, value)| {

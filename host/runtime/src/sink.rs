@@ -1,9 +1,8 @@
-//! What a guest writes: standard output, standard error and log calls of one task, of which the
-//! tail is kept.
+//! Captures the end of a task's standard output, standard error and log calls.
 //!
-//! A sink never says that it is full: a guest that finds its output closed panics, and the task
-//! would die of its own logging. What goes past the limit is swallowed and counted, and the cut is
-//! marked. Nothing is written to the host's own log here.
+//! A stream never reports that it is full, because a guest panics when its output is closed. Older
+//! output beyond the limit is discarded and counted, and the truncation is marked. Nothing is
+//! written to the host's own log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,14 +20,14 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
 use crate::secrets::TaskSecrets;
 
-/// Bytes that a guest may write in one call.
+/// The maximum number of bytes that a guest may write in one call.
 const PERMIT: usize = 64 << 10;
 
-/// The end of standard error that is kept apart: a panic's text must survive a flood of other
-/// output.
+/// The number of bytes at the end of standard error that are kept separately, so that a flood of
+/// other output cannot displace a panic message.
 const ERROR_TAIL: usize = 2 << 10;
 
-/// The tail of what one task wrote. Cloning shares it.
+/// The most recent output of one task. Clones share the same buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Log(Arc<Mutex<LogBuffer>>, Arc<TaskSecrets>);
 
@@ -64,7 +63,7 @@ impl Tail {
         self.bytes.extend(kept);
     }
 
-    /// The text; a character that was cut in half is left out.
+    /// Returns the buffered text, without a leading character that truncation cut in half.
     fn text(&self) -> String {
         let (first, second) = self.bytes.as_slices();
         let bytes = [first, second].concat();
@@ -73,7 +72,7 @@ impl Tail {
     }
 }
 
-/// How many bytes at the beginning continue a UTF-8 character.
+/// Returns the number of UTF-8 continuation bytes at the start of `bytes`.
 fn halved(bytes: &[u8]) -> usize {
     bytes
         .iter()
@@ -83,7 +82,7 @@ fn halved(bytes: &[u8]) -> usize {
 }
 
 impl Log {
-    /// A log that keeps the last `limit` bytes.
+    /// Creates a log that keeps the last `limit` bytes.
     pub(crate) fn new(limit: u64) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let (tail, errors) = (Tail::new(limit), Tail::new(ERROR_TAIL));
@@ -93,17 +92,17 @@ impl Log {
         )
     }
 
-    /// The same log, which tells nothing of these secrets.
+    /// Sets the secrets that are redacted from everything read from this log.
     pub(crate) fn without(self, secrets: Arc<TaskSecrets>) -> Self {
         Self(self.0, secrets)
     }
 
-    /// The secrets of the task that writes here.
+    /// Returns the secrets of the task that writes to this log.
     pub(crate) fn secrets(&self) -> &TaskSecrets {
         &self.1
     }
 
-    /// The end of a call without secrets in what the guest says of it.
+    /// Redacts secrets from the reason, detail and backtrace of a failed call.
     pub(crate) fn redact_end(&self, end: CallEnd) -> CallEnd {
         let plain = |text| self.1.redact(text);
         match end {
@@ -127,21 +126,21 @@ impl Log {
         }
     }
 
-    /// Adds a line of a log call.
+    /// Appends a line to the log.
     pub(crate) fn line(&self, line: &str) {
         let mut kept = self.0.lock();
         kept.tail.write(line.as_bytes());
         kept.tail.write(b"\n");
     }
 
-    /// Adds a line of the host's own, unless the guest has written nothing.
+    /// Appends a note from the host, but only if the guest has written something.
     pub(crate) fn remark(&self, line: &str) {
         if !self.0.lock().tail.bytes.is_empty() {
             self.line(line);
         }
     }
 
-    /// The tail with a mark where something was cut, and how many bytes were.
+    /// Returns the redacted log, marked if it was truncated, and the number of bytes discarded.
     pub(crate) fn tail(&self) -> (String, u64) {
         let kept = self.0.lock();
         let (text, cut) = (kept.tail.text(), kept.tail.cut);
@@ -153,24 +152,24 @@ impl Log {
         }
     }
 
-    /// Forgets what was written to standard error before: what is told of a call's end is its own.
-    /// The log as a whole is kept.
+    /// Clears the separate copy of standard error, so that a failure is explained only by output of
+    /// its own call. The main log is kept.
     pub(crate) fn begin_call(&self) {
         self.0.lock().errors = Tail::new(ERROR_TAIL);
     }
 
-    /// The end of standard error since the call began; bytes that are no UTF-8 are replaced.
+    /// Returns the end of standard error since the call began, with invalid UTF-8 replaced.
     pub(crate) fn error_tail(&self) -> String {
         let text = self.0.lock().errors.text();
         self.1.redact_tail(text)
     }
 
-    /// The cause that standard error names, for the sentence about a trap; empty without one.
+    /// Returns the panic or exception message from standard error, or an empty string.
     pub(crate) fn last_words(&self) -> String {
         crate::last_words::of(&self.error_tail())
     }
 
-    /// Standard output of a guest.
+    /// Returns the stream for the guest's standard output.
     pub(crate) fn output(&self) -> Sink {
         Sink {
             log: self.clone(),
@@ -178,7 +177,7 @@ impl Log {
         }
     }
 
-    /// Standard error of a guest.
+    /// Returns the stream for the guest's standard error.
     pub(crate) fn error(&self) -> Sink {
         Sink {
             log: self.clone(),
@@ -187,7 +186,8 @@ impl Log {
     }
 }
 
-/// The first bytes of a text up to `limit`, whole characters, with `...` when something is missing.
+/// Truncates `text` to at most `limit` bytes at a character boundary, and appends `...` if it was
+/// longer.
 pub(crate) fn cut(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();

@@ -2,25 +2,24 @@
 
 use oncue_core::outcome::Outcome;
 
-/// Ends a guest from within a host function: the error that the function answers instead of a
-/// value.
+/// The error that a host function returns to terminate the guest that called it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stop {
-    /// The guest is to blame.
+    /// The guest exceeded a limit or did something forbidden.
     #[error("{detail}")]
     Limit { outcome: Outcome, detail: String },
-    /// The host is to blame: nothing is charged.
+    /// The host failed, so the call does not count as a failed attempt.
     #[error("{0}")]
     Host(String),
 }
 
 impl Stop {
-    /// A limit was reached.
+    /// Creates the error for a guest that exceeded a limit.
     pub(crate) fn limit(outcome: Outcome, detail: String) -> Self {
         Self::Limit { outcome, detail }
     }
 
-    /// The guest did what it may not.
+    /// Creates the error for a guest that did something forbidden, which counts as a trap.
     pub(crate) fn trap(detail: String) -> Self {
         Self::limit(Outcome::Trapped, detail)
     }

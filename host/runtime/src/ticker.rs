@@ -1,9 +1,8 @@
-//! The millisecond by which busy guests give way: an OS thread that advances the engines'
-//! epochs while some guest runs.
+//! A thread that advances the engines' epochs every millisecond, which makes busy guests yield.
 //!
-//! It measures no deadline ([`crate::task::deadline`]). It only makes sure that a guest in a loop
-//! returns to its worker often enough for its deadline to be looked at. Parked while no guest runs,
-//! so an idle host has none.
+//! It does not enforce deadlines ([`crate::task::deadline`] does). It only ensures that a looping
+//! guest returns to the executor often enough for its deadline to be checked. The thread is parked
+//! while no guest runs, so an idle host has no ticks.
 
 use std::future::{Future, poll_fn};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,13 +14,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use wasmtime::{Engine, EngineWeak};
 
-/// How long a guest runs before it gives way.
+/// The interval between epoch ticks, which is how long a guest runs before it yields.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 
-/// Ticks without a guest before the thread parks: short pauses between messages cost no wake-up.
+/// The number of ticks without a running guest before the thread parks. The delay avoids a wake-up
+/// after each short pause between messages.
 const IDLE_TICKS: u32 = 20;
 
-/// Stops the thread when dropped.
+/// The handle of the thread that advances the epochs. Dropping it stops the thread.
 #[derive(Debug)]
 pub(crate) struct Ticker {
     state: Arc<TickerState>,
@@ -30,20 +30,20 @@ pub(crate) struct Ticker {
 
 #[derive(Debug, Default)]
 struct TickerState {
-    /// Guests that run now.
+    /// The number of guests that are running.
     active: AtomicUsize,
     parked: AtomicBool,
     stop: AtomicBool,
-    /// Ticks so far.
+    /// The number of ticks since the thread started.
     ticks: AtomicU64,
-    /// Who may wait for ticks: at most as many as there are tasks.
+    /// The timers that may be waiting for a tick, at most one for each task.
     waiting: Mutex<Vec<Weak<TickWaiter>>>,
 }
 
-/// The tick that someone waits for, and whom to wake then.
+/// The tick number that a task is waiting for, and the task's waker.
 type TickWaiter = Mutex<Option<(u64, Waker)>>;
 
-/// Waits for ticks, again and again: without a timer, which would cost a system call each time.
+/// A reusable timer that counts epoch ticks. A tokio timer would cost a system call for each wait.
 #[derive(Debug)]
 pub(crate) struct IdleTimeout {
     state: Arc<TickerState>,
@@ -51,15 +51,15 @@ pub(crate) struct IdleTimeout {
 }
 
 impl IdleTimeout {
-    /// Resolves after so many ticks, the present one included. To be polled by a task on a worker
-    /// the first time: while its guest is said to run, ticks come.
+    /// Waits for `ticks` ticks, including the current one. The first poll must happen on an
+    /// executor thread, because that guarantees that the ticker is not parked.
     pub(crate) fn wait(&mut self, ticks: u64) -> impl Future<Output = ()> + Send + '_ {
         let until = self.state.ticks.load(Ordering::SeqCst) + ticks;
         poll_fn(move |context| {
             if self.state.ticks.load(Ordering::SeqCst) >= until {
                 return Poll::Ready(());
             }
-            // Left behind when the wait is given up: then it wakes its task once for nothing.
+            // If the wait is cancelled, this entry causes one harmless spurious wake-up.
             *self.waiting.lock() = Some((until, context.waker().clone()));
             Poll::Pending
         })
@@ -67,7 +67,7 @@ impl IdleTimeout {
 }
 
 impl TickerState {
-    /// Wakes whose tick has come; answers whether others wait on.
+    /// Advances the tick count and wakes the tasks that are due. Returns whether any still wait.
     fn tick(&self) -> bool {
         let ticks = self.ticks.fetch_add(1, Ordering::SeqCst) + 1;
         let (mut due, mut others) = (Vec::new(), false);
@@ -87,7 +87,7 @@ impl TickerState {
     }
 }
 
-/// A guest runs until this is dropped.
+/// A guard that keeps the ticker running until it is dropped.
 #[derive(Debug)]
 pub(crate) struct RunGuard<'a>(&'a TickerState);
 
@@ -105,7 +105,7 @@ impl Ticker {
         })
     }
 
-    /// Says that a guest runs: ticks come until the answer is dropped.
+    /// Registers a running guest. Ticks continue until the returned guard is dropped.
     pub(crate) fn running(&self) -> RunGuard<'_> {
         let before = self.state.active.fetch_add(1, Ordering::SeqCst);
         if before == 0 && self.state.parked.load(Ordering::SeqCst) {
@@ -114,7 +114,7 @@ impl Ticker {
         RunGuard(&self.state)
     }
 
-    /// For one who will wait for ticks.
+    /// Creates a timer that counts this ticker's ticks.
     pub(crate) fn idle_timeout(&self) -> IdleTimeout {
         let waiting = Arc::default();
         self.state.waiting.lock().push(Arc::downgrade(&waiting));
@@ -141,7 +141,7 @@ impl Drop for Ticker {
         self.state.stop.store(true, Ordering::SeqCst);
         self.thread().unpark();
         if let Some(thread) = self.thread.take() {
-            // It cannot panic: it sleeps and adds one.
+            // The thread only sleeps and counts, so it cannot have panicked.
             let _ = thread.join();
         }
     }
@@ -152,8 +152,8 @@ fn run(state: &TickerState, engines: Vec<EngineWeak>) {
     while !state.stop.load(Ordering::SeqCst) {
         if state.active.load(Ordering::SeqCst) == 0 && idle >= IDLE_TICKS {
             state.parked.store(true, Ordering::SeqCst);
-            // Looked at again after `parked` is set: a guest that began in between saw it and
-            // unparks us.
+            // Check again after setting `parked`. A guest that starts later sees the flag and
+            // unparks this thread.
             if state.active.load(Ordering::SeqCst) == 0 && !state.stop.load(Ordering::SeqCst) {
                 std::thread::park();
             }

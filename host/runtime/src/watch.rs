@@ -1,6 +1,6 @@
-//! Hints that files below some directories may have changed, for whoever looks at a project's
-//! files. Only hints: a missed one costs time, a false one a look. The plugins directory has its
-//! own watch.
+//! Notifies a caller that files in a project's directories may have changed. Notifications are only
+//! hints: a missed one causes a delay, and a false one causes a needless scan. The plugins
+//! directory has its own watcher.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use notify::{Event, RecommendedWatcher, RecursiveMode, Watcher};
 
 use crate::plugin::{Hint, is_change};
 
-/// Watches directories, each without those below it.
+/// Watches a set of directories, but not their subdirectories.
 pub struct DirectoriesWatch {
     watcher: Option<RecommendedWatcher>,
     watched: BTreeSet<PathBuf>,
@@ -24,8 +24,8 @@ impl std::fmt::Debug for DirectoriesWatch {
 }
 
 impl DirectoriesWatch {
-    /// A watch of nothing yet. `hint` is called at each hint, on a thread of the watcher's; it must
-    /// not block.
+    /// Creates a watcher with no directories. `hint` is called on the watcher's thread for each
+    /// possible change, and must not block.
     #[must_use]
     pub fn new(hint: Hint) -> Self {
         let heard = move |event: notify::Result<Event>| {
@@ -40,8 +40,8 @@ impl DirectoriesWatch {
         }
     }
 
-    /// Watches these directories from now on and no others. True when hints can be expected from
-    /// all of them; else they must be looked at by themselves.
+    /// Replaces the set of watched directories. Returns false if any of them cannot be watched, in
+    /// which case the caller must poll.
     pub fn set<'a>(&mut self, directories: impl IntoIterator<Item = &'a Path>) -> bool {
         let Some(watcher) = &mut self.watcher else {
             return false;
@@ -49,7 +49,7 @@ impl DirectoriesWatch {
         let wanted: BTreeSet<&Path> = directories.into_iter().collect();
         let gone = |path: &PathBuf| !wanted.contains(path.as_path());
         for path in self.watched.extract_if(.., gone) {
-            // One that was removed is no longer watched anyway.
+            // This fails only for a deleted directory, which is no longer watched anyway.
             let _ = watcher.unwatch(&path);
         }
         for path in &wanted {

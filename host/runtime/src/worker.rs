@@ -1,12 +1,13 @@
-//! The threads that guests run on: their own, so that a busy guest never delays the API or the
-//! manager.
+//! The executor that runs guests. It has its own threads, so that a busy guest never delays the API
+//! or the manager.
 //!
-//! A small executor: tasks are futures in two lanes, and a guest gives way every millisecond
-//! ([`crate::ticker`]). One that has used more than a few milliseconds goes to the low lane; with
-//! two workers or more, one of them takes from the high lane only, so a short task never waits for
-//! long ones. What is measured is the message: a task that works off many short ones stays in the
-//! high lane, else all workers but one would leave a busy queue alone. Timers and locks are
-//! tokio's, on a runtime that is kept for them and runs no guest.
+//! Tasks are futures in two run queues, the high and the low lane, and a guest yields every
+//! millisecond ([`crate::ticker`]). A task that has run for more than a few milliseconds moves to
+//! the low lane. If there are several threads, one serves only the high lane, so short tasks never
+//! wait for long ones. A task that handles many short messages stays in the high lane, so that a
+//! busy queue can use all threads.
+//!
+//! Timers come from a separate tokio runtime that runs no guests.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::future::Future;
@@ -27,30 +28,31 @@ use crate::engine::Sandbox;
 
 pub(crate) mod meter;
 
-/// How often a worker without a task lets others run and looks again before it sleeps. On a machine
-/// with nothing to spare whoever brings the next message is waiting for this core: a worker asleep
-/// is woken by the first one, pushes the bringer aside and finds just that one. Where nothing else
-/// wants to run a look takes less than a microsecond.
+/// The number of times that an idle executor thread yields and checks for work before it sleeps.
+///
+/// On a saturated machine, the producer of the next messages needs this core. A sleeping thread
+/// would be woken by the first message, preempt the producer, and find only that message. On an
+/// idle machine, each check takes less than a microsecond.
 const LOOKS: u32 = 4;
 
 type Future_ = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Waits for a wake-up.
+/// The state of a task that is waiting to be woken.
 const IDLE: u8 = 0;
-/// In a lane.
+/// The state of a task that is in a run queue.
 const QUEUED: u8 = 1;
-/// Being polled.
+/// The state of a task that is being polled.
 const RUNNING: u8 = 2;
-/// Being polled, and woken meanwhile.
+/// The state of a task that was woken while being polled.
 const WOKEN: u8 = 3;
 
-/// A task that is under way.
+/// A task that has been spawned on the executor.
 struct WorkerTask {
     id: TaskId,
     pool: Arc<WorkerPool>,
     meter: Arc<Meter>,
     state: AtomicU8,
-    /// Taken by the worker that polls it; none after its end.
+    /// The task's future. It is `None` while a thread polls it and after it has completed.
     future: Mutex<Option<Future_>>,
 }
 
@@ -71,7 +73,7 @@ impl Wake for WorkerTask {
     }
 }
 
-/// Takes a task off the list when its future is gone, however that came.
+/// A guard that removes a task from the list of live tasks when its future is dropped.
 struct Listed {
     pool: Arc<WorkerPool>,
     number: u64,
@@ -83,16 +85,16 @@ impl Drop for Listed {
     }
 }
 
-/// What waits for a worker.
+/// The two run queues of tasks that are ready to be polled.
 #[derive(Default)]
 struct Lanes {
     high: VecDeque<Arc<WorkerTask>>,
     low: VecDeque<Arc<WorkerTask>>,
-    /// Workers asleep that take from both lanes.
+    /// The number of sleeping threads that serve both lanes.
     idle: usize,
-    /// Workers asleep that take from the high lane only.
+    /// The number of sleeping threads that serve only the high-priority lane.
     high_idle: usize,
-    /// Whether the next one of a worker for both is from the low lane, when both have some.
+    /// Alternates the lane that is tried first by threads that serve both lanes.
     low_turn: bool,
     closed: bool,
 }
@@ -115,7 +117,7 @@ impl Lanes {
         if high_only {
             return self.high.pop_front();
         }
-        // In turns, so that neither lane starves the other.
+        // Alternate, so that neither lane starves the other.
         self.low_turn = !self.low_turn;
         let (first, second) = if self.low_turn {
             (&mut self.high, &mut self.low)
@@ -128,12 +130,13 @@ impl Lanes {
 
 struct WorkerPool {
     lanes: Mutex<Lanes>,
-    /// Wakes workers that take from both lanes.
+    /// Wakes the threads that serve both lanes.
     both: Condvar,
-    /// Wakes the worker that takes from the high lane only.
+    /// Wakes the thread that serves only the high-priority lane.
     high: Condvar,
     sandbox: Sandbox,
-    /// Tasks that have not ended, by number: those that wait are held by their wakers only.
+    /// The live tasks by spawn number. The references are weak, so only its waker keeps a waiting
+    /// task alive.
     tasks: Mutex<HashMap<u64, Weak<WorkerTask>>>,
     started: AtomicU64,
 }
@@ -143,7 +146,7 @@ impl WorkerPool {
         let is_high = work.meter.is_high();
         let mut lanes = self.lanes.lock();
         if lanes.closed {
-            // Dropped after the lock: the end of a task may wake another.
+            // Unlock first, because dropping a task may wake another.
             drop(lanes);
             drop(work);
             return;
@@ -152,7 +155,7 @@ impl WorkerPool {
         self.wake_for_one(lanes);
     }
 
-    /// Wakes a worker for what was just added, if one is asleep that may take it.
+    /// Wakes a sleeping thread that can run the task that was just queued, if there is one.
     fn wake_for_one(&self, lanes: MutexGuard<'_, Lanes>) {
         let waiting = lanes.high.len() + lanes.low.len();
         let (both, high) = (lanes.idle > 0, lanes.high_idle > 0);
@@ -166,8 +169,8 @@ impl WorkerPool {
         }
     }
 
-    /// The next task for a worker, which may hand one in that has given way; none when the pool is
-    /// closed.
+    /// Requeues the task that just yielded, if any, and waits for the next task to poll. Returns
+    /// `None` once the executor is closed.
     fn next(&self, high_only: bool, gave_way: Option<Arc<WorkerTask>>) -> Option<Arc<WorkerTask>> {
         let gave_way = gave_way.map(|work| (work.meter.is_high(), work));
         let mut lanes = self.lanes.lock();
@@ -178,7 +181,7 @@ impl WorkerPool {
                 return None;
             }
             lanes.add(work, is_high);
-            // Whoever hands one in takes one: another worker is woken only for what is left.
+            // This thread takes a task itself, so wake another thread only if more remain.
             let next = lanes.take(high_only);
             if !lanes.is_empty() {
                 self.wake_for_one(lanes);
@@ -214,7 +217,7 @@ impl WorkerPool {
     }
 }
 
-/// The workers. Dropping them drops every task that has not ended.
+/// The executor threads that run guests. Dropping this drops every unfinished task.
 pub(crate) struct Workers {
     pool: Arc<WorkerPool>,
     threads: Vec<JoinHandle<()>>,
@@ -222,10 +225,10 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// Starts `count` threads, at least one.
+    /// Starts `count` executor threads, or one if `count` is 0.
     ///
     /// # Errors
-    /// The operating system refuses a thread.
+    /// Fails if a thread cannot be started.
     pub(crate) fn start(sandbox: Sandbox, count: usize) -> std::io::Result<Self> {
         let timers = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -256,7 +259,7 @@ impl Workers {
         Ok(workers)
     }
 
-    /// Runs a task. It is given its meter, and ends when its future does.
+    /// Spawns the future that `task` returns. The closure receives the meter for the new task.
     pub(crate) fn spawn<F>(&self, id: TaskId, task: impl FnOnce(Arc<Meter>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -269,7 +272,8 @@ impl Workers {
         };
         let task = task(Arc::clone(&meter));
         let future: Future_ = Box::pin(async move {
-            // Moved in whole: it goes when the future does, even one that was never polled.
+            // Move the guard into the future, so that it is dropped even if the future is never
+            // polled.
             let _listed = listed;
             task.await;
         });
@@ -284,14 +288,14 @@ impl Workers {
         self.pool.push(work);
     }
 
-    /// How many there are.
+    /// Returns the number of executor threads.
     pub(crate) fn count(&self) -> usize {
         self.threads.len()
     }
 
-    /// Tasks that neither run nor stand in a lane.
+    /// Returns the ids of the tasks that are waiting to be woken.
     pub(crate) fn waiting(&self) -> BTreeSet<TaskId> {
-        // Looked at outside the lock: a task whose last holder goes takes itself off the list.
+        // Upgrade outside the lock, because dropping a task's last reference takes the same lock.
         let tasks: Vec<_> = self.pool.tasks.lock().values().cloned().collect();
         let tasks = tasks.iter().filter_map(Weak::upgrade);
         tasks
@@ -300,7 +304,7 @@ impl Workers {
             .collect()
     }
 
-    /// Tasks that have not ended.
+    /// Returns the number of tasks that have not ended.
     pub(crate) fn live(&self) -> usize {
         self.pool.tasks.lock().len()
     }
@@ -320,7 +324,7 @@ impl Drop for Workers {
         self.pool.both.notify_all();
         self.pool.high.notify_all();
         for thread in self.threads.drain(..) {
-            // A worker contains the panics of its tasks, and its own has ended the process.
+            // A thread catches its tasks' panics, and a panic of its own ends the process.
             let _ = thread.join();
         }
         let waiting: Vec<_> = self
@@ -335,13 +339,13 @@ impl Drop for Workers {
             drop(future);
         }
         if let Some(timers) = self.timers.take() {
-            // Not waited for: this may be called from within another runtime.
+            // Do not block, because this may be called from within another runtime.
             timers.shutdown_background();
         }
     }
 }
 
-/// A worker's life.
+/// Runs the loop of one executor thread until the executor is closed.
 fn work(pool: &Arc<WorkerPool>, timers: &Handle, number: usize, high_only: bool) {
     crate::pool::set_worker_number(number);
     let _entered = timers.enter();
@@ -353,8 +357,8 @@ fn work(pool: &Arc<WorkerPool>, timers: &Handle, number: usize, high_only: bool)
     }
 }
 
-/// Polls a task once, and answers with it when it only gave way. A panic in host code ends the task
-/// and not the worker.
+/// Polls a task once, and returns it if it can run again immediately. A panic in host code ends the
+/// task but not the thread.
 fn poll(work: Arc<WorkerTask>) -> Option<Arc<WorkerTask>> {
     work.state.store(RUNNING, Ordering::SeqCst);
     let mut future = work.future.lock().take()?;

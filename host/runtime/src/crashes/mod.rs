@@ -29,10 +29,10 @@ const DIRECTORY_NAME: &str = "plugin-crashes";
 /// The number of crashes after which a version is refused.
 const MAX_CRASHES: u64 = 2;
 
-/// What each crash appends to the version's file.
+/// The line that each crash appends to the version's crash file.
 const RECORD: &[u8] = b"crashed\n";
 
-/// Where crashes are recorded. It is global because signal handlers are.
+/// The directory in which crashes are recorded. It is global because signal handlers are.
 static DIRECTORY: OnceLock<CString> = OnceLock::new();
 
 thread_local! {
@@ -45,7 +45,7 @@ thread_local! {
 pub(crate) struct VersionTag(u64);
 
 impl VersionTag {
-    /// No version: a crash is not recorded.
+    /// The tag for code that belongs to no plugin version. Its crashes are not recorded.
     pub(crate) const NONE: Self = Self(0);
 
     /// Returns the tag of a hexadecimal digest.
@@ -115,7 +115,7 @@ pub fn record_in(directory: &Path) {
     }
 }
 
-/// Excuses the running plugin, because the process is about to abort for lack of memory.
+/// Prevents the running plugin from being blamed for an imminent out-of-memory abort.
 ///
 /// The global allocator calls this when an allocation fails. It does not allocate.
 pub fn note_failed_allocation() {

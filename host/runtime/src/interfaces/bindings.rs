@@ -1,8 +1,8 @@
-//! The one expansion of the worlds in `wit/`: a world with all imports and both exports, so that
-//! every style shares one set of types. Nothing is written by hand here.
+//! Generated bindings for `wit/`. They come from a single world with all imports and exports, so
+//! that every style shares one set of types.
 //!
-//! `queues` and `budget` are linked by hand ([`super::queues`], [`super::budget`]), because they
-//! need the `wasmtime::Store` itself; their generated traits stand unused.
+//! `queues` and `budget` are linked by hand ([`super::queues`], [`super::budget`]) because they
+//! need the `wasmtime::Store` itself. Their generated traits are unused.
 
 #![allow(
     missing_docs,
@@ -18,7 +18,7 @@ wasmtime::component::bindgen!({
     imports: {
         default: trappable,
         "oncue:handler/unit-of-work": async | trappable,
-        // On a worker these may wait for the owner.
+        // On a remote worker these calls may wait for the store's owner.
         "wasi:keyvalue/store.[method]bucket.get": async | trappable,
         "wasi:keyvalue/store.[method]bucket.set": async | trappable,
         "wasi:keyvalue/store.[method]bucket.delete": async | trappable,

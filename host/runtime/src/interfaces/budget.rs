@@ -1,5 +1,5 @@
-//! `oncue:handler/budget`: what is left of fuel and time. Linked by hand, because fuel is the
-//! `wasmtime::Store`'s.
+//! `oncue:handler/budget`: reports the remaining fuel and time. It is linked by hand because only
+//! the `wasmtime::Store` knows the fuel.
 
 use oncue_manager::contract::recording::GuestClock;
 use wasmtime::StoreContextMut;

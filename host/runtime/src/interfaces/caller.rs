@@ -14,27 +14,27 @@ use wasmtime_wasi::WasiCtxBuilder;
 use super::{Guest, wasi};
 use crate::sink::Log;
 
-/// What a call answers: the handler's own failure is no error of the sandbox.
+/// The result of calling a handler. The outer error is a trap or host error, and the inner error is
+/// a failure that the handler returned.
 pub(crate) type CallResult = wasmtime::Result<Result<(), Failure>>;
 
-/// A call that is under way.
+/// The future of a handler call in progress.
 pub(crate) type Calling<'a> = Pin<Box<dyn Future<Output = CallResult> + Send + 'a>>;
 
-/// A component that is called once for each message. Implemented by every style but the trigger
-/// style.
+/// Calls a component's handler for one message. Every style except trigger style implements this.
 pub(crate) trait Caller: Send + Sync {
-    /// Checks the types of what an instance exports.
+    /// Checks the types of an instance's handler exports.
     ///
     /// # Errors
-    /// How they differ.
+    /// Describes the type mismatch.
     fn check(&self, store: StoreContextMut<'_, Guest>, instance: &Instance)
     -> wasmtime::Result<()>;
 
-    /// What the instance for a message is given of WASI beside the usual: arguments, environment,
-    /// standard input and output. Called before it is made.
+    /// Adds arguments, environment variables or standard streams to the WASI configuration. Called
+    /// before the instance is created.
     fn prepare(&self, _guest: &mut GuestSetup<'_>) {}
 
-    /// Calls the handler for one message. The store belongs to this instance.
+    /// Calls the handler for one message. `store` must be the store that owns `instance`.
     fn call<'a>(
         &'a self,
         store: &'a mut Store<Guest>,
@@ -43,40 +43,40 @@ pub(crate) trait Caller: Send + Sync {
     ) -> Calling<'a>;
 }
 
-/// What a style may look at when it prepares WASI for an instance.
+/// The context that a style uses to configure WASI for a new instance.
 pub(crate) struct GuestSetup<'a> {
-    /// The task that the instance works for.
+    /// The session of the task that the instance belongs to.
     pub(crate) session: &'a Arc<oncue_manager::tasks::TaskSession>,
-    /// The message that it is made for.
+    /// The first message that the instance will handle.
     pub(crate) message: &'a Arc<Delivered>,
-    /// Where the style keeps what it needs when the call has returned.
+    /// Storage for data that the style needs after the call returns.
     pub(crate) kept: &'a mut StyleData,
-    /// What the task writes.
+    /// The task's log, which receives the guest's output.
     pub(crate) log: &'a Log,
-    /// WASI, once the style has asked for it.
+    /// The WASI configuration, or `None` until the style calls [`Self::wasi`].
     pub(crate) wasi: Option<WasiCtxBuilder>,
 }
 
 impl GuestSetup<'_> {
-    /// What the instance is given of WASI: the usual, to be added to.
+    /// Returns the instance's WASI configuration, creating the default one on first use.
     pub(crate) fn wasi(&mut self) -> &mut WasiCtxBuilder {
         let usual = || wasi::context(Some(self.session), self.log);
         self.wasi.get_or_insert_with(usual)
     }
 }
 
-/// What a style keeps beside an instance from [`Caller::prepare`] to the end of the call: pipes,
-/// for example. One value, of the style's own type.
+/// One value of any type that a style stores with an instance from [`Caller::prepare`] until the
+/// end of the call, such as an output buffer.
 #[derive(Default)]
 pub(crate) struct StyleData(Option<Box<dyn std::any::Any + Send>>);
 
 impl StyleData {
-    /// Keeps a value in place of the last one.
+    /// Stores a value, replacing the previous one.
     pub(crate) fn set<T: Send + 'static>(&mut self, value: T) {
         self.0 = Some(Box::new(value));
     }
 
-    /// Takes the value, if it is of that type.
+    /// Removes the stored value, and returns it if it has type `T`.
     pub(crate) fn take<T: Send + 'static>(&mut self) -> Option<T> {
         self.0
             .take()

@@ -1,6 +1,5 @@
-//! `wasi:config/store`: the `[process.config]` of the definition as it was when the task started,
-//! and the secrets that are granted, by their names. Read only. Its drafts differ in their names
-//! alone.
+//! `wasi:config/store`: read-only access to the granted secrets and to the definition's
+//! `[process.config]` as of the task's start. The drafts of the interface differ only in name.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{HasSelf, Linker};
@@ -8,15 +7,14 @@ use wasmtime::component::{HasSelf, Linker};
 use super::Guest;
 use super::bindings::wasi::config::store::{self, Error, Host};
 
-/// The other names in use: the package's own drafts, the oldest under another interface, and
-/// Spin's.
+/// Other names under which components import the interface: earlier drafts, and Spin's version.
 const OTHER_NAMES: [&str; 3] = [
     "wasi:config/runtime@0.2.0-draft",
     "wasi:config/store@0.2.0-draft",
     "wasi:config/store@0.2.0-draft-2024-09-27",
 ];
 
-/// Links it under every name.
+/// Links the configuration interface under all of its names.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     store::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     for name in OTHER_NAMES {

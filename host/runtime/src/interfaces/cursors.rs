@@ -1,12 +1,12 @@
 //! Numeric cursors for listing keys, which the first draft of `wasi:keyvalue` requires.
 
-/// Cursors of one instance that are remembered; older ones are forgotten.
+/// The number of cursors that one instance remembers. Older cursors become invalid.
 const MAX_CURSORS: usize = 256;
 
-/// Where pages of keys go on: a number stands for the key that a page ended with.
+/// Maps each numeric cursor to the last key of the page that it was returned with.
 #[derive(Debug, Default)]
 pub(super) struct Cursors {
-    /// The number of the first one that is remembered.
+    /// The number of the oldest cursor that is still remembered.
     first: u64,
     keys: std::collections::VecDeque<String>,
 }

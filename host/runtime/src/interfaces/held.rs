@@ -1,8 +1,8 @@
-//! The bytes that the host holds behind a guest's handles. `max-handles` bounds their number, but
-//! one of them may hold megabytes.
+//! Accounts for the host memory behind a guest's resource handles. `max-handles` limits the number
+//! of handles, but a single handle may hold megabytes.
 //!
-//! The handles are weighed at ticks of the epoch and not in each host call: most of those calls are
-//! a library's, and a short handler pays nothing.
+//! The memory is measured at epoch ticks instead of in each host call, because most of those calls
+//! are implemented by a library, and because a short handler then pays nothing.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -22,17 +22,19 @@ use super::keyvalue::Swap;
 use super::types::{MessageHandle, stop};
 use crate::stop::Stop;
 
-/// Ticks of a running guest from one weighing to the next.
+/// The number of epoch ticks between two measurements of a running guest.
 const TICKS_APART: u32 = 4;
 
-/// Headers that are added up; more of them count as the most that they can be.
+/// The maximum number of headers whose sizes are summed. A longer list is assumed to have the
+/// maximum size.
 const COUNTED_HEADERS: usize = 32;
 
-/// The most that waits in a body which nobody reads yet, in bytes.
+/// The maximum size of the buffer of an HTTP body that is not being read yet, in bytes.
 const BODY_BUFFER: usize = DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
 
 impl Guest {
-    /// At a tick: reports what the guest holds to its task, and ends it when that is too much.
+    /// Reports the guest's memory use to its session, and terminates the guest if it uses too much.
+    /// Called at each epoch tick.
     pub(crate) fn report_held(&mut self) -> wasmtime::Result<()> {
         self.ticks = self.ticks.wrapping_add(1);
         let Some(session) = &self.session else {
@@ -56,10 +58,10 @@ impl Guest {
     }
 }
 
-/// The bytes behind one handle; 0 for kinds of a small, fixed size.
+/// Returns the bytes of host memory behind one handle, or 0 for types of a small, fixed size.
 fn weigh(held: &dyn Any) -> u64 {
     if let Some(MessageHandle(message)) = held.downcast_ref() {
-        // One that is still part of the open unit is counted there.
+        // A message that still belongs to the open unit of work is counted there.
         let is_last = Arc::strong_count(message) == 1;
         return if is_last {
             message.bytes_in_memory()

@@ -1,12 +1,12 @@
-//! `wasi:http`: types for everybody, and requests to the origins of `grants.http`.
+//! `wasi:http`: the types, and outgoing requests to the origins in `grants.http`.
 //!
-//! A build that only imports it runs; a request to what is not granted is answered
-//! `HTTP-request-denied`, recorded, and opens no connection and asks no name server. No redirect is
-//! followed, no proxy is looked for, nothing is kept between requests. What a request does
-//! elsewhere is outside of the unit of work: a message that is backed out has sent it all the same.
+//! Any component may import the interface. A request to an origin that is not granted fails with
+//! `HTTP-request-denied` and is recorded, without a connection or a DNS lookup. Redirects are not
+//! followed, proxies are not used, and no state is kept between requests. Requests are not part of
+//! the unit of work, so backing out a message does not undo them.
 //!
-//! A connection ends with the instance that asked for it, and so with the message's deadline.
-//! Neighbour: `style::wasi_http` is the other direction.
+//! A connection closes with the instance that opened it, at the latest at the message's deadline.
+//! Incoming requests are in `style::wasi_http`.
 
 use std::future::{Future, ready};
 use std::io::ErrorKind;
@@ -40,33 +40,35 @@ mod errors;
 mod record;
 mod replay;
 
-/// Time to get a connection: a free place, the name, TCP; and again for TLS.
+/// The timeout for each stage of connecting: obtaining a permit, DNS and TCP, and TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
-/// Time from the request to the first byte of the answer. The message's deadline is mostly nearer.
+/// The timeout for the first byte of a response. The message's deadline usually expires earlier.
 const FIRST_BYTE_TIME: Duration = Duration::from_secs(300);
-/// Time between two parts of the answer's body.
+/// The timeout between two chunks of a response body.
 const BETWEEN_BYTES_TIME: Duration = Duration::from_secs(60);
 
-/// Body of one request, and of one answer, in bytes.
+/// The maximum size of a request body or response body, in bytes.
 const MAX_BODY: u64 = 64 << 20;
-/// Headers of one answer, in bytes of names and values.
+/// The maximum total size of the header names and values in a response, in bytes.
 const MAX_ANSWER_HEADERS: usize = 64 << 10;
-/// Headers that a guest makes, in bytes of memory: it is ended past them.
+/// The maximum memory for a set of headers that a guest builds, in bytes. A guest that exceeds it
+/// is terminated.
 pub(super) const MAX_OWN_HEADERS: usize = 128 << 10;
 
-/// Connections of one instance at a time, and so of one task. Another request waits for a place.
+/// The maximum number of concurrent connections of one instance. Further requests wait.
 const MAX_CONNECTIONS: usize = 8;
-/// Connections of all guests at a time, so that they never take the host's descriptors.
+/// The maximum number of concurrent connections of all guests together, so that guests cannot
+/// exhaust the host's file descriptors.
 const MAX_ALL_CONNECTIONS: usize = 256;
 
-/// The most of an origin that is kept in a refusal, in bytes.
+/// The maximum length of the origin that is recorded for a denied request, in bytes.
 const MAX_ORIGIN: usize = 300;
 
-/// Places for the connections of all guests.
+/// The permits for the HTTP connections of all guests.
 static ALL_CONNECTIONS: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(MAX_ALL_CONNECTIONS)));
 
-/// An instance's side of HTTP. Costs nothing until it is used.
+/// The HTTP state of one instance. It costs nothing until the guest makes a request.
 pub(crate) struct Http {
     context: WasiHttpCtx,
     gate: Gate,
@@ -98,7 +100,7 @@ type Code = wasmtime::Result<(Option<ErrorCode>,)>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     add_only_http_to_linker_async(linker)?;
-    // The library's own knows its codes but not the errors that its streams fail with.
+    // The library's version does not recognise the errors that its own streams fail with.
     linker.allow_shadowing(true);
     linker.instance("wasi:http/types@0.2.12")?.func_wrap(
         "http-error-code",
@@ -112,7 +114,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     Ok(())
 }
 
-/// The code of what a stream failed with, if it is one of HTTP.
+/// Returns the `wasi:http` error code for a stream error, or `None` if it is not an HTTP error.
 fn code(error: &wasmtime::Error, gate: &mut Gate) -> Option<ErrorCode> {
     if let Some(code) = error.downcast_ref::<ErrorCode>() {
         return Some(code.clone());
@@ -131,23 +133,23 @@ fn code(error: &wasmtime::Error, gate: &mut Gate) -> Option<ErrorCode> {
     })
 }
 
-/// Lets requests through, or not.
+/// Checks outgoing HTTP requests against the task's grants, and sends those that are allowed.
 #[derive(Default)]
 struct Gate {
-    /// None while a component is only tried out: nothing is granted then.
+    /// The task's session. It is `None` during a smoke test, when all requests are denied.
     session: Option<Arc<TaskSession>>,
-    /// Places for the connections of this instance, made with the first request.
+    /// The permits for this instance's connections, created by the first request.
     places: Option<Arc<Semaphore>>,
 }
 
-/// What drives a connection after its answer has begun.
+/// A future that drives a connection while the response body is being received.
 type Driver = Box<dyn Future<Output = Result<()>> + Send>;
-/// A request under way.
+/// A future that sends a request and resolves to the response.
 type Sending = Box<dyn Future<Output = Result<(Response<WasiBody>, Driver)>> + Send>;
 
 impl Gate {
-    /// Refuses what is not granted and what is no plain request; answers where the request goes,
-    /// so that what was looked at is what is connected to.
+    /// Rejects requests that are not granted or not ordinary HTTP requests. Returns the normalised
+    /// URI, so that the connection goes to exactly the origin that was checked.
     fn admit<B>(&self, request: &Request<B>) -> Result<Uri> {
         let uri = request.uri();
         let authority = uri.authority().ok_or(Error::HttpRequestUriInvalid)?;
@@ -170,7 +172,7 @@ impl Gate {
             }
             return Err(Error::HttpRequestDenied);
         }
-        // A tunnel to the origin is more than a request to it.
+        // A grant allows requests to the origin, but not a tunnel.
         if request.method() == Method::CONNECT {
             return Err(Error::HttpRequestMethodInvalid);
         }
@@ -246,7 +248,7 @@ impl WasiHttpHooks for Gate {
     }
 
     fn p2_error_from_tls(&mut self, error: &std::io::Error) -> ErrorCode {
-        // The library's own words; its type is not ours to name.
+        // The TLS library's error type is not accessible here, so its message is matched.
         if error.to_string().contains("certificate") {
             ErrorCode::TlsCertificateError
         } else {
@@ -255,7 +257,7 @@ impl WasiHttpHooks for Gate {
     }
 }
 
-/// What the guest asked for, within what the host allows.
+/// Returns the timeouts that the guest requested, capped at the host's maximums.
 fn times(options: Option<RequestOptions>) -> RequestOptions {
     let options = options.unwrap_or_default();
     let within = |asked: Option<Duration>, most: Duration| asked.map_or(most, |it| it.min(most));
@@ -266,12 +268,12 @@ fn times(options: Option<RequestOptions>) -> RequestOptions {
     }
 }
 
-/// A place among the connections of the instance and of the host.
+/// Acquires a connection permit from the instance's semaphore and from the global one.
 async fn place(
     own: Arc<Semaphore>,
     all: Arc<Semaphore>,
 ) -> std::result::Result<[OwnedSemaphorePermit; 2], AcquireError> {
-    // The own one first: who waits for it holds none of the host's.
+    // The instance's permit comes first, so that a waiting request holds no global permit.
     Ok([own.acquire_owned().await?, all.acquire_owned().await?])
 }
 
@@ -290,7 +292,7 @@ async fn send(
         let over = || Error::HttpRequestBodySize(Some(MAX_BODY));
         Bounded::new(body, MAX_BODY, over).boxed_unsync()
     });
-    // Each step has its own time but TLS, which shares the time to connect with TCP.
+    // The TLS handshake has no timeout of its own, so the whole exchange is limited too.
     let whole = connect * 2 + first_byte;
     let sent = timeout(whole, default_send_request(request, Some(times))).await;
     let (response, driver) = sent.map_err(|_late| Error::ConnectionTimeout)??;
@@ -300,7 +302,7 @@ async fn send(
         Bounded::new(body.boxed_unsync(), MAX_BODY, over).boxed_unsync()
     });
     let driver = async move {
-        // How a connection ends is told by the body that comes over it.
+        // The response body reports any connection error.
         let _ = driver.await;
         drop(place);
         Ok(())
@@ -312,7 +314,7 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Refuses an answer that says itself that it is too large.
+/// Rejects a response whose headers or declared content length exceed the limits.
 fn refuse_size(headers: &HeaderMap) -> Result<()> {
     let size = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
         name.as_str().len() + value.as_bytes().len()
@@ -328,7 +330,7 @@ fn refuse_size(headers: &HeaderMap) -> Result<()> {
     }
 }
 
-/// A body that fails when it has more than so many bytes.
+/// An HTTP body that returns an error once it exceeds a size limit.
 struct Bounded {
     body: WasiBody,
     left: u64,

@@ -1,6 +1,6 @@
-//! `wasi:keyvalue`: the plugin's state, read and written within the unit of work. One bucket,
-//! `default`. All versions of the package come here: this file is the draft that our worlds name,
-//! [`first_draft`] the one before.
+//! `wasi:keyvalue`: the plugin's state, read and written within the unit of work. There is one
+//! bucket, `default`. This file implements the draft that our worlds use, and [`first_draft`]
+//! implements the previous one.
 
 use bytes::Bytes;
 use oncue_core::outcome::Outcome;
@@ -17,7 +17,7 @@ use crate::stop::Stop;
 
 mod first_draft;
 
-/// Links every version.
+/// Links every supported version of `wasi:keyvalue`.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     store::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     atomics::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
@@ -25,17 +25,18 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     first_draft::add_to_linker(linker)
 }
 
-/// What a pair of a batch counts beside its bytes: a key costs something when it is short, too.
+/// The bytes counted for each key-value pair of a batch in addition to its contents, so that short
+/// keys are not free.
 const PAIR: u64 = 64;
 
-/// The bucket's name; nothing stands for it too.
+/// The name of the only bucket. An empty name opens it too.
 const BUCKET: &str = "default";
 
 /// An open bucket.
 #[expect(unreachable_pub, reason = "the generated bindings re-export it")]
 pub struct Bucket;
 
-/// A compare-and-swap under way: the key and the value it had.
+/// A compare-and-swap in progress: the key, and its value when the operation began.
 #[expect(unreachable_pub, reason = "the generated bindings re-export it")]
 pub struct Swap {
     key: String,
@@ -43,13 +44,14 @@ pub struct Swap {
 }
 
 impl Swap {
-    /// The bytes of its key and value.
+    /// Returns the combined size of the key and the value, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.seen.as_ref().map_or(0, Bytes::len)
     }
 }
 
-/// A refusal as the guest sees it, or the end of the guest.
+/// Converts an error from the manager to an error for the guest. A fatal error terminates the
+/// guest.
 fn refusal(error: PortError) -> wasmtime::Result<Error> {
     match error {
         PortError::NotGranted(_) => Ok(Error::AccessDenied),
@@ -143,7 +145,7 @@ impl HostBucket for Guest {
 }
 
 impl Guest {
-    /// A swap that starts from the value as it is now.
+    /// Begins a compare-and-swap from the key's current value.
     async fn begin_swap(&mut self, key: String) -> wasmtime::Result<Result<Resource<Swap>, Error>> {
         match answer(self.session()?.state_get_async(BUCKET, &key).await)? {
             Ok(seen) => Ok(Ok(self.table.push(Swap { key, seen })?)),
@@ -167,8 +169,8 @@ impl atomics::Host for Guest {
         )
     }
 
-    /// Fails when this unit itself wrote the key since. What another unit wrote is found at the
-    /// commit, which then undoes all of it: a swap that answered ok is kept or never was.
+    /// Completes a compare-and-swap. It fails at once only if this unit of work has changed the key
+    /// since. A write by another unit is detected at commit, which then undoes the whole unit.
     async fn swap(
         &mut self,
         swap: Resource<Swap>,
@@ -219,7 +221,7 @@ impl HostCas for Guest {
 }
 
 impl Guest {
-    /// Whether an answer that is being put together still fits the guest; else its end.
+    /// Terminates the guest if a result of `bytes` bytes would exceed its memory limit.
     fn fits(&self, bytes: u64) -> wasmtime::Result<()> {
         if bytes <= self.memory {
             return Ok(());
@@ -233,8 +235,8 @@ impl Guest {
     }
 }
 
-/// A batch is part of the unit of work like everything else: it is done whole or not at all. One
-/// that fails in the midst has done what came before, as the interface says.
+/// A batch commits or backs out with the rest of the unit of work. If a batch fails midway, its
+/// earlier operations remain in the unit, as the interface specifies.
 impl batch::Host for Guest {
     async fn get_many(
         &mut self,

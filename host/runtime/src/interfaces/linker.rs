@@ -5,7 +5,7 @@ use wasmtime::component::{HasSelf, Linker};
 use super::bindings::oncue::handler;
 use super::{Guest, budget, config, http, keyvalue, logging, queues, random, wasi};
 
-/// Links everything that a guest may import.
+/// Links the interfaces that every guest may import.
 pub(crate) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasmtime::Result<()> {
     wasi::add_to_linker(linker)?;
     random::add_to_linker(linker)?;

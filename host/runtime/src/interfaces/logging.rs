@@ -1,4 +1,4 @@
-//! `wasi:logging/logging`: lines into the tail of the task's log, beside standard error.
+//! `wasi:logging/logging`: appends lines to the task's log, which also receives standard error.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{HasSelf, Linker};
@@ -6,7 +6,7 @@ use wasmtime::component::{HasSelf, Linker};
 use super::Guest;
 use super::bindings::wasi::logging::logging::{self, Host, Level};
 
-/// Links it under its version, and under none, as older components name it.
+/// Links the logging interface, also under the unversioned name that older components import.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     logging::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     linker.instance("wasi:logging/logging")?.func_wrap(

@@ -1,9 +1,9 @@
-//! What a guest may import, one file for each interface, and the guest's side of a task that they
+//! The interfaces that a guest may import, one per file, and the per-instance state that they
 //! share.
 //!
-//! They translate and no more: grants are checked by the session, limits are kept by
-//! [`crate::limiter`] and the session. A call that must end the guest answers a [`Stop`] as its
-//! error, which [`crate::classify`] finds again.
+//! The interfaces only translate calls. The session checks grants, and the session and
+//! [`crate::limiter`] enforce limits. To terminate the guest, a host function returns a [`Stop`]
+//! error, which [`crate::classify`] recognises.
 
 use std::sync::Arc;
 
@@ -38,47 +38,46 @@ pub(crate) mod types;
 mod unit_of_work;
 pub(crate) mod wasi;
 
-/// The data of a `wasmtime::Store`: everything that host functions need of the task they work for.
+/// The per-instance state in a `wasmtime::Store`: everything that the host functions need.
 pub(crate) struct Guest {
-    /// The task. None while a component is only tried out: then every call to the queue manager
-    /// ends the guest.
+    /// The task's session. It is `None` during a smoke test, when any call to the queue manager
+    /// terminates the guest.
     session: Option<Arc<TaskSession>>,
-    /// What is granted of WASI: the environment of the definition and nothing else. Made when the
-    /// guest first asks: it has random numbers of its own to draw, and most handlers never do.
+    /// The WASI context. It is created on first use, because seeding its random number generator is
+    /// costly and most handlers never use WASI.
     wasi: Option<Box<WasiCtx>>,
-    /// Resources that the guest has handles of.
+    /// The resources that the guest holds handles to.
     pub(crate) table: ResourceTable,
-    /// Memory and tables.
+    /// Enforces the limits on memory and tables.
     pub(crate) limiter: Limiter,
-    /// What it writes.
+    /// The task's log, which receives the guest's output.
     pub(crate) log: Log,
-    /// When it is ended.
+    /// The time at which the guest is terminated.
     pub(crate) deadline: Arc<Deadline>,
-    /// Fuel of one message or unit.
+    /// The fuel allowance for one message or unit of work.
     pub(crate) fuel: u64,
-    /// Fuel burnt before the last refill.
+    /// The fuel consumed before the last refill.
     pub(crate) burnt_before: u64,
-    /// A fresh message refills fuel and deadline: trigger style.
+    /// Whether getting a new message refills the fuel and renews the deadline, as in trigger style.
     refills: bool,
-    /// The most that one value may bring into or out of the guest, in bytes.
+    /// The guest's memory limit in bytes, which also limits any one value passed in or out.
     memory: u64,
     sockets: wasi::Sockets,
     http: http::Http,
-    /// Pages of state keys that it is in the midst of.
+    /// The cursors of the guest's unfinished listings of state keys.
     cursors: cursors::Cursors,
-    /// The message that it is called for: in every style but the trigger style, from its first call
-    /// on.
+    /// The message being handled. It is `None` before the first call, and always in trigger style.
     pub(crate) in_flight: Option<Arc<Delivered>>,
-    /// Bytes that the host keeps for it beside its own memory.
+    /// The bytes that the host buffers for the guest outside its linear memory.
     kept_bytes: u64,
-    /// Ticks of the epoch that have met it.
+    /// The number of epoch ticks that have interrupted the guest.
     ticks: u32,
-    /// What its style keeps for the end of the call.
+    /// Data that the handler's style needs at the end of the call.
     pub(crate) kept: StyleData,
 }
 
 impl Guest {
-    /// The guest's side of a task, for one instance.
+    /// Creates the state for one instance of a task.
     pub(crate) fn new(
         session: Option<Arc<TaskSession>>,
         limits: &Limits,
@@ -123,7 +122,7 @@ impl Guest {
         }
     }
 
-    /// The task, or the end of a guest that has none.
+    /// Returns the task's session, or an error that terminates the guest if there is none.
     pub(crate) fn session(&self) -> wasmtime::Result<&Arc<TaskSession>> {
         self.session.as_ref().ok_or_else(|| {
             let why = "it called the queue manager while it was being instantiated";
@@ -133,7 +132,7 @@ impl Guest {
 }
 
 impl Guest {
-    /// A tick has come: it gives way to other tasks of its worker.
+    /// Records that the guest is yielding to other tasks at an epoch tick.
     pub(crate) fn gives_way(&self) {
         self.deadline.give_way();
         if let Some(session) = &self.session {
@@ -141,8 +140,8 @@ impl Guest {
         }
     }
 
-    /// Notes that the host keeps `after` bytes for the guest in a place where it kept `before`: at
-    /// most as many in all as the guest may have itself.
+    /// Records that a buffer held for the guest changed from `before` to `after` bytes. Terminates
+    /// the guest if all such buffers together exceed its memory limit.
     pub(crate) fn keep_bytes(&mut self, before: u64, after: u64) -> wasmtime::Result<()> {
         self.kept_bytes = self.kept_bytes.saturating_sub(before).saturating_add(after);
         if self.kept_bytes <= self.memory {

@@ -1,8 +1,7 @@
-//! `oncue:handler/queues`: gets, puts and looks, all of them the session's. Linked by hand, because
-//! a get of a fresh message refills the fuel, which is the `wasmtime::Store`'s.
+//! `oncue:handler/queues`: passes gets, puts and browses to the session. It is linked by hand
+//! because getting a new message refills the fuel, which requires the `wasmtime::Store`.
 //!
-//! A put's body is lifted once, from the guest's memory into the buffer that the unit keeps: no
-//! other copy is made.
+//! The body of a put is copied only once, from the guest's memory into the unit of work's buffer.
 
 use std::sync::Arc;
 
@@ -54,7 +53,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasm
     }
 }
 
-/// On a host a put never waits, and is spared the cost of a future.
+/// Links synchronous puts. On a host a put never waits, so this avoids the cost of a future.
 fn link_puts(queues: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
     queues.func_wrap(
         "put",
@@ -85,13 +84,13 @@ fn link_waiting_puts(queues: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result
     )
 }
 
-/// An id that is never given.
+/// A message id that is never assigned, and so matches no message.
 const NOBODY: MessageId = MessageId {
     origin: u32::MAX,
     sequence: Sequence(u64::MAX),
 };
 
-/// How a call goes on: refused with a value, or at an end with the guest.
+/// The failure of a host call: either an error returned to the guest, or one that terminates it.
 enum No {
     Refused(Error),
     Ended(wasmtime::Error),
@@ -120,7 +119,7 @@ fn answer<T>(result: Result<T, No>) -> QueueResult<T> {
     }
 }
 
-/// A name from the guest: one that cannot be a name is no queue's.
+/// Parses a queue name from the guest. An invalid name is reported as an unknown queue.
 fn queue_name(text: &str) -> Result<QueueName, No> {
     QueueName::new(text).map_err(|error| No::Refused(Error::UnknownQueue(error.to_string())))
 }
@@ -129,7 +128,7 @@ async fn get(mut store: GuestStore<'_>, options: GetOptions) -> Result<Got, No> 
     let wanted = port::GetOptions {
         queue: options.queue.as_deref().map(queue_name).transpose()?,
         wait: options.wait,
-        // An id is opaque to the guest: one that this manager cannot have given is no message's.
+        // Ids are opaque to the guest, so a malformed id simply matches no message.
         id: options.id.map(|id| id.parse().unwrap_or(NOBODY)),
         correlation_id: options.correlation_id,
     };
@@ -146,7 +145,7 @@ async fn get(mut store: GuestStore<'_>, options: GetOptions) -> Result<Got, No> 
     }
 }
 
-/// Gives fuel and time for one more unit.
+/// Resets the fuel and the deadline for the next unit of work.
 fn refill(store: &mut GuestStore<'_>) -> wasmtime::Result<()> {
     let left = store.get_fuel()?;
     let guest = store.data_mut();
@@ -164,7 +163,8 @@ async fn browse(
 ) -> Result<Page, No> {
     let (session, queue) = (Arc::clone(store.data().session()?), queue_name(queue)?);
     let page = session.browse(&queue, cursor, max).await?;
-    // Of another queue only the usual threshold is known here; the figure is for information.
+    // Another queue's threshold is not known here. The default will do, as the value is only
+    // informational.
     let threshold = if queue == session.spec().queue {
         session.spec().queue_attributes.backout_threshold
     } else {

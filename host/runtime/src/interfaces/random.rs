@@ -1,6 +1,6 @@
-//! `wasi:random`: the library's secure generator, drawn through the session, which records or
-//! replays the bytes. A seed would be shorter, but would also give away what a reused instance drew
-//! for other messages.
+//! `wasi:random`: secure random bytes, passed through the session so that it can record or replay
+//! them. Recording a seed would take less space, but would reveal the numbers that a reused
+//! instance generated for other messages.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::Linker;

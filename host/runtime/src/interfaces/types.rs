@@ -1,5 +1,5 @@
-//! `oncue:handler/types`: the message resource, and the translation of refusals and of both styles'
-//! arguments.
+//! `oncue:handler/types`: the message resource, and conversions between the manager's types and the
+//! guest's.
 
 use std::sync::Arc;
 
@@ -18,17 +18,17 @@ use super::caller::CallResult;
 use crate::sink::cut;
 use crate::stop::Stop;
 
-/// The most of a guest's own words that is kept as a reason, in bytes.
+/// The maximum length of a failure reason supplied by a guest, in bytes.
 pub(crate) const MAX_REASON: usize = 4 << 10;
 
-/// A message that the guest has a handle of. The body stays with the manager until it is asked for.
+/// The resource behind a guest's message handle. The body is read from the manager on demand.
 #[expect(unreachable_pub, reason = "the generated bindings re-export it")]
 pub struct MessageHandle(pub(crate) Arc<Delivered>);
 
 impl Host for Guest {}
 
 impl Guest {
-    /// Hands a message to the guest.
+    /// Creates a handle through which the guest can access `message`.
     pub(crate) fn give(
         &mut self,
         message: Arc<Delivered>,
@@ -36,7 +36,8 @@ impl Guest {
         Ok(self.table.push(MessageHandle(message))?)
     }
 
-    /// A part of a body, never more than the guest's memory could take.
+    /// Reads a range of a message's body. Terminates the guest if the range exceeds its memory
+    /// limit.
     fn read_body(
         &self,
         message: &Resource<MessageHandle>,
@@ -47,12 +48,13 @@ impl Guest {
         self.part_of_body(delivered, offset, length)
     }
 
-    /// All of a body, for a style that hands it over at once.
+    /// Reads a whole body, for styles that pass it to the handler as one value.
     pub(crate) fn whole_body(&self, delivered: &Delivered) -> wasmtime::Result<Bytes> {
         self.part_of_body(delivered, 0, u64::MAX)
     }
 
-    /// The same for the host's own use: it does not enter the guest, which bounds nothing.
+    /// Reads a whole body for the host to put. The guest's memory limit does not apply, because the
+    /// bytes never enter the guest.
     pub(crate) fn body_to_put(&self, delivered: &Delivered) -> wasmtime::Result<Bytes> {
         let size = delivered.message.body.len();
         let read = self.session()?.read_body(delivered, 0, size);
@@ -84,8 +86,7 @@ impl Guest {
         session
             .read_body(delivered, offset, length)
             .map_err(|error| {
-                // A body that cannot be read is no fault of the guest's, and there is no error to
-                // give it.
+                // This is not the guest's fault, and the interface has no error for it.
                 Stop::Host(format!("the body of a message cannot be read: {error}")).into()
             })
     }
@@ -124,7 +125,7 @@ impl HostMessage for Guest {
     }
 }
 
-/// Everything about a message but its body, as the guest sees it.
+/// Converts a message's header and attempt counts to the guest's metadata type.
 pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u32) -> Metadata {
     let header = &message.header;
     Metadata {
@@ -147,7 +148,7 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
     }
 }
 
-/// A refusal as the guest sees it, or the end of the guest.
+/// Converts an error from the manager to an error for the guest, or to a [`Stop`] if it is fatal.
 pub(super) fn refusal(error: PortError) -> Result<Error, Stop> {
     match error {
         PortError::Full(text) => Ok(Error::Full(text)),
@@ -159,7 +160,7 @@ pub(super) fn refusal(error: PortError) -> Result<Error, Stop> {
     }
 }
 
-/// The end of a guest whose call can have no answer.
+/// Converts a fatal error from the manager to the error that terminates the guest.
 pub(crate) fn stop(error: PortError) -> Stop {
     match error {
         PortError::OutputLimit(text) => Stop::limit(Outcome::OutputLimit, text),
@@ -169,8 +170,8 @@ pub(crate) fn stop(error: PortError) -> Stop {
     }
 }
 
-/// A refused put of what a handler answered: the message is tried again with that reason, or the
-/// guest is ended.
+/// Handles a failure to put a handler's output. The message is retried with the error as the
+/// reason, unless the error is fatal and terminates the guest.
 pub(crate) fn unput(error: PortError) -> CallResult {
     let reason = error.to_string();
     match refusal(error) {
@@ -182,7 +183,7 @@ pub(crate) fn unput(error: PortError) -> CallResult {
     }
 }
 
-/// A handler's own failure, its words cut to what is kept.
+/// Converts a failure returned by a handler, truncating its reason to [`MAX_REASON`].
 pub(crate) fn failure(failure: types::Failure) -> Failure {
     match failure {
         types::Failure::Retry(retry) => Failure::Retry {
@@ -194,8 +195,8 @@ pub(crate) fn failure(failure: types::Failure) -> Failure {
     }
 }
 
-/// The failure of a handler whose interface knows one kind only: tried again at the queue's own
-/// pace, the text cut to what is kept.
+/// Creates the failure for interfaces that have only one kind of error: a retry after the queue's
+/// usual delay, with the reason truncated to [`MAX_REASON`].
 pub(crate) fn retry(reason: &str) -> Failure {
     let reason = if reason.is_empty() {
         "the handler gave no reason".to_owned()
@@ -206,7 +207,7 @@ pub(crate) fn retry(reason: &str) -> Failure {
     Failure::Retry { reason, after }
 }
 
-/// The trigger message as the guest sees it.
+/// Converts a trigger message to the guest's type.
 pub(crate) fn trigger_message(message: &TriggerMessage) -> types::TriggerMessage {
     types::TriggerMessage {
         manager: message.manager.clone(),
@@ -215,7 +216,7 @@ pub(crate) fn trigger_message(message: &TriggerMessage) -> types::TriggerMessage
         trigger_type: match message.trigger_type {
             TriggerType::Every => types::TriggerType::Every,
             TriggerType::Depth => types::TriggerType::Depth,
-            // `none` starts nothing; a queue altered to it since the start was of the usual type.
+            // `none` never starts a task, so the queue was altered since. Report the default.
             TriggerType::First | TriggerType::None => types::TriggerType::First,
         },
         trigger_data: message.trigger_data.clone(),

@@ -1,5 +1,5 @@
-//! `oncue:handler/unit-of-work`: ending a unit within a task. Trigger style only; the session
-//! refuses it elsewhere.
+//! `oncue:handler/unit-of-work`: commits or backs out a unit of work during a task. The session
+//! allows this only in trigger style.
 
 use oncue_manager::contract::port::PortError;
 
@@ -12,7 +12,7 @@ impl Host for Guest {
     async fn commit(&mut self) -> wasmtime::Result<Result<(), Error>> {
         match self.session()?.commit().await {
             Ok(()) => Ok(Ok(())),
-            // The unit is undone and the task goes on: the next get begins anew.
+            // The unit was backed out but the task continues. The next get begins a new unit.
             Err(PortError::Conflict(text)) => Ok(Err(Error::Other(text))),
             Err(error) => Ok(Err(refusal(error)?)),
         }

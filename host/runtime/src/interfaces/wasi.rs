@@ -1,9 +1,8 @@
-//! WASI 0.2: all of it is linked, because the languages' own runtimes want it, and nothing is
-//! granted but the environment that the definition names. No arguments, files or network; clocks
-//! and random numbers work.
+//! WASI 0.2. All interfaces are linked because language runtimes import them. A guest gets clocks,
+//! random numbers and the environment from its definition, but no arguments, files or network.
 //!
-//! What asks for the network is denied and recorded. A socket costs the host a descriptor even when
-//! it may reach nothing, so only a few are made, to learn where the guest wanted to go.
+//! Network access is denied and recorded. A guest may create a few sockets, so that the host learns
+//! which address it wanted. The number is small because each socket uses a file descriptor.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,20 +20,21 @@ use super::Guest;
 use crate::secrets;
 use crate::sink::{Log, cut};
 
-/// Sockets that one instance may make; each is denied when it is used.
+/// The maximum number of sockets that one instance may create. Using any of them is denied.
 const MAX_SOCKETS: usize = 4;
 
-/// Sockets of all guests together, so that they never take the host's descriptors.
+/// The maximum number of sockets of all guests together, so that guests cannot exhaust the host's
+/// file descriptors.
 const MAX_ALL_SOCKETS: usize = 128;
 
-/// The most of a name or address that is kept in a refusal, in bytes.
+/// The maximum length of the host name that is recorded for a denied lookup, in bytes.
 const MAX_NAME: usize = 128;
 
-/// Sockets of all guests now.
+/// The current number of sockets of all guests.
 static ALL_SOCKETS: AtomicUsize = AtomicUsize::new(0);
 
-/// Sockets that one instance made. They are given back when it is dropped, not when the guest
-/// closes them.
+/// Counts the sockets that one instance has created. They count against the global limit until the
+/// instance is dropped, even if the guest closes them.
 #[derive(Debug, Default)]
 pub(super) struct Sockets(usize);
 
@@ -70,7 +70,7 @@ impl WasiView for Guest {
     }
 }
 
-/// What every instance is granted; its style may add to it.
+/// Returns the WASI configuration that every instance gets. A style may add to it.
 pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxBuilder {
     let mut wasi = WasiCtxBuilder::new();
     wasi.stdout(log.output()).stderr(log.error());
@@ -78,7 +78,7 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
         for (name, value) in &session.spec().attributes.grants.environment {
             wasi.env(name, value);
         }
-        // An operator's own value of that name wins.
+        // A variable that the operator set explicitly takes precedence over a secret.
         for (name, value) in log.secrets().all() {
             let name = secrets::variable(name);
             if !session
@@ -93,7 +93,7 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
         }
         super::clocks::add_to_context(&mut wasi, session);
         let session = Arc::clone(session);
-        // A socket may be made, so that its address is told here; it may not be used.
+        // Creating a socket is allowed so that the check below sees the address and denies it.
         wasi.allow_tcp(true);
         wasi.socket_addr_check(move |address, wanted| {
             let first = is_first_step(address, wanted);
@@ -106,14 +106,15 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
     wasi
 }
 
-/// A connect asks first whether it may be bound to no address in particular. That alone may go on,
-/// because it does nothing: the connect itself asks next, with the address.
+/// Returns whether this is the implicit bind to the wildcard address that precedes a connect. That
+/// bind is harmless and is allowed, because the connect is checked next with its real address.
 fn is_first_step(address: SocketAddr, wanted: SocketAddrUse) -> bool {
     let nowhere = address.ip().is_unspecified() && address.port() == 0;
     nowhere && matches!(wanted, SocketAddrUse::TcpBind)
 }
 
-/// What to call a refused use of an address; none for those that only follow from another.
+/// Returns the verb for reporting a denied socket operation, or `None` for operations that can only
+/// follow another denied one.
 fn verb(wanted: SocketAddrUse) -> Option<&'static str> {
     match wanted {
         SocketAddrUse::TcpConnect => Some("connect"),
@@ -129,7 +130,7 @@ type SocketResult<T> = wasmtime::Result<(Result<Resource<T>, ErrorCode>,)>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     wasmtime_wasi::p2::add_to_linker_async(linker)?;
-    // The three ways to the network are replaced by ones that record what was wanted.
+    // Replace the three entry points to the network with versions that record the attempt.
     linker.allow_shadowing(true);
     linker
         .instance("wasi:sockets/tcp-create-socket@0.2.12")?

@@ -1,14 +1,13 @@
-//! Core modules made into components: what compilers emit that know nothing of components (C, Zig,
-//! Go, TinyGo, AssemblyScript) can be dropped in as it is.
+//! Converts core modules to components, so that the output of compilers without component support
+//! (C, Zig, Go, TinyGo, AssemblyScript) can be deployed unchanged.
 //!
-//! A module with a main function (`_start`) becomes a command, one with an embedded world (a
-//! `component-type` section, which bindings leave behind) becomes whatever that world says; its
-//! imports of WASI preview 1 are met by the adapter that belongs to the sandbox. A module that is
-//! neither is refused in words for its author, and so is one that imports what nobody has.
+//! A module that exports `_start` becomes a command. A module with an embedded world (a
+//! `component-type` section from a bindings generator) becomes a component of that world. WASI
+//! preview 1 imports are provided by the sandbox's adapter. Any other module is refused with advice
+//! for its author, as is a module with unknown imports.
 //!
-//! It runs on bytes that nobody has checked: a host calls it in the compiler's child process only
-//! (see `compile`). It judges no world: the component is judged as any other afterwards.
-//! Neighbours: `module` reads a core module, `componentize` is for the command line.
+//! The input is untrusted, so a host runs this only in the compiler's child process (see
+//! `compile`). The resulting component is then checked like any other.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -29,18 +28,18 @@ use super::module::{Module, malformed, name_all};
 use super::unsupported;
 use crate::repair::repair;
 
-/// Whether the bytes begin as a core module's do.
+/// Returns whether the bytes start with the header of a core module.
 pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
     Parser::is_core_wasm(bytes)
 }
 
-/// Makes a component of a core module.
+/// Converts a core module to a component.
 ///
 /// # Errors
-/// All that is wrong and what to do, as one sentence that begins with "it".
+/// A message that lists every problem and its fix, to be shown after the file name and a colon.
 pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let refuse = |text: String| format!("it {text} [{}]", Code::PluginRefused);
-    // Such a module has imports and a memory to match, which are not what to mend first.
+    // An unsupported feature also causes unknown imports, so report the feature first.
     encode(bytes).map_err(|fault| refuse(unsupported::explain(bytes).unwrap_or(fault)))
 }
 
@@ -72,11 +71,11 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let component = encoder
         .encode()
         .map_err(|error| misfit(error.root_cause()))?;
-    // Compiling would do it too; this makes the component right for any other host.
+    // Compilation would repair it too, but this also makes the component correct on other hosts.
     Ok(repair(&component)?.into_owned())
 }
 
-/// The world that bindings left in the module; an empty one if they left none.
+/// Decodes the world that bindings embedded in the module. Returns an empty world if there is none.
 fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let decoded = wit_component::metadata::decode(bytes);
     let (_, world) = decoded.map_err(|error| {
@@ -89,7 +88,7 @@ fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     Ok(world)
 }
 
-/// The words for a module that is no program and has no world.
+/// Returns the error message for a module that has neither `_start` nor an embedded world.
 fn neither(module: &Module<'_>) -> String {
     let exports = name_all(module.exports.iter().map(|name| (*name).to_owned()));
     let imports = name_all(module.imports.iter().map(|(from, names)| {
@@ -108,7 +107,8 @@ fn neither(module: &Module<'_>) -> String {
     )
 }
 
-/// Imports that neither the adapter nor the embedded world has, all of them.
+/// Returns an error message that lists the imports which neither the adapter nor the embedded world
+/// provides, if there are any.
 fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String>, String> {
     let adapted = Module::read(REACTOR)?;
     let has: BTreeSet<&str> = adapted.exports.iter().copied().collect();
@@ -144,7 +144,7 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
     )))
 }
 
-/// What to do about imports from a module of that name.
+/// Returns advice for removing unknown imports from the module called `from`.
 fn cure(from: &str) -> &'static str {
     match from {
         PREVIEW_1 => "build it against WASI preview 1 without extensions",
@@ -161,9 +161,10 @@ fn cure(from: &str) -> &'static str {
     }
 }
 
-/// Exports that the embedded world promises and the module lacks, all of them.
+/// Returns an error message that lists the embedded world's exports which the module lacks, if
+/// there are any.
 fn missing_exports(module: &Module<'_>, bindgen: &Bindgen) -> Option<String> {
-    // Other manglings: the encoder knows them, and tells of one fault.
+    // Leave other name manglings to the encoder, although it reports only the first problem.
     let is_other = |name: &&str| name.starts_with("cm32p2") || name.starts_with("[async");
     if module.exports.iter().any(is_other) {
         return None;
@@ -203,7 +204,7 @@ fn missing_exports(module: &Module<'_>, bindgen: &Bindgen) -> Option<String> {
     })
 }
 
-/// Whether the component model itself is behind an import, and not an interface.
+/// Returns whether `from` names built-in functions of the component model instead of an interface.
 fn is_intrinsic(from: &str) -> bool {
     from == "$root" || from.starts_with("[export]") || from.starts_with("cm32p2")
 }
@@ -212,8 +213,8 @@ fn unversioned(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
-/// The words for what the encoder refuses: what is left is a module that is not what its own world
-/// says.
+/// Returns the message for an encoder error. After the earlier checks, such an error means that the
+/// module does not match its own world.
 fn misfit(cause: &dyn Error) -> String {
     let text = cause.to_string().replace('\n', " ");
     format!("cannot be made a component: {text}; build it again with the bindings of its world")

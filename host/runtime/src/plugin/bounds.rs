@@ -1,61 +1,64 @@
-//! The bounds of the plugins directory, each with its unit. What an operator may set is in
-//! [`PluginDirectoryConfig`](super::PluginDirectoryConfig); these are the fixed ones and the
-//! defaults.
+//! The fixed limits and default settings of the plugins directory. The settings that an operator
+//! can change are in [`PluginDirectoryConfig`](super::PluginDirectoryConfig).
 
 use std::time::Duration;
 
-/// Largest component that is read, bytes.
+/// The maximum size of a component file, in bytes.
 pub const MAX_COMPONENT_BYTES: u64 = 256 << 20;
-/// Largest manifest that is read, bytes.
+/// The maximum size of a manifest, in bytes.
 pub(super) const MAX_MANIFEST_BYTES: u64 = 1 << 20;
-/// Most entries of the directory that one look takes in; those past it, in the order the system
-/// gives them, are not seen.
+/// The maximum number of directory entries that one scan examines. Further entries are ignored.
 pub(super) const MAX_ENTRIES: usize = 10_000;
-/// Earlier good versions that are kept for a rollback, for each plugin.
+/// The number of earlier good versions of each plugin that are kept for rollbacks.
 pub(super) const KEPT_VERSIONS: usize = 3;
-/// Disk for all kept versions together, bytes. The version that serves is never given up for it.
+/// The maximum disk space for all archived versions, in bytes. A version that is serving is never
+/// evicted.
 pub(super) const MAX_KEPT_BYTES: u64 = 4 << 30;
-/// Kept components held in memory because the disk took no more, bytes together.
+/// The maximum total size of components that are held in memory because the disk is full, in bytes.
 pub(super) const MAX_HELD_BYTES: usize = 512 << 20;
-/// Records of kept versions that are read at start.
+/// The maximum number of plugins whose version history is read at start-up.
 pub(super) const MAX_RECORDS: usize = 10_000;
-/// Largest record of kept versions, bytes.
+/// The maximum size of the file with one plugin's version history, in bytes.
 pub(super) const MAX_RECORD_BYTES: u64 = 16 << 20;
 
-/// Disk for compiled components, bytes; the longest unused go first.
+/// The maximum size of the compile cache, in bytes. The least recently used files are evicted
+/// first.
 pub(super) const MAX_CACHE_BYTES: u64 = 2 << 30;
-/// Largest compiled component, bytes: a few times the component.
+/// The maximum size of a compiled component, in bytes. It is a few times that of the source file.
 pub(super) const MAX_COMPILED_BYTES: u64 = 1 << 30;
-/// Types and names in a compiled component, bytes. Each pool of the host holds them decoded.
+/// The maximum size of the type and name metadata in a compiled component, in bytes. Each instance
+/// pool holds a decoded copy.
 pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
-/// Memory for one compilation, bytes: 30 MiB for each MiB of WASM is usual.
+/// The default memory limit for one compilation, in bytes. Each MiB of WebAssembly needs about 30
+/// MiB.
 pub(super) const COMPILE_MEMORY: u64 = 2 << 30;
-/// Processor time for one compilation.
+/// The default processor time limit for one compilation.
 pub(super) const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
-/// A child that gets no processor is waited for so many times its time, then tried again.
+/// The multiple of its processor time limit that a compiler process may take in real time. A
+/// process that is starved for longer is killed, and the compilation is retried later.
 pub(super) const COMPILE_PATIENCE: u32 = 12;
-/// What is kept of a failed compilation's last words, bytes.
+/// The maximum number of bytes that are kept of the compiler process's standard error.
 pub(super) const MAX_COMPILE_WORDS: u64 = 16 << 10;
-/// How often a compilation is looked at: for its end, its time, and the host's stop.
+/// The interval at which a compiler process is checked for exit, timeout and host shutdown.
 pub(super) const COMPILE_LOOK: Duration = Duration::from_millis(20);
 
-/// Time between the two equal looks after which a file counts as whole.
+/// The default time for which a file must stay unchanged before it counts as completely written.
 pub(super) const SETTLE: Duration = Duration::from_millis(200);
-/// Time between looks at the directory when nothing hints at a change.
+/// The default interval between periodic scans of the plugins directory.
 pub(super) const RESCAN: Duration = Duration::from_secs(5);
-/// The same where the file system gives no hints.
+/// The interval between scans if the file system sends no change notifications.
 pub(super) const RESCAN_WITHOUT_HINTS: Duration = Duration::from_secs(1);
-/// Hints that come so close together lead to one look.
+/// The delay between a change notification and the scan, so that a burst causes only one scan.
 pub(super) const DEBOUNCE: Duration = Duration::from_millis(20);
-/// A file that has not settled for so long is warned of, once, and waited for further.
+/// The time after which a warning is logged, once, about a file that is still being written.
 pub(super) const SLOW_FILE: Duration = Duration::from_secs(5);
-/// Commands to the directory's thread that may wait.
+/// The capacity of the event channel to the plugins directory's thread.
 pub(super) const MAX_COMMANDS: usize = 1024;
-/// Rounds of decisions after one change. Each round answers the one before; a plugin set settles
-/// in three.
+/// The maximum number of decision rounds after one change. Each round reacts to the previous one,
+/// and three rounds normally suffice.
 pub(super) const MAX_ROUNDS: usize = 64;
 
-/// Names that a sentence lists before it says how many more there are.
+/// The number of names that a message lists before it says "and N more".
 pub(super) const MAX_LISTED: usize = 8;
-/// Files that are listed as ignored for their names; the log has all of them.
+/// The maximum number of ignored files that are reported. The log lists all of them.
 pub(super) const MAX_IGNORED: usize = 100;

@@ -1,10 +1,10 @@
-//! Each [`Form`] of a file on disk, by the file's digest and the engine's compatibility hash.
+//! The compile cache: stores each [`Artifact`] of a file on disk, keyed by the file's digest and
+//! the engine's compatibility hash.
 //!
-//! The sandbox loads such a file as native code without checking it, so nothing is answered here
-//! that was not verified first: beside each file lies the digest that it had when it was compiled.
-//! Every fault is a miss with a warning, never an error: the component is compiled again, and if
-//! the folder takes nothing, it is loaded from a private temporary file. Nothing but the host's own
-//! compiler writes here; the folder is private.
+//! The sandbox runs cached code without checking it, so every file is first verified against the
+//! checksum that was stored next to it. Any failure is logged and treated as a cache miss. If the
+//! cache cannot be written, the code is loaded from a private temporary file. The directory is
+//! private, and only the host's compiler writes to it.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,24 +21,25 @@ use super::storage::{make_private, remove, replace, sweep, sweep_old};
 
 const CHECK: &str = "sha256";
 
-/// The folder of compiled components.
+/// The on-disk cache of compiled components.
 #[derive(Debug)]
 pub(crate) struct Cache {
     folder: PathBuf,
-    /// What stands for the engine in file names.
+    /// The engine's compatibility hash, which is part of each file name.
     engine: String,
-    /// Bytes that all files together may have.
+    /// The maximum total size of the cached files, in bytes.
     max_bytes: u64,
-    /// A test's full disk.
+    /// Simulates a full disk in tests.
     #[cfg(test)]
     full: bool,
 }
 
-/// A file that was made of a dropped one and may be loaded.
+/// A verified or freshly written compiler output file that may be loaded.
 #[derive(Debug)]
 pub(crate) struct Compiled {
     path: PathBuf,
-    /// Removes the file when it is not in the cache. What was loaded from it stays mapped.
+    /// Deletes the file on drop if it is not in the cache. Code that was loaded from it stays
+    /// mapped.
     _temporary: Option<NamedTempFile>,
 }
 
@@ -62,8 +63,8 @@ impl Cache {
         }
     }
 
-    /// Opens a folder in which other processes of the same user may be at work too: only what has
-    /// been left half-written for long is removed.
+    /// Opens a cache that other processes of the same user may be using. Temporary files are
+    /// removed only if they are too old to belong to a running compilation.
     pub(crate) fn open_shared(folder: PathBuf, engine: &str, max_bytes: u64) -> Self {
         let folder = whole(folder);
         sweep_old(&folder, COMPILE_TIMEOUT * (COMPILE_PATIENCE + 1));
@@ -88,7 +89,7 @@ impl Cache {
         name.into()
     }
 
-    /// Finds what was made of a file before, and verifies it.
+    /// Returns the cached artifact of the file with the given digest, if it exists and is intact.
     pub(crate) fn look_up(&self, form: Form, dropped: &Digest) -> Option<Compiled> {
         let path = self.file(form, dropped);
         match verify(&path) {
@@ -112,7 +113,7 @@ impl Cache {
         })
     }
 
-    /// Removes what was made of a file, for instance when the sandbox refuses it.
+    /// Removes a cached artifact, for example because the sandbox refused to load it.
     pub(crate) fn discard(&self, form: Form, dropped: &Digest) {
         let path = self.file(form, dropped);
         for file in [Self::check_file(&path), path] {
@@ -122,11 +123,11 @@ impl Cache {
         }
     }
 
-    /// An empty file for the compiler to write to: in the cache's folder, or else in the system's
-    /// temporary one.
+    /// Creates an empty output file for the compiler, in the cache directory or else in the
+    /// system's temporary directory.
     ///
     /// # Errors
-    /// When neither takes a file.
+    /// Fails if neither directory is writable.
     pub(crate) fn output(&self) -> io::Result<NamedTempFile> {
         match self.output_inside() {
             Ok(file) => Ok(file),
@@ -149,10 +150,10 @@ impl Cache {
             .tempfile_in(&self.folder)
     }
 
-    /// A private file outside of the cache, for when the cache has no room.
+    /// Creates a private temporary file outside the cache, for use when the cache's disk is full.
     ///
     /// # Errors
-    /// When the system's temporary folder takes none.
+    /// Fails if the system's temporary directory is not writable.
     pub(crate) fn output_outside(&self) -> io::Result<NamedTempFile> {
         tempfile::Builder::new()
             .prefix("oncue-")
@@ -160,8 +161,8 @@ impl Cache {
             .tempfile()
     }
 
-    /// Takes in what the compiler wrote to a file of [`output`](Self::output). It can be loaded
-    /// whether the cache keeps it or not.
+    /// Moves a file from [`output`](Self::output) into the cache. The returned file can be loaded
+    /// even if caching failed.
     pub(crate) fn store(&self, form: Form, dropped: &Digest, output: NamedTempFile) -> Compiled {
         let path = self.file(form, dropped);
         if output.path().parent() != Some(self.folder.as_path()) {
@@ -172,7 +173,7 @@ impl Cache {
         }
         let check = Digest::of_file(output.path());
         let written = check.and_then(|check| {
-            // The check goes first to nowhere: no file is believed that has another's check.
+            // Remove the old checksum first, so that it is never paired with the new file.
             remove(&Self::check_file(&path))?;
             Ok(check)
         });
@@ -208,7 +209,8 @@ impl Cache {
         }
     }
 
-    /// Removes the longest unused files until the rest fits. The newest stays in any case.
+    /// Evicts the least recently used files until the cache is within its limit. Never evicts
+    /// `newest`.
     fn trim(&self, newest: &Path) {
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return;
@@ -251,7 +253,7 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// Whether the file is there; an error when it is there and not what was written.
+/// Returns whether the file exists. Fails if it exists but does not match its checksum.
 fn verify(path: &Path) -> io::Result<bool> {
     let length = match fs::metadata(path) {
         Ok(metadata) => metadata.len(),
@@ -277,8 +279,8 @@ fn verify(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A path from the root. A file that is made under a relative one has a whole path, and would be
-/// taken for one outside of the cache.
+/// Makes the cache's path absolute. Temporary files always have absolute paths, so with a relative
+/// cache path they would appear to be outside the cache.
 fn whole(folder: PathBuf) -> PathBuf {
     std::path::absolute(&folder).unwrap_or(folder)
 }

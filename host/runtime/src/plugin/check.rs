@@ -1,5 +1,5 @@
-//! Plugins without a server: every one of a file or a folder is loaded as a host would load it,
-//! and everything that is known of it or wrong with it is reported.
+//! Implements `oncue plugin check`: loads each plugin in a file or directory as a host would, and
+//! reports its properties and errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -24,61 +24,61 @@ use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::style;
 
-/// What was found of one plugin.
+/// The result of checking one plugin.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CheckReport {
-    /// The plugin's name, or the path when there is none.
+    /// The plugin's name, or the given path if no plugin was found there.
     pub plugin: String,
-    /// The component's file.
+    /// The path of the component file.
     pub component: Option<PathBuf>,
-    /// The manifest's file; none: there is none beside the component.
+    /// The path of the manifest file, or `None` if there is none next to the component.
     pub manifest: Option<PathBuf>,
-    /// Whether the manifest that holds is inside of the component.
+    /// Whether the manifest in effect is embedded in the component.
     pub embedded_manifest: bool,
-    /// How it is called: `message`, `trigger`.
+    /// The handler's style, such as `message` or `trigger`.
     pub style: Option<String>,
-    /// By what that was found.
+    /// The export from which the style was detected.
     pub why: Option<String>,
-    /// The world of that style, as its authors know it.
+    /// The name of the style's WIT world.
     pub world: Option<String>,
-    /// SHA-256 of the component.
+    /// The SHA-256 digest of the component.
     pub digest: Option<String>,
-    /// Bytes of the component.
+    /// The size of the component, in bytes.
     pub size: Option<u64>,
-    /// Names of its imports.
+    /// The names of the component's imports.
     pub imports: Vec<String>,
-    /// Names of its exports.
+    /// The names of the component's exports.
     pub exports: Vec<String>,
-    /// Attributes of its process: limits, grants and all others, as they are written.
+    /// The names and formatted values of all process attributes, including limits and grants.
     pub attributes: Vec<(String, String)>,
-    /// The queues it serves.
+    /// The queues that the plugin serves.
     pub queues: Vec<String>,
-    /// Milliseconds that compiling took; 0 when it came from the cache.
+    /// The compile time in milliseconds, or 0 if the code came from the cache.
     pub compile_time: Option<u64>,
-    /// What is accepted and probably not meant.
+    /// Warnings about things that are valid but probably unintended.
     pub warnings: Vec<String>,
-    /// Why it would be quarantined, each fault by itself. Empty: it would serve.
+    /// The errors for which a host would quarantine the plugin. Empty if it would serve.
     pub faults: Vec<String>,
-    /// Whether all that is wrong is that there is no such file.
+    /// Whether the only error is that the path does not exist.
     #[serde(skip)]
     pub is_absent: bool,
 }
 
 impl CheckReport {
-    /// Whether it would serve.
+    /// Returns whether a host would accept the plugin.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.faults.is_empty()
     }
 }
 
-/// Checks every plugin of the paths: folders, components or manifests. A component is checked with
-/// the manifest beside it, a manifest with the component that it names. `compiling` is told each
-/// file that is not in `cache`, before the compiler begins.
+/// Checks every plugin in `paths`, which may be directories, components or manifests. A component
+/// is checked with the manifest next to it, and a manifest with the component that it names.
+/// `compiling` is called before each file that is not in `cache` is compiled.
 ///
 /// # Errors
-/// When the host cannot check at all; what is wrong with a plugin is in its report.
+/// Fails only if no check can be run. A plugin's own errors are in its report.
 pub fn check(
     paths: &[PathBuf],
     sandbox: &Sandbox,
@@ -110,7 +110,7 @@ pub fn check(
     Ok(reports)
 }
 
-/// Files that are checked together.
+/// A set of plugin files from one directory that are checked together.
 pub(super) struct PluginFiles {
     folder: PathBuf,
     files: BTreeMap<String, FileState>,
@@ -119,7 +119,7 @@ pub(super) struct PluginFiles {
 }
 
 impl PluginFiles {
-    /// The plugins of a folder, or of one file.
+    /// Reads the plugins at `path`, which is a directory or a single file.
     fn at(path: &Path, keys: &PluginKeys) -> Result<Self, String> {
         if !path.exists() {
             let shown = path.display();
@@ -132,7 +132,7 @@ impl PluginFiles {
         }
     }
 
-    /// All plugins of a folder.
+    /// Reads all plugin files in a directory.
     fn folder(folder: &Path, keys: &PluginKeys) -> Result<Self, String> {
         let listing = scan::list(folder, false)
             .map_err(|error| format!("\"{}\" cannot be read ({error})", folder.display()))?;
@@ -149,7 +149,7 @@ impl PluginFiles {
         Ok(found)
     }
 
-    /// The plugin of one file.
+    /// Reads a component or manifest, together with the other file of the same plugin.
     pub(super) fn file(path: &Path, keys: &PluginKeys) -> Result<Self, String> {
         let shown = path.display();
         let file = path.file_name().and_then(OsStr::to_str);
@@ -269,14 +269,14 @@ impl PluginFiles {
         reports
     }
 
-    /// What is wanted of the plugin of a component's file.
+    /// Returns the plugin whose component is `file`.
     pub(super) fn candidate(&self, file: &str) -> Option<Candidate> {
         let derived = derive(&self.files, &BTreeSet::new());
         let mut candidates = derived.candidates.into_values();
         candidates.find(|candidate| candidate.file == file)
     }
 
-    /// What is known before the component is looked at.
+    /// Starts a report with the information that is available without loading the component.
     fn report(&self, plugin: &PluginName, candidate: &Candidate) -> CheckReport {
         let mut report = CheckReport {
             plugin: plugin.to_string(),
@@ -341,7 +341,7 @@ impl PluginFiles {
         };
         report.imports = interfaces.imports.into_iter().map(|it| it.name).collect();
         report.exports = interfaces.exports.into_iter().map(|it| it.name).collect();
-        // Under a faulty manifest the component is tried under the defaults: all faults at once.
+        // If the manifest is invalid, use the defaults, so that all errors are reported at once.
         let attributes = candidate
             .definitions
             .as_deref()

@@ -1,11 +1,11 @@
-//! Reading, adapting and compiling a file apart from the host: in a child process of the same
-//! binary, with bounded memory and time. A file that makes the validator or the compiler crash,
-//! spin or fill memory costs the child its life and the host a line in its list.
+//! Parses, adapts and compiles files in a child process of the same binary, with limits on memory
+//! and time. A file that makes the validator or compiler crash, hang or exhaust memory only kills
+//! the child.
 //!
-//! The child gets the bytes on stdin, so that what is compiled is what was hashed, and writes to
-//! stdout, which is a file of the host's. Its exit code says how it ended, its last line on stderr
-//! why. The protocol is private to one build: the child is told which engine is wanted and refuses
-//! when it is another.
+//! The child reads the bytes from stdin, so that it compiles exactly what was hashed. Its stdout is
+//! a file that the host opened. The exit code gives the result, and the last line of stderr gives
+//! the reason for a failure. The protocol is private to one build: the host passes its engine's
+//! compatibility hash, and a child with another hash refuses to work.
 
 mod child;
 
@@ -28,32 +28,33 @@ pub use self::child::compile_child;
 use super::bounds::{COMPILE_LOOK, COMPILE_PATIENCE, MAX_COMPILE_WORDS};
 use super::form::Form;
 
-/// The hidden subcommand by which the binary becomes the child.
+/// The hidden subcommand that runs the binary as the compiler's child process.
 pub const SUBCOMMAND: &str = "__compile";
 
-/// The child compiled.
+/// The child's exit code for success.
 const DONE: u8 = 0;
-/// The component is refused, for the reason on stderr.
+/// The child's exit code for a refused component. The reason is on stderr.
 const REFUSED: u8 = 10;
-/// The child is of another build than the host, or could not work.
+/// The child's exit code for a failure that the component did not cause, such as a version
+/// mismatch.
 const UNABLE: u8 = 11;
 
-/// This process's own file: right even when the file was replaced since the start.
+/// The path of the running executable, which stays valid even if the binary is replaced on disk.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-/// How to start the child.
+/// The command that starts the compiler's child process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompileCommand {
     pub program: PathBuf,
-    /// What comes before the arguments of the protocol.
+    /// The arguments that precede those which the host adds for each compilation.
     pub arguments: Vec<OsString>,
 }
 
 impl CompileCommand {
-    /// This very binary, with the hidden subcommand.
+    /// Returns the command that runs the current binary with the hidden subcommand.
     ///
     /// # Errors
-    /// When the system does not tell where it is.
+    /// Fails if the path of the binary cannot be determined.
     pub fn this_binary() -> io::Result<Self> {
         let program = if Path::new(OWN_EXECUTABLE).exists() {
             PathBuf::from(OWN_EXECUTABLE)
@@ -67,38 +68,39 @@ impl CompileCommand {
     }
 }
 
-/// Where components are compiled.
+/// Selects the process in which components are compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compiler {
-    /// In a child process, as a server should.
+    /// Compile in a child process with resource limits. A server should use this.
     Child(CompileCommand),
-    /// In this process, unbounded: for tests and tools whose input is trusted.
+    /// Compile in this process without limits. Only for tests and tools with trusted input.
     InProcess,
 }
 
-/// What one compilation may take.
+/// The resource limits for one compilation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileBounds {
-    /// A file is refused once the child has lived so long and has had as much processor time.
+    /// The time limit. A file is refused once both the elapsed time and the processor time exceed
+    /// it.
     pub timeout: Duration,
-    /// Memory of the child, bytes.
+    /// The memory limit of the compiler process, in bytes.
     pub memory: u64,
 }
 
 impl CompileBounds {
-    /// How long the host waits for a child, however little of the processor that gets.
+    /// Returns the maximum real time to wait for a child, even if it gets little processor time.
     fn patience(self) -> Duration {
         self.timeout.saturating_mul(COMPILE_PATIENCE)
     }
 }
 
-/// Why nothing was compiled.
+/// The reason why a compilation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CompileError {
-    /// The component cannot be compiled, or not within the bounds: the same bytes fail again.
+    /// The component is invalid or exceeds the limits, so a retry would fail too.
     #[error("{0}")]
     Refused(String),
-    /// The host could not do it now.
+    /// The host could not run the compilation, and a retry may succeed.
     #[error("{0}")]
     Host(String),
     /// The host is stopping.
@@ -107,10 +109,10 @@ pub(crate) enum CompileError {
 }
 
 impl Compiler {
-    /// Makes something of a file's bytes for the engine, into a file which is empty before.
+    /// Builds an artifact from a file's bytes and writes it to `output`, which must be empty.
     ///
     /// # Errors
-    /// [`CompileError`]; its sentences begin with what follows the file's name.
+    /// The error's message is meant to be shown after the file name and a colon.
     pub(crate) fn make(
         &self,
         form: Form,
@@ -139,7 +141,7 @@ fn full(form: Form, error: &io::Error) -> CompileError {
     unable(form, format_args!("writing it failed ({error})"))
 }
 
-/// The host's own fault.
+/// Creates the error for a failure that the host caused.
 fn unable(form: Form, why: impl std::fmt::Display) -> CompileError {
     CompileError::Host(format!("it could not be {}: {why}", form.made()))
 }
@@ -162,7 +164,7 @@ fn start(
         .arg(engine)
         .arg(bounds.memory.to_string())
         .arg(bounds.timeout.as_secs().max(1).to_string())
-        // Nothing of the host's environment is a compiler's business.
+        // The compiler must not see the host's environment, which may contain secrets.
         .env_clear()
         .stdin(Stdio::piped())
         .stdout(output)
@@ -171,14 +173,14 @@ fn start(
         .map_err(host)
 }
 
-/// How a child ended.
+/// The exit status and error output of a compiler process. The status is `None` after a timeout.
 struct Ended {
     status: Option<ExitStatus>,
-    /// The last words on stderr.
+    /// The text that the process wrote to stderr.
     words: String,
 }
 
-/// Feeds the child, and waits for its end, its time or the host's stop, whichever is first.
+/// Writes the input to the child and waits until it exits, times out or is cancelled.
 fn attend(
     child: &mut Child,
     form: Form,
@@ -190,7 +192,7 @@ fn attend(
     let started = Instant::now();
     thread::scope(|scope| {
         scope.spawn(move || {
-            // A child that has ended does not read to the end; its status tells why.
+            // A write error means that the child has exited, and its status says why.
             stdin.map(|mut stdin| stdin.write_all(bytes))
         });
         let (say, words) = mpsc::sync_channel(1);
@@ -202,7 +204,7 @@ fn attend(
             match words.recv_timeout(COMPILE_LOOK) {
                 Ok(text) => last_words = Some(text),
                 Err(RecvTimeoutError::Timeout) => {}
-                // The words were had already: wait for the end itself.
+                // Stderr has closed already, so only the exit is outstanding.
                 Err(RecvTimeoutError::Disconnected) => thread::sleep(COMPILE_LOOK),
             }
             let status = child
@@ -247,7 +249,7 @@ fn end(child: &mut Child) {
 fn read_words(stderr: impl Read) -> String {
     let mut words = Vec::new();
     let mut stderr = stderr;
-    // What is past the bound is still read, so that the child does not block on it.
+    // Drain the excess output, so that the child does not block on the pipe.
     let _ = (&mut stderr)
         .take(MAX_COMPILE_WORDS)
         .read_to_end(&mut words);
@@ -291,7 +293,7 @@ fn judge(
             "it needs more than {} of processor time to be {done}; make it smaller [{code}]",
             shown(bounds.timeout)
         ))),
-        // The allocator's last words; the process aborts after them.
+        // Rust prints this when an allocation fails, and then aborts.
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);
             Err(CompileError::Refused(format!(
@@ -304,7 +306,7 @@ fn judge(
     }
 }
 
-/// A flag that ends compilations.
+/// A shared flag that cancels compilations when it is set.
 pub(crate) type Cancelled = Arc<AtomicBool>;
 
 #[cfg(test)]

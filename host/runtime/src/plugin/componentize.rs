@@ -1,8 +1,8 @@
-//! Components of core modules for the command line: the module may be text, and its world may be
-//! told instead of embedded.
+//! Implements `oncue plugin componentize`. Unlike a host, it also accepts a module in text format,
+//! and a world that is given separately instead of being embedded.
 //!
-//! It runs in the caller's own process: the author's own files are no threat to the author. What a
-//! host does with a dropped module is in `adapt`, which does the work here too.
+//! It runs in the calling process, because authors trust their own files. `adapt` does the
+//! conversion.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -19,36 +19,36 @@ use super::{adapt, reading, shape};
 /// The first four bytes of every WASM file.
 const MAGIC: &[u8; 4] = b"\0asm";
 
-/// A world that a module is written for.
+/// The location of the WIT world that a module implements.
 #[derive(Clone, Copy, Debug)]
 pub struct World<'a> {
-    /// The folder of WIT packages, or a file with one.
+    /// The path of a WIT file, or of a directory of WIT packages.
     pub wit: &'a Path,
-    /// The world's name there, or with its package in full.
+    /// The world's name, optionally qualified with its package.
     pub name: &'a str,
 }
 
-/// A component that was made of a module.
+/// A component that was converted from a core module, with a summary of its interfaces.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Made {
     #[serde(skip)]
     pub bytes: Vec<u8>,
-    /// How a host would call it; none: it would not.
+    /// The style in which a host would call the component, or `None` if no style fits.
     pub style: Option<String>,
-    /// By what that was found, or why it would not be called.
+    /// The export from which the style was detected, or the reason why no style fits.
     pub why: String,
-    /// Names of its exports.
+    /// The names of the component's exports.
     pub exports: Vec<String>,
-    /// Names of its imports.
+    /// The names of the component's imports.
     pub imports: Vec<String>,
 }
 
-/// Makes a component of a core module, in binary or in text. `file` is its name for messages.
-/// Without a `world` the module has embedded one, or is a program.
+/// Converts a core module in binary or text format to a component. `file` is its name for error
+/// messages. Without `world`, the module must embed a world or export `_start`.
 ///
 /// # Errors
-/// All faults that can be told together, each a sentence.
+/// Returns the messages for all errors that could be found.
 pub fn componentize(
     bytes: &[u8],
     file: &str,
@@ -79,7 +79,7 @@ pub fn componentize(
     describe(component, file).map_err(|fault| vec![fault])
 }
 
-/// The module's binary form.
+/// Returns the module in binary format, assembling it first if it is a `.wat` file.
 fn binary<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, [u8]>, String> {
     let is_text = Path::new(file).extension().is_some_and(|it| it == "wat");
     if bytes.starts_with(MAGIC) || !is_text {
@@ -93,7 +93,7 @@ fn binary<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, [u8]>, String> {
     })
 }
 
-/// Embeds the world's description, as bindings do.
+/// Embeds a world's description in the module, as a bindings generator would.
 pub(super) fn embed(module: &mut Vec<u8>, world: World<'_>) -> Result<(), String> {
     let World { wit, name } = world;
     let shown = wit.display();

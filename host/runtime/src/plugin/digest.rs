@@ -1,4 +1,4 @@
-//! The identity of a content: SHA-256, by which components are kept, cached and named.
+//! SHA-256 digests, which identify components in the archive, the cache and the API.
 
 use std::fmt;
 use std::fs::File;
@@ -9,25 +9,25 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
-/// Hexadecimal digits of a digest.
+/// The number of hexadecimal digits in a digest.
 const LENGTH: usize = 64;
-/// Digits that are shown to people.
+/// The number of digits in an abbreviated digest.
 const SHORT: usize = 12;
-/// Bytes of a file that are read at once.
+/// The size of the buffer for hashing a file, in bytes.
 const PIECE: usize = 64 << 10;
 
-/// SHA-256 of some bytes, as 64 lower-case hexadecimal digits.
+/// A SHA-256 digest, as 64 lower-case hexadecimal digits.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(Arc<str>);
 
 impl Digest {
-    /// The digest of the bytes.
+    /// Computes the digest of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self::finish(Sha256::new_with_prefix(bytes))
     }
 
-    /// The digest of a file, which is never in memory whole.
+    /// Computes the digest of a file without loading all of it into memory.
     pub(super) fn of_file(path: &Path) -> io::Result<Self> {
         let mut file = BufReader::with_capacity(PIECE, File::open(path)?);
         let mut hash = Sha256::new();
@@ -48,20 +48,20 @@ impl Digest {
         Self(text.into())
     }
 
-    /// Reads a digest; `None` if the text is none.
+    /// Parses a digest. Returns `None` unless `text` is 64 lower-case hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_digit = |c: u8| c.is_ascii_digit() || (b'a'..=b'f').contains(&c);
         (text.len() == LENGTH && text.bytes().all(is_digit)).then(|| Self(text.into()))
     }
 
-    /// All digits.
+    /// Returns all 64 hexadecimal digits.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The first digits, for sentences.
+    /// Returns the first 12 digits, for use in messages.
     #[must_use]
     pub fn short(&self) -> &str {
         &self.0[..SHORT]

@@ -1,7 +1,7 @@
-//! The plugins directory of a running host: one thread that looks and decides, a few that compile.
+//! The threads behind a running host's plugins directory: one scans and decides, and a few compile.
 //!
-//! Events of the file system are hints; looks are the truth. Everything reaches the thread through
-//! one bounded inbox, and it never waits for a compilation.
+//! File system events only trigger scans, and only scans determine the state. The main thread
+//! receives its events through one bounded channel, and never waits for a compilation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,38 +37,40 @@ use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::host::Components;
 
-/// How a plugins directory is kept.
+/// The settings of a plugins directory.
 #[derive(Clone, Debug)]
 pub struct PluginDirectoryConfig {
-    /// The directory. It need not exist yet.
+    /// The path of the plugins directory. It need not exist yet.
     pub directory: PathBuf,
-    /// The host's data directory, for the compile cache and for kept versions. Never inside the
-    /// plugins directory.
+    /// The host's data directory, which holds the compile cache and archived versions. It must not
+    /// be inside the plugins directory.
     pub data: PathBuf,
-    /// Time between two equal looks after which a file counts as whole.
+    /// The time for which a file must stay unchanged before it counts as completely written.
     pub settle: Duration,
-    /// Time between looks when nothing hints at a change, and between retries.
+    /// The interval between periodic scans and retries.
     pub rescan: Duration,
-    /// Whether to ask the file system for hints.
+    /// Whether to subscribe to change notifications from the file system.
     pub watch: bool,
-    /// Compilations at a time.
+    /// The maximum number of concurrent compilations.
     pub compile_concurrency: usize,
-    /// Bounds of one compilation.
+    /// The resource limits for one compilation.
     pub compile: CompileBounds,
-    /// Where to compile.
+    /// Selects the process in which components are compiled.
     pub compiler: Compiler,
-    /// What a plugin can be granted at most.
+    /// The host's total resources, which no plugin's limits may exceed.
     pub capacity: Capacity,
-    /// What plugins must be signed with; nothing by default.
+    /// The keys with which plugins must be signed. By default no signature is required.
     pub keys: PluginKeys,
-    /// False: every new version takes over at once, whatever `rollout.share` says.
+    /// Whether rollouts are enabled. If not, a new version takes over at once, regardless of
+    /// `rollout.share`.
     pub rollouts: bool,
-    /// On a shared store: the files of all hosts, which serve in place of the directory's.
+    /// On a shared store, the plugin files common to all hosts. They are served instead of the
+    /// directory's.
     pub shared: Option<Arc<SharedPlugins>>,
 }
 
 impl PluginDirectoryConfig {
-    /// The usual settings.
+    /// Creates a configuration with the default settings.
     #[must_use]
     pub fn new(directory: PathBuf, data: PathBuf, compiler: Compiler, capacity: Capacity) -> Self {
         Self {
@@ -91,23 +93,23 @@ impl PluginDirectoryConfig {
     }
 }
 
-/// What reaches the thread.
+/// An event for the plugins directory's main thread.
 pub(crate) enum Event {
-    /// Something may have changed.
+    /// A file may have changed, so the directory should be scanned.
     Hint,
-    /// A worker has done a trial.
+    /// A compile thread has finished checking a version.
     Done(Box<Trial>, Result<Passed, NotPassed>),
     Stop,
 }
 
-/// Whether there was nothing left to do at some time.
+/// Signals that the plugins directory has been idle at least once since start-up.
 #[derive(Default)]
 struct IdleSignal {
     reached: Mutex<bool>,
     changed: Condvar,
 }
 
-/// A plugins directory that is being looked after. Dropping it stops it.
+/// A handle to the threads that watch and load a plugins directory. Dropping it stops them.
 pub struct PluginDirectory {
     inbox: mpsc::Sender<Event>,
     cancelled: Cancelled,
@@ -124,12 +126,11 @@ impl std::fmt::Debug for PluginDirectory {
 }
 
 impl PluginDirectory {
-    /// Begins to look after a directory. Returns at once; what is in the directory is told to the
-    /// manager as it settles.
+    /// Starts watching a directory and returns immediately. Each plugin is published to the manager
+    /// once its files are completely written.
     ///
     /// # Errors
-    /// [`PluginError::Io`] when a thread or a timer cannot be had, or the settings contradict each
-    /// other.
+    /// [`PluginError::Io`] if a thread or timer cannot be created, or if the settings are invalid.
     pub fn start(
         config: PluginDirectoryConfig,
         sandbox: &Sandbox,
@@ -196,14 +197,14 @@ impl PluginDirectory {
         Ok(())
     }
 
-    /// Looks at once, without waiting for a hint.
+    /// Requests a scan of the directory without waiting for a change notification.
     pub fn rescan(&self) {
-        // A full inbox leads to a look anyway.
+        // If the channel is full, a scan will happen anyway.
         let _ = self.inbox.try_send(Event::Hint);
     }
 
-    /// Waits until all that was in the directory at the start serves or is refused; at most for
-    /// `timeout`. Answers whether that came to be.
+    /// Waits until every plugin that was present at start-up is serving or has been refused.
+    /// Returns false if `timeout` expires first.
     #[must_use]
     pub fn wait_until_idle(&self, timeout: Duration) -> bool {
         let mut reached = self.idle_signal.reached.lock();
@@ -213,17 +214,17 @@ impl PluginDirectory {
         *reached
     }
 
-    /// Stops looking, and ends compilations. What serves goes on serving.
+    /// Stops scanning and cancels compilations. Loaded plugins keep serving.
     pub fn shutdown(mut self) {
         self.stop();
     }
 
     fn stop(&mut self) {
         self.cancelled.store(true, Ordering::Relaxed);
-        // If the inbox is full, the thread sees the flag when it has read what is in it.
+        // If the channel is full, the thread sees the flag after its next event.
         let _ = self.inbox.try_send(Event::Stop);
         for thread in self.threads.drain(..) {
-            // A panic there was printed there.
+            // The panic hook has already reported any panic.
             let _ = thread.join();
         }
     }
@@ -256,7 +257,8 @@ pub(super) fn loader(
     Ok(loader)
 }
 
-/// Refuses settings under which the directory would see its own outputs.
+/// Creates the data directory. Fails if it is the plugins directory, because scans would then find
+/// the host's own files.
 pub(super) fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
     let (plugins, data) = (&config.directory, &config.data);
     let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
@@ -270,7 +272,7 @@ pub(super) fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
         .map_err(|error| PluginError::Io(format!("\"{}\" cannot be made: {error}", data.display())))
 }
 
-/// One compiling thread: until the other end of its work is gone.
+/// Runs the loop of one compile thread until the job channel is closed.
 fn compile(
     loader: &Loader,
     components: &Components,
@@ -303,24 +305,24 @@ impl NotPassed {
     }
 }
 
-/// The thread that looks and decides.
+/// The state of the main thread, which scans the plugins directory and dispatches checks.
 struct Thread {
     events: mpsc::Receiver<Event>,
     commands: mpsc::Receiver<PluginCommand>,
     trials: SyncSender<(Trial, Source)>,
-    /// Workers without a trial.
+    /// The number of compile threads that have no job.
     idle: usize,
     idle_signal: Arc<IdleSignal>,
-    /// Set when the directory is let go, also when its inbox is too full to say so.
+    /// Set on shutdown. It works even if the channel is too full for a stop event.
     stopping: Cancelled,
-    /// Whether the manager was told that all is known that was there at the start.
+    /// Whether the manager has been notified that the initial scan is complete.
     is_read: bool,
-    /// What is loading, kept up to date while somebody waits for it.
+    /// Publishes the plugins that are loading. It is updated only while it has subscribers.
     loading: watch::Sender<Loading>,
     shared: Option<Arc<SharedPlugins>>,
 }
 
-/// What the thread wakes up for.
+/// The reason why the main thread woke up.
 enum Wake {
     Event(Option<Event>),
     Command(Option<PluginCommand>),
@@ -339,7 +341,7 @@ impl Thread {
             return self.run(config, components, handle, inbox).await;
         };
         let hints = inbox.clone();
-        // A full inbox leads to a look anyway.
+        // If the channel is full, a scan will happen anyway.
         shared.begin_turn(
             Arc::new(move || drop(hints.try_send(Event::Hint))),
             &self.stopping,
@@ -430,20 +432,20 @@ impl Thread {
             PluginCommand::Rollout(report) => keeper.reported(*report).await,
             PluginCommand::Look(answer) => {
                 if let Some(shared) = &self.shared {
-                    // Whoever asks gives up first if the database stays away.
+                    // If the database stays unreachable, the caller times out and ends this wait.
                     shared.catch_up_unless(|| {
                         answer.is_closed() || self.stopping.load(Ordering::Relaxed)
                     });
                 }
                 self.look(keeper, schedule, handle).await;
                 self.loading.send_replace(keeper.loading());
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 let _ = answer.send(self.loading.subscribe());
             }
         }
     }
 
-    /// Looks at the directory; says when all that was there at the start is known.
+    /// Scans the directory, and notifies the manager once the initial scan is complete.
     async fn look<T: AsyncFnMut(Update) -> Result<(), String>>(
         &mut self,
         keeper: &mut Keeper<T>,
@@ -457,21 +459,21 @@ impl Thread {
         }
         keeper.look(schedule.now()).await;
         handle.set_ignored_files(keeper.ignored());
-        // A file that is written for long is not waited for: it is told of when it is whole.
+        // Do not wait for a slow writer. Its plugin is published when the file is complete.
         if !self.is_read && (keeper.has_settled() || schedule.now() >= SLOW_FILE) {
             self.is_read = true;
-            // A manager that has ended needs to know nothing.
+            // This fails only if the manager has stopped.
             let _ = handle.plugins_read().await;
         }
     }
 
-    /// Gives trials to workers that have none.
+    /// Sends pending checks to idle compile threads.
     fn hand_out<T: AsyncFnMut(Update) -> Result<(), String>>(&mut self, keeper: &mut Keeper<T>) {
         while self.idle > 0 {
             let Some(work) = keeper.next_trial() else {
                 return;
             };
-            // The queue to the workers holds one for each of them.
+            // The channel has room for one job per thread.
             if self.trials.try_send(work).is_err() {
                 return;
             }
@@ -512,8 +514,8 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     pins
 }
 
-/// A plugin's `rollout.share`, where its manifest does not have the last word. While that cannot
-/// be told, a new version must not pass.
+/// Returns the `rollout.share` that overrides the plugin's manifest, if any. Fails if the manager
+/// cannot be asked, because a new version must not pass its check without this value.
 async fn overriding_share(
     config: &PluginDirectoryConfig,
     handle: &Handle,
@@ -531,7 +533,8 @@ async fn overriding_share(
     Ok(is_operators.then_some(process.attributes.rollout.share))
 }
 
-/// A decision counts once the next owner would find it.
+/// Waits until a successful rollback or promotion is in the shared database, where the next owner
+/// will find it. Returns an error if that is not confirmed in time.
 fn stored<T>(
     shared: Option<&SharedPlugins>,
     result: Result<T, (Code, String)>,
@@ -544,11 +547,11 @@ fn stored<T>(
     Err((Code::CommitUnknown, text.to_owned()))
 }
 
-/// Answers a rollback or a promotion. That nobody waits any more is fine.
+/// Sends the result of a rollback or promotion, unless the caller has stopped waiting.
 fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest, (Code, String)>) {
     let result = result.map(|digest| digest.to_string());
     let _ = answer.send(result.map_err(|(code, text)| {
-        // Some sentences bring their code along.
+        // Some messages already end with their code.
         match Code::split(&text) {
             (_, Some(_)) => ApiError::verbatim(code, text),
             (_, None) => ApiError::new(code, text),

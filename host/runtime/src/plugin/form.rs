@@ -1,7 +1,7 @@
-//! What a child process makes of a dropped file for the host, and the cache keeps.
+//! The artifacts that the compiler process builds from a plugin file and that the cache stores.
 //!
-//! A small file can unfold to gigabytes. So what the host takes into its own memory of each form
-//! has a bound, which is checked where the form is made.
+//! A small file can expand to gigabytes. The part of each artifact that the host loads into its own
+//! memory therefore has a size limit, which is checked when the artifact is built.
 
 use object::read::elf::ElfFile64;
 use object::{Endianness, Object as _, ObjectSection as _};
@@ -16,18 +16,18 @@ const METADATA_SECTION: &str = ".wasmtime.info";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// The component that was made of a core module.
+    /// The component that was converted from a core module.
     Adapted,
-    /// What a component imports and exports.
+    /// The serialized list of a component's imports and exports.
     Interfaces,
-    /// Native code.
+    /// The component compiled to native code.
     Compiled,
 }
 
 impl Form {
     pub(super) const ALL: [Self; 3] = [Self::Adapted, Self::Interfaces, Self::Compiled];
 
-    /// How the host asks its child for it.
+    /// Returns the command-line argument that asks the compiler process for this artifact.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Adapted => "adapt",
@@ -36,7 +36,7 @@ impl Form {
         }
     }
 
-    /// What is done to the file, in a sentence.
+    /// Returns the past participle that describes building this artifact, such as "compiled".
     pub(super) fn made(self) -> &'static str {
         match self {
             Self::Adapted => "made a component",
@@ -45,7 +45,7 @@ impl Form {
         }
     }
 
-    /// How its files end.
+    /// Returns the file extension of this artifact in the cache.
     pub(super) fn extension(self) -> &'static str {
         match self {
             Self::Adapted => "adapted",
@@ -54,7 +54,7 @@ impl Form {
         }
     }
 
-    /// Makes it in this process, with no bound on the memory and time that this takes.
+    /// Builds the artifact in this process, without limits on memory or time.
     pub(super) fn make(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         match self {
             Self::Adapted => {

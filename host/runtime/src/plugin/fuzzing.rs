@@ -1,4 +1,4 @@
-//! The way of `tests/fuzz` to parsers that are private.
+//! Exposes private parsers to `tests/fuzz`.
 
 use std::borrow::Cow;
 

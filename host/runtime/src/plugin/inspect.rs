@@ -1,9 +1,8 @@
-//! One file looked at closely: what it is, how it would be called and why, what its manifest asks
-//! for, and what it costs to compile and to instantiate.
+//! Implements `oncue plugin inspect`: reports a file's interfaces, style and grants, and the cost
+//! of compiling and instantiating it.
 //!
-//! What is no WebAssembly is refused; a component that no host would call is described like any
-//! other. It runs in the sandbox with nothing granted. Neighbour: `check` says whether a host would
-//! load a plugin.
+//! A file that is not WebAssembly is refused, but a component without a handler is still described.
+//! The component runs without any grants. `check` reports whether a host would load a plugin.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -34,74 +33,75 @@ use crate::crashes::VersionTag;
 use crate::engine::{Loaded, Sandbox, Smoked};
 use crate::style;
 
-/// Attributes by which a plugin is granted something.
+/// The prefix of the process attributes that grant permissions.
 const GRANTS: &str = "grants.";
 
-/// What a component is, whether it can serve or not.
+/// A description of a component, which need not be a valid plugin.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Inspection {
     pub file: PathBuf,
-    /// SHA-256 of the file.
+    /// The SHA-256 digest of the file.
     pub digest: String,
-    /// Bytes of the file.
+    /// The size of the file, in bytes.
     pub size: u64,
-    /// Whether the file is a core module, which is made a component at load.
+    /// Whether the file is a core module, which is converted to a component when it is loaded.
     pub core_module: bool,
-    /// How it would be called; none: it would not.
+    /// The style in which a host would call the component, or `None` if no style fits.
     pub style: Option<String>,
-    /// By what that was found, or why it would not be called.
+    /// The export from which the style was detected, or the reason why no style fits.
     pub why: String,
-    /// What is accepted and probably not meant.
+    /// Warnings about things that are valid but probably unintended.
     pub warnings: Vec<String>,
-    /// The world of that style.
+    /// The name of the style's WIT world.
     pub world: Option<String>,
-    /// Names of its exports.
+    /// The names of the component's exports.
     pub exports: Vec<String>,
-    /// Names of its imports.
+    /// The names of the component's imports.
     pub imports: Vec<String>,
-    /// The manifest's file; none: there is none beside the file.
+    /// The path of the manifest file, or `None` if there is none next to the component.
     pub manifest: Option<PathBuf>,
-    /// Whether the manifest that holds is inside of the file.
+    /// Whether the manifest in effect is embedded in the component.
     pub embedded_manifest: bool,
-    /// What is wrong with the manifest that holds.
+    /// The error message if the manifest in effect is invalid.
     pub manifest_fault: Option<String>,
-    /// The grants that the manifest asks for, by attribute.
+    /// The attribute name and value of each grant in the manifest.
     pub grants: Vec<(String, String)>,
-    /// Milliseconds that compiling took; none when it was not compiled.
+    /// The compile time in milliseconds, or `None` if the component was not compiled.
     pub compile_time: Option<u64>,
-    /// Bytes of machine code and data that it was compiled to.
+    /// The size of the compiled code and data, in bytes.
     pub compiled_size: Option<u64>,
-    /// Microseconds that the first instance took.
+    /// The time taken to create the first instance, in microseconds.
     pub instantiate_microseconds: Option<u64>,
-    /// Fuel that the first instance burned before any call.
+    /// The fuel that instantiation consumed before any call.
     pub instantiate_fuel: Option<u64>,
-    /// Bytes of linear memory of an instance that was not called.
+    /// The linear memory of a new instance, in bytes.
     pub memory: Option<u64>,
-    /// Fuel of a call with an empty message, and how it ended; whoever can make one fills it in.
+    /// The result of calling the handler with an empty message. The caller of [`inspect`] fills
+    /// this in.
     pub empty_call: Option<EmptyCall>,
-    /// What keeps it from being compiled or instantiated.
+    /// The error message if the component could not be compiled or instantiated.
     pub fault: Option<String>,
 }
 
-/// A call with an empty message and nothing granted.
+/// The result of calling a handler with an empty message and no grants.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct EmptyCall {
-    /// Fuel that it burned, with a new instance.
+    /// The fuel consumed, including instantiation.
     pub fuel: u64,
-    /// How it ended.
+    /// The name of the call's outcome.
     pub outcome: String,
-    /// Why, where that is no success.
+    /// The reason for the failure, if the call failed.
     pub detail: Option<String>,
 }
 
-/// Why a file is not described.
+/// The reason why a file could not be inspected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InspectFault {
-    /// It is no component and cannot be made one: the sentence names it.
+    /// The file is not a component and cannot be converted to one. The message names the file.
     Refused(String),
-    /// It could not be found out.
+    /// The file could not be read, or the host could not run the inspection.
     Host(String),
 }
 
@@ -114,20 +114,20 @@ impl From<NotPassed> for InspectFault {
     }
 }
 
-/// An inspection, and what it loaded.
+/// The result of inspecting a file, with the loaded plugin.
 #[derive(Debug)]
 pub struct Inspected {
-    /// What was found.
+    /// The description of the file.
     pub inspection: Inspection,
-    /// The plugin under its manifest's limits and with nothing granted, to be called; none when it
-    /// cannot be.
+    /// The loaded plugin with its manifest's limits but no grants, or `None` if it cannot be
+    /// called.
     pub plugin: Option<SinglePlugin>,
 }
 
-/// Looks at one file, compiles it, and instantiates it once.
+/// Describes a file, compiles it, and instantiates it once.
 ///
 /// # Errors
-/// [`InspectFault`].
+/// Fails if the file cannot be read or is not valid WebAssembly.
 pub fn inspect(
     path: &Path,
     sandbox: &Sandbox,
@@ -196,7 +196,7 @@ pub fn inspect(
     Ok(Inspected { inspection, plugin })
 }
 
-/// The plugin's name, or one that stands for it where the file's is none.
+/// Returns the plugin name for a file, or `inspected` if the file's name is invalid or reserved.
 fn name_of(path: &Path) -> PluginName {
     let stem = path.file_stem().and_then(OsStr::to_str).unwrap_or_default();
     let name = PluginName::new(stem).ok();
@@ -204,7 +204,7 @@ fn name_of(path: &Path) -> PluginName {
         .unwrap_or_else(|| PluginName::new("inspected").expect("a name"))
 }
 
-/// What a manifest defines without its grants, and with no queue but one of the plugin's name.
+/// Returns the process definition with a single default queue that is named after the plugin.
 fn alone(name: &PluginName, definitions: Definitions) -> PluginDefinitions {
     PluginDefinitions {
         process: definitions.process,
@@ -212,7 +212,7 @@ fn alone(name: &PluginName, definitions: Definitions) -> PluginDefinitions {
     }
 }
 
-/// Takes everything away that the manifest asks for.
+/// Removes all grants, the output queue and the component path from a process definition.
 fn ungrant(process: &mut ProcessPatch) {
     process.component = None;
     process.output = None;
@@ -239,8 +239,8 @@ fn loader(sandbox: &Sandbox, compiler: Compiler) -> Result<Loader, InspectFault>
 }
 
 impl Inspection {
-    /// Takes in the manifest; answers what holds without its grants, the defaults under a faulty
-    /// one.
+    /// Adds the manifest's details to the inspection. Returns its definitions without grants, or
+    /// the defaults if the manifest is invalid.
     fn manifest(&mut self, path: &Path, candidate: Option<Candidate>) -> Definitions {
         let Some(candidate) = candidate else {
             return Definitions::default();
@@ -282,7 +282,7 @@ impl Inspection {
         let metadata = fs::metadata(compiled.path());
         self.compiled_size = metadata.ok().map(|metadata| metadata.len());
         if self.style.is_none() {
-            // The sandbox would only say the same in other words.
+            // Loading would only report the missing handler again.
             return Ok(None);
         }
         let loaded = match seam::load(&loader.sandbox, file, compiled.path(), VersionTag::NONE) {

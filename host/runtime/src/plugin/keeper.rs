@@ -1,6 +1,6 @@
-//! The directory's own hands: looks, reads what has settled, and performs what the catalog decides.
+//! Scans the plugins directory, reads completely written files, and performs the catalog's actions.
 //!
-//! It has no thread and no clock; `directory` gives it both, and tests drive it by hand.
+//! It has no thread or clock of its own. `directory` provides both, and tests call it directly.
 
 mod shared;
 
@@ -28,42 +28,42 @@ use super::shared::{SharedPlugins, View};
 use super::signatures::PluginKeys;
 use super::writers::Writers;
 
-/// How a rollback is answered.
+/// The callback that receives the result of a rollback.
 pub(crate) type RollbackReply = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
 
-/// Looks after one plugins directory.
+/// Keeps the manager's plugins in sync with the files in one plugins directory.
 pub(crate) struct Keeper<T> {
     directory: PathBuf,
     settler: Settler,
     writers: Writers,
     catalog: Catalog,
     kept: VersionArchive,
-    /// Tells the manager, and waits for its answer.
+    /// Sends an update to the manager and waits for the response.
     publish: T,
-    /// Takes a component out of those that can be started.
+    /// Unloads a component, so that no new task can use it.
     unload: Box<dyn FnMut(&Digest) + Send>,
     trials: VecDeque<Trial>,
-    /// Components that trials have loaded.
+    /// The digests of the components that checks have loaded.
     loaded: BTreeSet<Digest>,
-    /// Components whose bytes are kept; none: not cleaned up since the start.
+    /// The components that the archive retained at the last cleanup, or `None` before the first.
     components: Option<BTreeSet<Digest>>,
-    /// Files that could not be read; tried again at each retry.
+    /// The files that could not be read. Each retry reads them again.
     unreadable: BTreeSet<String>,
     rollbacks: BTreeMap<RollbackId, RollbackReply>,
     next_rollback: RollbackId,
-    /// Why the directory could not be looked at the last time.
+    /// The error from the last scan, if the directory could not be read.
     blind: Option<String>,
     passed_over: usize,
     keys: PluginKeys,
-    /// Takes the directory's place.
+    /// On a shared store, the common plugin files, which are used instead of the directory's.
     shared: Option<Arc<SharedPlugins>>,
-    /// What it showed at the last look.
+    /// The state of the shared plugin files at the last scan.
     view: Arc<View>,
     taken: shared::Taken,
 }
 
 impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
-    /// Takes over a directory. Nothing is looked at yet.
+    /// Creates a reconciler and reads the archive's records. The directory is not scanned yet.
     pub(crate) fn new(
         directory: PathBuf,
         kept: PathBuf,
@@ -97,7 +97,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// Takes only what one of these keys has signed.
+    /// Requires plugin files to be signed with one of `keys`.
     pub(crate) fn with_keys(mut self, keys: PluginKeys) -> Self {
         self.keys = keys;
         self
@@ -108,13 +108,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self
     }
 
-    /// Takes in the rollbacks and rollouts that the store has.
+    /// Sets the rollbacks and rollouts that were read from the store.
     pub(crate) fn with_stored_pins(mut self, pins: BTreeMap<PluginName, Pin>) -> Self {
         self.catalog.set_stored_pins(pins);
         self
     }
 
-    /// Looks at the directory once, and does what follows.
+    /// Scans the directory once and applies any changes.
     pub(crate) async fn look(&mut self, now: Moment) {
         if let Some(shared) = self.shared.clone() {
             self.read_shared(&shared);
@@ -123,7 +123,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         let listing = match scan::list(&self.directory, !self.keys.is_empty()) {
             Ok(listing) => listing,
             Err(error) => {
-                // Not "all files are gone": a mount may be away for a moment.
+                // Do not treat this as the removal of all files. A mount may be briefly
+                // unavailable.
                 let text = error.to_string();
                 if self.blind.as_ref() != Some(&text) {
                     let directory = self.directory.display();
@@ -164,7 +165,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.turn().await;
     }
 
-    /// Reads a file that has settled.
+    /// Reads a completely written file, or notes its removal, and passes the result to the catalog.
     fn read(&mut self, file: &str, look: Option<FileStamp>, now: Moment) {
         self.unreadable.remove(file);
         let state = match look {
@@ -216,7 +217,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
                 Ok(FileState::Component(digest, embedded))
             }
             FileKind::Manifest => {
-                // A name that no plugin can have is warned of by the catalog.
+                // The catalog warns about an invalid name.
                 let plugin = PluginName::new(stem).map_err(|error| error.to_string())?;
                 let manifest = ManifestFile::read(&bytes, file, &plugin);
                 Ok(FileState::Manifest(Arc::new(manifest)))
@@ -224,7 +225,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// Tries again what failed for reasons outside of the directory.
+    /// Retries unreadable files, refused updates and deferred checks.
     pub(crate) async fn retry(&mut self, now: Moment) {
         for file in self.unreadable.clone() {
             self.read_again(&file, now);
@@ -240,12 +241,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// When the next look can settle something.
+    /// Returns the earliest time at which a scan could find a changing file to be complete.
     pub(crate) fn next_look(&self) -> Option<Moment> {
         self.settler.next()
     }
 
-    /// The next trial whose result is still waited for.
+    /// Returns the next pending check whose result is still needed, and the location of its
+    /// component.
     pub(crate) fn next_trial(&mut self) -> Option<(Trial, Source)> {
         while let Some(trial) = self.trials.pop_front() {
             if self.catalog.awaits(&trial.plugin, &trial.key) {
@@ -256,7 +258,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         None
     }
 
-    /// The plugins whose files neither serve nor are refused yet.
+    /// Returns the plugins whose files are still being written or compiled.
     pub(crate) fn loading(&self) -> Loading {
         let mut loading = self.catalog.loading();
         let writing = self.view.writing.iter().cloned();
@@ -264,22 +266,23 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         loading
     }
 
-    /// The files that are no plugin's, for their names.
+    /// Returns the files that are ignored, because their names are invalid or they cannot be
+    /// shared.
     pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
         [self.catalog.ignored(), self.view.ignored.clone()].concat()
     }
 
-    /// Whether every file has settled, and what it makes was told.
+    /// Returns whether no file is still being written.
     pub(crate) fn has_settled(&self) -> bool {
         self.settler.next().is_none() && self.view.writing.is_empty()
     }
 
-    /// Whether there is nothing to wait for: every file has settled, every trial is given out.
+    /// Returns whether no file is being written and every pending check has been dispatched.
     pub(crate) fn is_idle(&self) -> bool {
         self.trials.is_empty() && self.has_settled()
     }
 
-    /// Takes in a trial's result.
+    /// Applies the result of loading and smoke-testing a version.
     pub(crate) async fn checked(
         &mut self,
         trial: Trial,
@@ -292,7 +295,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             }
             Err(NotPassed::Host(reason)) => {
                 debug!("plugin \"{}\" is tried again later: {reason}", trial.plugin);
-                // Its kept copy may be damaged: the file is read anew.
+                // The archived copy may be damaged, so read the file again.
                 self.read_again(&trial.file, now);
             }
             Err(NotPassed::Refused(_)) => {}
@@ -301,7 +304,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.turn().await;
     }
 
-    /// Rolls a plugin back; answered when the version before serves, or cannot.
+    /// Rolls a plugin back. `answer` is called once the previous version serves or has failed.
     pub(crate) async fn roll_back(&mut self, plugin: &PluginName, answer: RollbackReply) {
         if let Some(record) = self.catalog.withdrawn(plugin) {
             let kept = self.keep_rollout(plugin, record).await;
@@ -315,12 +318,12 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.turn().await;
     }
 
-    /// See [`Catalog::override_share`].
+    /// Sets the value that overrides the manifest's `rollout.share`.
     pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
         self.catalog.override_share(plugin, share);
     }
 
-    /// Ends a rollout in favour of the next version; answers its digest once it serves.
+    /// Promotes the new version of a rollout, and returns its digest once it serves.
     pub(crate) async fn promote(
         &mut self,
         plugin: &PluginName,
@@ -331,7 +334,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.catalog.ready(plugin)
     }
 
-    /// Keeps a rollout's counts, and carries out the manager's verdict.
+    /// Stores a rollout's counts, and applies the manager's decision to promote or abort it.
     pub(crate) async fn reported(&mut self, report: RolloutReport) {
         let plugin = report.plugin.clone();
         if let Some(record) = self.catalog.reported(report)
@@ -341,7 +344,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// Writes first: a decision that a restart would undo is none.
+    /// Writes a rollout's record and then applies it, so that a restart cannot undo the decision.
     async fn keep_rollout(
         &mut self,
         plugin: &PluginName,
@@ -362,7 +365,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         Ok(())
     }
 
-    /// Decides and performs until all is as it should be.
+    /// Performs the catalog's actions until there are none left, then releases unused components.
     async fn turn(&mut self) {
         for _ in 0..MAX_ROUNDS {
             let actions = self.catalog.decide();
@@ -409,7 +412,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// Gives up old versions while all of them together take too much disk.
+    /// Evicts one old version if the archive exceeds its disk limit.
     fn give_up(&mut self) -> Option<Action> {
         let components = self.catalog.components();
         let total: u64 = components.iter().map(|digest| self.kept.size(digest)).sum();
@@ -420,7 +423,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         }
     }
 
-    /// Lets go of components that nobody needs any more.
+    /// Unloads components that are no longer needed, and deletes them from the archive.
     fn clean_up(&mut self) {
         let wanted = self.catalog.loaded();
         for digest in self

@@ -1,9 +1,9 @@
-//! Good versions that are kept: the bytes of components by digest, and one record for each plugin
-//! that names them. They serve rollbacks, and restarts while the plugins directory has a bad drop.
+//! The archive of good plugin versions: components stored by digest, and one record per plugin that
+//! lists its versions. It is used for rollbacks, and after a restart if the current file is bad.
 //!
-//! Every component that is read from the plugins directory passes through here first, so that what
-//! is compiled is what was hashed. When the disk takes no more, bytes are held in memory, within a
-//! bound: a full disk does not keep a plugin from being served.
+//! Every component from the plugins directory is copied here first, so that the bytes that are
+//! compiled are the bytes that were hashed. If the disk is full, a limited amount is held in memory
+//! so that plugins can still serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,31 +21,32 @@ use super::digest::Digest;
 use super::signatures::{PluginKeys, beside};
 use super::storage::{make_private, remove, replace, sweep};
 
-/// In the data directory.
+/// The name of the archive's directory within the data directory.
 pub(crate) const FOLDER: &str = "plugins-kept";
 
-/// One version of a plugin that was good.
+/// An archived plugin version that once passed its check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptVersion {
     pub(crate) component: Digest,
-    /// The component's file name at that time.
+    /// The component's file name when the version was archived.
     pub(crate) file: String,
-    /// The text of the manifest beside it; none: there was no such manifest.
+    /// The text of the version's manifest file, or `None` if it had none.
     #[serde(default)]
     pub(crate) manifest: Option<String>,
-    /// The text of the manifest inside of it.
+    /// The text of the manifest embedded in the component, if any.
     #[serde(default)]
     pub(crate) embedded: Option<String>,
 }
 
-/// A version that serves although the file has another: after a rollback, or during a rollout.
+/// Makes an archived version serve instead of the version in the file, after a rollback or during a
+/// rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
-    /// What is served.
+    /// The digest of the version that serves.
     pub(crate) component: Digest,
-    /// What the file has: another content ends the pin.
+    /// The digest of the component file when the pin was set. The pin ends if the file changes.
     pub(crate) instead_of: Digest,
-    /// The rollout of what the file has; none after a rollback.
+    /// The state of the rollout of the file's version, or `None` if this pin is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rollout: Option<Box<KeptRollout>>,
 }
@@ -58,33 +59,33 @@ impl Pin {
     }
 }
 
-/// How far a rollout has come.
+/// The stored progress of a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptRollout {
     pub(crate) tally: Tally,
-    /// Why the host took the next version back.
+    /// The reason why the host aborted the rollout, if it did.
     pub(crate) taken_back: Option<String>,
 }
 
-/// What is remembered of one plugin.
+/// The stored version history of one plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Good versions, newest first.
+    /// The versions that passed their check, newest first.
     pub(crate) versions: Vec<KeptVersion>,
-    /// The rollback that holds, if one does.
+    /// The rollback or rollout in effect, if any.
     #[serde(default)]
     pub(crate) pin: Option<Pin>,
 }
 
-/// The folder of kept versions.
+/// The on-disk archive of good plugin versions.
 #[derive(Debug)]
 pub(crate) struct VersionArchive {
     folder: PathBuf,
-    /// Components that the disk did not take.
+    /// The components that are held in memory because they could not be written to disk.
     held: BTreeMap<Digest, Arc<[u8]>>,
-    /// Whether the last write failed: warned of on the edge.
+    /// Whether the last write failed. Only the first of consecutive failures is logged.
     failing: bool,
-    /// A record could not be read, so it is not known which components are wanted.
+    /// Whether a record could not be read. If so, no component is deleted, since it may be needed.
     lacks_records: bool,
 }
 
@@ -109,10 +110,10 @@ impl VersionArchive {
         self.folder.join("records").join(format!("{plugin}.json"))
     }
 
-    /// Keeps a component.
+    /// Adds a component to the archive and returns its digest.
     ///
     /// # Errors
-    /// When neither the disk nor memory takes it; the sentence is for the operator.
+    /// Returns a message for the operator if the component fits neither on disk nor in memory.
     pub(crate) fn keep(&mut self, bytes: Vec<u8>) -> Result<Digest, String> {
         let digest = Digest::of(&bytes);
         let path = self.component(&digest);
@@ -141,13 +142,14 @@ impl VersionArchive {
         Ok(digest)
     }
 
-    /// Keeps the signature of a component that is kept.
+    /// Stores the signature of an archived component.
     ///
     /// # Errors
-    /// When the disk does not take it; the sentence is for the operator.
+    /// Returns a message for the operator if the signature cannot be written.
     pub(crate) fn keep_signature(&self, digest: &Digest, signature: &str) -> Result<(), String> {
         if self.held.contains_key(digest) {
-            // In memory for now: it was signed when it came, and does not outlive this process.
+            // The signature was verified on arrival, and a copy in memory does not survive a
+            // restart.
             return Ok(());
         }
         let path = beside(&self.component(digest));
@@ -157,7 +159,7 @@ impl VersionArchive {
         })
     }
 
-    /// Where a trial finds a component's bytes.
+    /// Returns the location of an archived component's bytes.
     pub(crate) fn source(&self, digest: &Digest) -> Source {
         match self.held.get(digest) {
             Some(bytes) => Source::Memory(Arc::clone(bytes)),
@@ -165,22 +167,22 @@ impl VersionArchive {
         }
     }
 
-    /// Writes a plugin's record; durable when this returns.
+    /// Writes a plugin's record and syncs it to disk.
     ///
     /// # Errors
-    /// When the disk does not take it.
+    /// Fails if the file cannot be written.
     pub(crate) fn write_record(&self, plugin: &PluginName, record: &Record) -> io::Result<()> {
         let bytes = serde_json::to_vec_pretty(record).map_err(io::Error::other)?;
         replace(&self.record(plugin), &bytes, true)
     }
 
-    /// Forgets a plugin. Its components go with the next [`collect`](Self::collect).
+    /// Deletes a plugin's record. The next [`collect`](Self::collect) deletes its components.
     pub(crate) fn remove_record(&self, plugin: &PluginName) -> io::Result<()> {
         remove(&self.record(plugin))
     }
 
-    /// Reads all records. One that cannot be read is warned of and passed over: its plugin is
-    /// served from the plugins directory as if it were new.
+    /// Reads all records. An unreadable record is skipped with a warning, and its plugin is treated
+    /// as new.
     pub(crate) fn read_records(&mut self) -> BTreeMap<PluginName, Record> {
         let mut records = BTreeMap::new();
         let folder = self.folder.join("records");
@@ -209,13 +211,14 @@ impl VersionArchive {
         records
     }
 
-    /// What the disk does not give now it may give at the next start; damage stays.
+    /// Logs an unreadable record. An I/O error may be temporary, so it also disables cleanup. A
+    /// corrupt record does not.
     fn pass_over(&mut self, path: &Path, error: &io::Error) {
         warn!("\"{}\" is passed over ({error})", path.display());
         self.lacks_records |= error.raw_os_error().is_some();
     }
 
-    /// Removes every component that is not wanted.
+    /// Deletes every archived component that is not in `wanted`.
     pub(crate) fn collect(&mut self, wanted: &BTreeSet<Digest>) {
         self.held.retain(|digest, _| wanted.contains(digest));
         if self.lacks_records {
@@ -239,7 +242,7 @@ impl VersionArchive {
         }
     }
 
-    /// A kept component's size on disk, bytes; 0 when it is not there.
+    /// Returns an archived component's size on disk in bytes, or 0 if it is not on disk.
     pub(crate) fn size(&self, digest: &Digest) -> u64 {
         fs::metadata(self.component(digest)).map_or(0, |metadata| metadata.len())
     }
@@ -252,18 +255,18 @@ fn read_record(path: &Path) -> io::Result<Record> {
     serde_json::from_slice(&fs::read(path)?).map_err(io::Error::other)
 }
 
-/// Where a component's bytes are.
+/// The location of an archived component's bytes.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
-    /// In the folder of kept versions.
+    /// The component is in this file.
     File(PathBuf),
-    /// In memory.
+    /// The component is held in memory because it could not be written to disk.
     Memory(Arc<[u8]>),
 }
 
 impl Source {
-    /// The signature that is kept with a component; none is needed for one in memory, which was
-    /// signed when it came.
+    /// Returns whether the stored signature is valid for one of `keys`. A component in memory
+    /// counts as signed, because it was verified on arrival.
     pub(crate) fn is_signed(&self, bytes: &[u8], keys: &PluginKeys) -> bool {
         let Self::File(path) = self else {
             return true;
@@ -272,10 +275,10 @@ impl Source {
         keys.have_signed(bytes, &signature)
     }
 
-    /// Reads the bytes and makes sure that they are the ones of the digest.
+    /// Reads the component and verifies it against `digest`.
     ///
     /// # Errors
-    /// When they are gone or damaged. A damaged file is removed, so that the component is taken
+    /// Fails if the file is missing or damaged. A damaged file is deleted, so that it is copied
     /// from the plugins directory again.
     pub(crate) fn read(&self, digest: &Digest) -> io::Result<Arc<[u8]>> {
         let path = match self {

@@ -1,8 +1,7 @@
-//! From a file's bytes to a version that can be started: made a component if it is a core module,
-//! read, judged, compiled or found in the cache, loaded, tried under its limits. On a thread of its
-//! own, away from tasks.
+//! Turns a file's bytes into a version that can run tasks. The loader converts a core module,
+//! detects the style, compiles the component or finds it in the cache, loads it and smoke-tests it.
 //!
-//! It knows no plugin and no queue; a sentence of refusal names the file that it is given.
+//! It runs on its own thread, and knows nothing about plugins or queues. Its errors name the file.
 
 use std::borrow::Cow;
 use std::fs;
@@ -34,38 +33,40 @@ use crate::crashes::VersionTag;
 use crate::engine::{Loaded, Sandbox, Smoked};
 use crate::host::Components;
 
-/// What compiles and loads.
+/// Compiles, loads and smoke-tests components.
 pub(crate) struct Loader {
     pub(crate) sandbox: Sandbox,
-    /// None: nothing is kept.
+    /// The compile cache, or `None` if nothing is cached.
     pub(crate) cache: Option<Cache>,
     pub(crate) compiler: Compiler,
-    /// The engine's compatibility.
+    /// The engine's compatibility hash.
     pub(crate) engine: String,
     pub(crate) bounds: CompileBounds,
     pub(crate) cancelled: Cancelled,
-    /// What a component must be signed with.
+    /// The keys with which components must be signed.
     pub(crate) keys: PluginKeys,
-    /// For the timers of a trial.
+    /// The runtime that provides timers for smoke tests.
     runtime: Runtime,
 }
 
-/// A component that is loaded and fit to be called.
+/// A component that is loaded and has passed its smoke test.
 pub(crate) struct Fit {
     pub(crate) loaded: Arc<Loaded>,
     pub(crate) interfaces: Interfaces,
     pub(crate) judgement: Judgement,
-    /// None: it came from the cache, or was loaded already.
+    /// The compile time, or `None` if the code came from the cache or was already loaded.
     pub(crate) compile_time: Option<Duration>,
-    /// What its trial took.
+    /// The cost of instantiation during the smoke test.
     pub(crate) smoked: Smoked,
-    /// Whether the file is a core module, and the component was made of it.
+    /// Whether the component was converted from a core module.
     pub(crate) is_adapted: bool,
 }
 
 impl Loader {
+    /// Creates a loader that requires no signatures.
+    ///
     /// # Errors
-    /// When the system has no timer to give.
+    /// Fails if the runtime for timers cannot be created.
     pub(crate) fn new(
         sandbox: Sandbox,
         cache: Option<Cache>,
@@ -89,7 +90,7 @@ impl Loader {
         })
     }
 
-    /// Does a trial: afterwards its component can be started, or there is a reason why not.
+    /// Loads and smoke-tests a version, and adds it to `components` if it passes.
     pub(crate) fn check(
         &self,
         trial: &Trial,
@@ -102,8 +103,8 @@ impl Loader {
                 "\"{file}\": its kept copy cannot be read ({error})"
             ))
         })?;
-        // An earlier version may have been kept before there were keys, or by other keys. Its bytes
-        // are not to blame: they may come again with a signature.
+        // An archived version may predate the current keys. The failure is temporary, because the
+        // same bytes may be deployed again with a signature.
         if !self.keys.is_empty() && !source.is_signed(&bytes, &self.keys) {
             return Err(NotPassed::Host(format!(
                 "\"{file}\": version {digest} is not signed by a key of plugin-keys [{}]",
@@ -123,10 +124,11 @@ impl Loader {
         Ok(passed)
     }
 
-    /// Judges, compiles, loads and tries a component.
+    /// Detects a component's style, then compiles, loads and smoke-tests it. If `known` is set, it
+    /// is used instead of loading the component again.
     ///
     /// # Errors
-    /// Why it cannot be called, or why that could not be found out.
+    /// Fails if the component cannot be called, or if the host cannot complete the check.
     pub(crate) fn prepare(
         &self,
         bytes: &[u8],
@@ -162,7 +164,7 @@ impl Loader {
         })
     }
 
-    /// Whether the cache has the compiled form of a file.
+    /// Returns whether the cache has native code for the file with this digest.
     pub(crate) fn has_compiled(&self, digest: &Digest) -> bool {
         let cache = self.cache.as_ref();
         cache.is_some_and(|cache| cache.look_up(Form::Compiled, digest).is_some())
@@ -171,7 +173,7 @@ impl Loader {
     /// Instantiates a component once under its limits.
     ///
     /// # Errors
-    /// What keeps it from that.
+    /// Fails if the component needs more than its limits allow, or traps during instantiation.
     pub(crate) fn try_out(
         &self,
         loaded: &Loaded,
@@ -182,11 +184,11 @@ impl Loader {
         self.runtime.block_on(tried)
     }
 
-    /// The component of a file: the file itself, or what is made of a core module, once for all
-    /// starts.
+    /// Returns the file's bytes as a component. A core module is converted, and the result is
+    /// cached.
     ///
     /// # Errors
-    /// Why no component can be made of it, or why that could not be done now.
+    /// Fails if the module cannot be converted, or if the host cannot run the conversion.
     pub(crate) fn component<'a>(
         &self,
         bytes: &'a [u8],
@@ -200,10 +202,10 @@ impl Loader {
             .map(Cow::Owned)
     }
 
-    /// What a component imports and exports, read once for all starts. `digest` is its file's.
+    /// Returns a component's imports and exports, which are cached under its file's `digest`.
     ///
     /// # Errors
-    /// Why it is no component that could run here, or why that could not be found out.
+    /// Fails if the component is invalid, or if the host cannot run the parser.
     pub(crate) fn interfaces(
         &self,
         component: &[u8],
@@ -219,7 +221,7 @@ impl Loader {
         })
     }
 
-    /// A form of a file, from the cache or made now.
+    /// Returns the bytes of an artifact, from the cache or newly built.
     fn bytes_of(
         &self,
         form: Form,
@@ -238,7 +240,8 @@ impl Loader {
         })
     }
 
-    /// Loads a component from the cache, or compiles it. `digest` is that of its file.
+    /// Loads a component from the cache, or compiles it first. Also returns the compile time, if
+    /// any. `digest` is that of the original file.
     pub(super) fn load(
         &self,
         bytes: &[u8],
@@ -274,8 +277,8 @@ impl Loader {
         }
     }
 
-    /// Makes something of a file's bytes, apart from this process if it is a server, and gives it
-    /// to the cache. `digest` is that of the file.
+    /// Builds an artifact with the configured compiler and stores it in the cache. `digest` is that
+    /// of the original file.
     pub(crate) fn make(
         &self,
         form: Form,
@@ -283,7 +286,7 @@ impl Loader {
         digest: &Digest,
         file: &str,
     ) -> Result<Compiled, NotPassed> {
-        // Without a cache, one that keeps nothing: its files lie in the temporary folder.
+        // Without a cache, use a dummy whose files stay in the temporary directory.
         let nowhere = Cache::open("/dev/null".into(), &self.engine, 0);
         let host = |error: io::Error| {
             NotPassed::Host(format!(
@@ -296,7 +299,7 @@ impl Loader {
         };
         let mut made = self.make_to(form, bytes, &mut output);
         if matches!(made, Err(CompileError::Host(_))) {
-            // Perhaps the cache's disk is full: once more, elsewhere.
+            // The cache's disk may be full, so try once more in the temporary directory.
             output = cache.output_outside().map_err(host)?;
             made = self.make_to(form, bytes, &mut output);
         }
@@ -324,7 +327,7 @@ impl Loader {
     }
 }
 
-/// What people may want to know of a version.
+/// Returns the named details that are displayed for a version, such as its size and exports.
 fn facts(fit: &Fit, size: usize) -> Vec<(String, String)> {
     let Fit {
         interfaces,
@@ -367,7 +370,7 @@ fn facts(fit: &Fit, size: usize) -> Vec<(String, String)> {
     facts
 }
 
-/// What an instance takes before it handles anything.
+/// Describes the fuel and memory that instantiation used.
 fn instantiated(smoked: &Smoked) -> String {
     let Smoked { fuel, memory, .. } = *smoked;
     format!(
@@ -377,7 +380,7 @@ fn instantiated(smoked: &Smoked) -> String {
     )
 }
 
-/// A cache in the host's data directory.
+/// Opens the compile cache in the host's data directory.
 pub(crate) fn cache_in(data: &std::path::Path, engine: &str) -> Cache {
     Cache::open(data.join("plugins-cache"), engine, MAX_CACHE_BYTES)
 }

@@ -1,7 +1,8 @@
-//! `NAME.toml`: from text to definitions, or to every fault at once with its line and column.
+//! Parses a manifest (`NAME.toml`) into definitions, or reports all its errors with line and
+//! column.
 //!
-//! It reads TOML into core's `Raw` and remembers where each value stood; what attributes mean is
-//! core's alone. It knows nothing of components and of other plugins.
+//! This module converts TOML to core's `Raw` and tracks source positions. The core crate interprets
+//! the attributes. Components and other plugins are not considered here.
 
 use std::fmt;
 use std::ops::Range;
@@ -15,23 +16,23 @@ use oncue_core::names::{PluginName, ProcessName, QueueName};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The table that defines the process.
+/// The name of the manifest's table that defines the process.
 const PROCESS: &str = "process";
-/// The table of tables that define queues.
+/// The name of the manifest's table that has one subtable for each queue.
 const QUEUE: &str = "queue";
 
-/// What a manifest, or its absence, defines.
+/// The process and queues that a plugin defines, from its manifest or by default.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Definitions {
-    /// The process definition's base.
+    /// The process attributes, before any overrides by an operator.
     pub(crate) process: ProcessPatch,
-    /// The queues bound to it, with their base definitions.
+    /// The queues that the process serves, with their attributes before any overrides.
     pub(crate) queues: Vec<(QueueName, QueuePatch)>,
 }
 
 impl Definitions {
-    /// What a component without a manifest gets: default limits, no grants, and the queue of its
-    /// own name with the default trigger.
+    /// Returns the definitions for a component without a manifest: default limits, no grants, and
+    /// one queue that is named after the plugin.
     pub(crate) fn without_manifest(plugin: &PluginName) -> Self {
         Self {
             process: ProcessPatch::default(),
@@ -40,16 +41,16 @@ impl Definitions {
     }
 }
 
-/// A fault of a manifest, with its place.
+/// An error in a manifest, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ManifestFault {
     /// The manifest's file name.
     pub(crate) file: String,
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub(crate) line: usize,
-    /// Column, from 1, in characters.
+    /// The column in characters, starting at 1.
     pub(crate) column: usize,
-    /// What is wrong and what to do.
+    /// The description of the problem and its fix.
     pub(crate) message: String,
 }
 
@@ -65,23 +66,23 @@ impl fmt::Display for ManifestFault {
     }
 }
 
-/// All faults as one reason, with the code.
+/// Joins manifest errors into one message that ends with the error code.
 pub(crate) fn reason(faults: &[ManifestFault]) -> String {
     let texts: Vec<String> = faults.iter().map(ToString::to_string).collect();
     format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidManifest)
 }
 
-/// A manifest that was read.
+/// The result of parsing a manifest.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Manifest {
-    /// The component's file, if the manifest names one; known also of many a faulty manifest, so
-    /// that its component is not taken for a plugin without one.
+    /// The component file that the manifest names, if any. It is set even for most invalid
+    /// manifests, so that the component is not mistaken for a separate plugin.
     pub(crate) component: Option<String>,
-    /// What it defines, or every fault.
+    /// The definitions, or all errors in the manifest.
     pub(crate) definitions: Result<Definitions, Vec<ManifestFault>>,
 }
 
-/// Reads a manifest. `file` is its name for messages.
+/// Parses a manifest. `file` is its name for error messages.
 pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
     let text = match oncue_core::text::decode(bytes) {
         Ok(text) => text,
@@ -107,14 +108,14 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
     };
     let raw = to_raw(&root);
     let component = component_of(&raw);
-    // After a fault of syntax the values are guesses: their faults would mislead.
+    // After a syntax error the values are unreliable, so validating them would mislead.
     if !errors.is_empty() {
         let mut faults: Vec<_> = errors
             .iter()
             .take(limits::MAX_FAULTS)
             .map(|error| places.syntax(error))
             .collect();
-        // The first fault of a line makes the parser find others behind it.
+        // One error often causes others on the same line.
         faults.dedup_by_key(|fault| fault.line);
         return Manifest {
             component,
@@ -140,7 +141,7 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
     }
 }
 
-/// Values that are accepted and probably not meant.
+/// Returns warnings about values that are valid but probably unintended.
 pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
     let process = ProcessDefinition::from_manifest(definitions.process.clone());
     process
@@ -157,7 +158,7 @@ fn component_of(raw: &Raw) -> Option<String> {
     }
 }
 
-/// Reads the whole table; the definitions are void when there are faults.
+/// Validates a parsed manifest. The returned definitions are meaningless if there are errors.
 fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
     let mut definitions = Definitions::default();
     let mut faults = Vec::new();
@@ -192,7 +193,7 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
     }
     let process = ProcessDefinition::from_manifest(definitions.process.clone());
     faults.extend(under(process.check(), &[PROCESS]));
-    // A manifest that only sets limits or grants does not end the service of the plugin's queue.
+    // A manifest that only sets limits or grants keeps the plugin's default queue.
     if definitions.queues.is_empty() {
         definitions.queues = Definitions::without_manifest(plugin).queues;
     }
@@ -250,7 +251,7 @@ fn read_queues(
     queues
 }
 
-/// Rules for one queue of a manifest.
+/// Validates one queue of a manifest.
 fn check_queue(queue: &QueueName, patch: &QueuePatch, plugin: &PluginName) -> Vec<Fault> {
     let mut faults = QueueDefinition::from_manifest(patch.clone()).check_for(queue);
     if let Some(Change::Set(process)) = &patch.process
@@ -276,7 +277,7 @@ fn to_raw(value: &DeValue<'_>) -> Raw {
         DeValue::Boolean(value) => Raw::Boolean(*value),
         DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => Raw::Integer(number),
-            // Past 64 bits: shown in the refusal, used nowhere.
+            // The integer overflows 64 bits. It is only needed for the error message.
             Err(_) => Raw::Float(number.as_str().parse().unwrap_or(f64::INFINITY)),
         },
         DeValue::Float(number) => Raw::Float(number.as_str().parse().unwrap_or(f64::NAN)),
@@ -291,8 +292,8 @@ fn to_raw(value: &DeValue<'_>) -> Raw {
     }
 }
 
-/// The byte at which the name at the end of a path starts, or inside a list the value itself. The
-/// steps are joined with dots, which a name may hold too.
+/// Returns the byte offset of the key or list element at the dotted `path`. Keys may contain dots
+/// themselves.
 fn start_of(outer: &DeValue<'_>, path: &str) -> Option<usize> {
     let follow = |name: &str, start: usize, value: &DeValue<'_>| match path.strip_prefix(name)? {
         "" => Some(start),
@@ -311,7 +312,7 @@ fn start_of(outer: &DeValue<'_>, path: &str) -> Option<usize> {
     }
 }
 
-/// Where the values of a text stand.
+/// Finds the line and column of values in a manifest's text.
 struct Places<'a> {
     file: &'a str,
     text: &'a str,
@@ -319,7 +320,7 @@ struct Places<'a> {
 }
 
 impl Places<'_> {
-    /// Gives a fault its place: that of the value, or else of the nearest one around it.
+    /// Adds the position of the offending value to an error, or else that of its nearest parent.
     fn place(&self, fault: &Fault) -> ManifestFault {
         let mut lengths = (1..=fault.path.len()).rev();
         let start = lengths.find_map(|length| start_of(self.root, &fault.path[..length].join(".")));

@@ -1,22 +1,22 @@
-//! The plugins directory: drop a file, and it serves.
+//! The plugins directory, which deploys each plugin file that is copied into it.
 //!
-//! Who does what, outermost first:
+//! The modules, from the outside in:
 //!
-//! - `directory` has the threads: one looks and decides, a few compile; `watch` gives it hints.
-//! - `keeper` looks (`scan`, `settle`, `writers`), reads whole files, and performs what `catalog`
-//!   decides.
-//! - `catalog` is the state machine: which version of which plugin serves, and why not.
-//! - `loader` makes a version from bytes: `adapt` makes a component of a core module, `reading` and
-//!   `shape` judge it, `compile` makes each `form` in a child process, `cache` keeps them, `seam`
-//!   loads and tries it in the sandbox.
-//! - `kept` remembers good versions, `manifest` reads `NAME.toml`, `packed` finds one that is
-//!   inside of a component.
-//! - `supply` reads files for workers, and `received` loads them there.
-//! - [`check`] does the same for `oncue plugin check`, `inspect` for one file, `single` for `oncue
-//!   run` and `oncue test`, all without a server; `componentize` and `packed` make files for it.
+//! - `directory` runs the threads, and `watch` notifies it of changes.
+//! - `reconciler` scans the directory (`scan`, `settle`, `writers`), reads complete files, and
+//!   performs the actions of `catalog`.
+//! - `catalog` is the state machine that decides which version of each plugin serves.
+//! - `loader` turns bytes into a loaded version. `adapt` converts core modules, `introspect` and
+//!   `detect` find the style, `compile` builds each `artifact` in a child process, `cache` stores
+//!   the artifacts, and `bridge` calls the sandbox.
+//! - `archive` stores good versions, `manifest` parses `NAME.toml`, and `packed` finds embedded
+//!   manifests.
+//! - `supply` reads files for remote workers, and `received` loads them there.
+//! - [`check`], `inspect`, `single`, `componentize` and `packed` implement commands that need no
+//!   server.
 //!
-//! It never loads a file that is still being written, never lets a bad file remove a good version,
-//! never loads compiled code that it has not verified, and writes to the directory only on a
+//! A file that is still being written is never loaded, a bad file never replaces a good version,
+//! and compiled code is always verified before it is loaded. The directory is written to only on a
 //! `shared` store.
 
 mod adapt;

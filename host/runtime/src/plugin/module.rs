@@ -1,35 +1,34 @@
-//! What a core module imports and exports, and what custom sections it carries.
-//!
-//! The sections of code and data are passed over. Neighbour: `adapt` decides what follows.
+//! Reads a core module's imports, exports and custom sections for `adapt`. Code and data are
+//! skipped.
 
 use std::collections::BTreeMap;
 
 use wasmparser::{ExternalKind, Parser, Payload};
 
-/// The start of names of the sections by which bindings embed their world.
+/// The name prefix of the custom sections in which bindings embed their world.
 const WORLD_SECTION: &str = "component-type";
-/// The main function of a program.
+/// The name of the entry point that a WASI command exports.
 const START: &str = "_start";
-/// Names that a sentence lists before it says how many more there are.
+/// The number of names that an error message lists before it says "and N more".
 const MAX_NAMED: usize = 64;
 
-/// A core module from outside.
+/// The imports and exports of a core module.
 #[derive(Debug, Default)]
 pub(crate) struct Module<'a> {
-    /// Names by the module that they are asked of.
+    /// The imported names, grouped by the module that they are imported from.
     pub(crate) imports: BTreeMap<&'a str, Vec<&'a str>>,
-    /// In the file's order.
+    /// The exported names, in file order.
     pub(crate) exports: Vec<&'a str>,
-    /// Whether it carries a world.
+    /// Whether the module embeds a WIT world.
     pub(crate) has_world: bool,
     has_start: bool,
 }
 
 impl<'a> Module<'a> {
-    /// Reads a module.
+    /// Parses a core module.
     ///
     /// # Errors
-    /// What is wrong with its sections.
+    /// Describes the problem if the module is malformed.
     pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, String> {
         let mut module = Self::default();
         let read = module.read_sections(bytes);
@@ -63,12 +62,13 @@ impl<'a> Module<'a> {
         Ok(())
     }
 
-    /// Whether it is a program.
+    /// Returns whether the module exports a `_start` function.
     pub(crate) fn has_start(&self) -> bool {
         self.has_start
     }
 
-    /// The interface of a handler that it seems to be written for, by the names of its exports.
+    /// Guesses from the export names which handler interface the module implements, such as
+    /// `on-trigger`.
     pub(crate) fn handler(&self) -> Option<&str> {
         let mut interfaces = self.exports.iter().filter_map(|name| {
             let (interface, _) = name.split_once('#')?;
@@ -78,7 +78,7 @@ impl<'a> Module<'a> {
     }
 }
 
-/// The words for bytes that are not what they begin as.
+/// Describes a truncated or invalid file, as a phrase that follows the file name.
 pub(crate) fn malformed(error: &wasmparser::Error, length: usize, what: &str) -> String {
     let (text, offset) = (error.message(), error.offset());
     if text.contains("unexpected end") {
@@ -88,7 +88,7 @@ pub(crate) fn malformed(error: &wasmparser::Error, length: usize, what: &str) ->
     }
 }
 
-/// Names in a refusal: all of them, up to a number that no author's mistake reaches.
+/// Joins up to [`MAX_NAMED`] names for an error message. Returns `nothing` if there are none.
 pub(crate) fn name_all(names: impl ExactSizeIterator<Item = String>) -> String {
     let count = names.len();
     if count == 0 {

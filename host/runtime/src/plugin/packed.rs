@@ -1,8 +1,8 @@
-//! A plugin as one file: its manifest in a custom section of the component (or core module).
+//! Embeds a manifest in a custom section of a component or core module, so that a plugin is one
+//! file.
 //!
-//! A manifest that lies beside the file wins over the embedded one, so that an operator need not
-//! unpack anything. In an embedded manifest `component` has no meaning. Neighbours: `catalog` takes
-//! the manifest for the plugin's, `manifest` reads it.
+//! A manifest file next to the component overrides the embedded manifest, so an operator never
+//! needs to unpack it. The `component` attribute is ignored in an embedded manifest.
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
@@ -11,44 +11,45 @@ use super::bounds::MAX_MANIFEST_BYTES;
 use super::manifest;
 use super::reading;
 
-/// The section's name.
+/// The name of the custom section that holds an embedded manifest.
 pub(crate) const SECTION: &str = "oncue:manifest";
 /// The id of custom sections, in modules and in components.
 const CUSTOM: u8 = 0;
-/// Magic, version and layer.
+/// The length of a WebAssembly file's header (magic number, version and layer), in bytes.
 const HEADER: usize = 8;
-/// The most bytes of a number of 32 bits.
+/// The maximum length of a 32-bit number in LEB128 encoding, in bytes.
 const MAX_NUMBER: usize = 5;
 
-/// Finds the embedded manifest. The last of several counts: tools append.
+/// Returns the embedded manifest. If there are several, the last wins, because tools append
+/// sections.
 ///
-/// What is no WebAssembly, or is cut off, has none from there on; reading it as a component says
-/// why. Only the outermost sections are looked at: a component inside is another one.
+/// The search stops silently at malformed data, which the component parser reports later. Nested
+/// components are not searched.
 pub(crate) fn find(bytes: &[u8]) -> Option<&[u8]> {
     sections(bytes)
         .filter_map(|section| section.manifest())
         .last()
 }
 
-/// What people call the embedded manifest of a file.
+/// Returns the name that error messages use for the manifest embedded in `file`.
 pub(crate) fn speaker(file: &str) -> String {
     format!("manifest in {file}")
 }
 
-/// A plugin with its manifest inside.
+/// A component with an embedded manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packed {
-    /// The file's content.
+    /// The contents of the packed file.
     pub bytes: Vec<u8>,
-    /// What is accepted in the manifest and probably not meant.
+    /// Warnings about manifest values that are valid but probably unintended.
     pub warnings: Vec<String>,
 }
 
-/// Embeds a manifest, in place of one that is embedded already. `stem` is the name that the plugin
-/// will have, `file` and `manifest_file` are the files' names for messages.
+/// Embeds a manifest in a component, replacing any that is already embedded. `stem` is the plugin's
+/// name. `file` and `manifest_file` are the file names for error messages.
 ///
 /// # Errors
-/// All faults, each a sentence: of the file, and of the manifest with lines and columns.
+/// Returns a message for each error in the component or the manifest.
 pub fn pack(
     component: &[u8],
     file: &str,
@@ -92,24 +93,24 @@ pub fn pack(
     Ok(Packed { bytes, warnings })
 }
 
-/// The words for a manifest that is larger than one may be.
+/// Returns the error message for a manifest that exceeds the size limit.
 pub(crate) fn too_large(manifest: &[u8]) -> String {
     let (length, code) = (manifest.len(), Code::InvalidManifest);
     format!("the manifest has {length} bytes of at most {MAX_MANIFEST_BYTES}; shorten it [{code}]")
 }
 
-/// A section of a WASM file, whatever its layer.
+/// A top-level section of a WebAssembly module or component.
 struct Section<'a> {
     id: u8,
-    /// With its id and its length.
+    /// All bytes of the section, including its id and length.
     whole: &'a [u8],
     body: &'a [u8],
-    /// Whether the file ends inside of it.
+    /// Whether the file is truncated within this section.
     is_cut: bool,
 }
 
 impl<'a> Section<'a> {
-    /// The manifest that it carries.
+    /// Returns the manifest in this section, if it is a manifest section.
     fn manifest(&self) -> Option<&'a [u8]> {
         if self.id != CUSTOM || self.is_cut {
             return None;
@@ -120,7 +121,7 @@ impl<'a> Section<'a> {
     }
 }
 
-/// The outermost sections, up to the first that is cut off.
+/// Returns the top-level sections, up to and including the first truncated one.
 fn sections(bytes: &[u8]) -> impl Iterator<Item = Section<'_>> {
     let mut rest = match reading::refuse_header(bytes) {
         Some(_) => &[][..],

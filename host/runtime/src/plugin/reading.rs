@@ -1,10 +1,11 @@
-//! What a component imports and exports, read from its bytes before anything is compiled.
+//! Reads a component's imports and exports without compiling it, so that `detect` can find its
+//! style.
 //!
-//! Bodies of functions are passed over: the compiler checks them. A file that is no component is
-//! refused here, with words for the person who dropped it. Neighbour: `shape` judges.
+//! Function bodies are skipped, because the compiler validates them. A file that is not a component
+//! is refused here with advice for the operator.
 //!
-//! The validator can take a thousand times a file's size. A host has its child process read (see
-//! `compile`), and decodes the bounded result.
+//! The validator can need a thousand times the file's size in memory. A host therefore runs it in
+//! the child process (see `compile`), and only decodes the size-limited result.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
@@ -24,64 +25,67 @@ use crate::contract::{Function, Type};
 
 /// The first four bytes of every WASM file.
 const MAGIC: &[u8; 4] = b"\0asm";
-/// Where the other kind of compiled file begins: refused, since it is native code.
+/// The magic number of an ELF file. Such a file is native code, and is refused.
 const ELF: &[u8; 4] = b"\x7fELF";
-/// The shortest component: magic, version and layer.
+/// The length of a component's header (magic number, version and layer), in bytes.
 const HEADER: usize = 8;
 
-/// Memory for the types of a component's exports, in bytes. The file names a type that is used many
-/// times once; here it is spelled out at each use.
+/// The memory limit for the types of a component's exports, in bytes. A type that the file defines
+/// once is expanded here at every use.
 const MAX_TYPE_BYTES: usize = 16 << 20;
 
-/// A component from outside.
+/// The imports and exports of a component.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interfaces {
     pub(crate) imports: Vec<Import>,
     pub(crate) exports: Vec<Export>,
-    /// Why the host cannot guard against its toolchain's faults, as the rest of a sentence.
+    /// A warning if the host cannot guard against known defects of the component's toolchain. The
+    /// text follows the file name.
     pub(crate) unguarded: Option<String>,
 }
 
-/// Something that must be there for the component.
+/// An import of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Import {
     pub(crate) name: String,
-    /// Whether it has functions or resources; types alone need nobody.
+    /// Whether the import has functions or resources. Plain types need no implementation.
     pub(crate) acts: bool,
 }
 
-/// Something that the component has for others.
+/// An export of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Export {
     pub(crate) name: String,
     pub(crate) kind: ExportKind,
 }
 
-/// What is exported.
+/// The kind of item that a component exports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ExportKind {
-    /// An interface, with its functions by their names.
+    /// An interface, with its functions by name.
     Interface(BTreeMap<String, Function>),
-    /// A function that stands alone.
+    /// A top-level function, with its signature if that could be read.
     Function(Option<Function>),
     /// A type, module or component.
     Other,
 }
 
-/// Reads a component. `file` is its name for messages.
+/// Reads a component's imports and exports. `file` is its name for error messages.
 ///
 /// # Errors
-/// A whole sentence, when the bytes are no component that could ever run here.
+/// Returns a complete message if the bytes are not a valid component.
 pub(crate) fn read(bytes: &[u8], file: &str) -> Result<Interfaces, String> {
     read_as(bytes, &format!("\"{file}\""))
 }
 
-/// Reads a component for [`decode`]. A refusal begins with "it".
+/// Reads a component's imports and exports, and serializes them for [`decode`]. An error message is
+/// meant to be shown after the file name and a colon.
 pub(super) fn encoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
     Ok(postcard::to_stdvec(&read_as(bytes, "it")?).expect("texts and lists can be encoded"))
 }
 
-/// The cache keeps what this decodes: raise [`crate::repair::VERSION`] when [`Interfaces`] changes.
+/// Deserializes the output of [`encoded`]. That output is cached, so raise
+/// [`crate::repair::VERSION`] when [`Interfaces`] changes.
 pub(super) fn decode(encoded: &[u8]) -> postcard::Result<Interfaces> {
     postcard::from_bytes(encoded)
 }
@@ -103,7 +107,8 @@ fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
     Ok(interfaces)
 }
 
-/// What the first bytes tell of a file that is no component.
+/// Returns an error if the file does not start with a WebAssembly header. The text follows the file
+/// name.
 pub(crate) fn refuse_header(bytes: &[u8]) -> Option<String> {
     if bytes.is_empty() {
         return Some("is empty; copy it again".to_owned());
@@ -126,10 +131,11 @@ pub(crate) fn refuse_header(bytes: &[u8]) -> Option<String> {
     None
 }
 
-/// `None` past [`MAX_TYPE_BYTES`].
+/// Validates a component and collects its interfaces. Returns `None` if their types exceed
+/// [`MAX_TYPE_BYTES`].
 fn walk(bytes: &[u8]) -> wasmparser::Result<Option<Interfaces>> {
-    // All that is known of the component model is read, so that a component which uses more than
-    // the sandbox allows is refused for that and not called invalid.
+    // Enable all features, so that a component which uses an unsupported one is refused for that
+    // reason and not reported as invalid.
     let mut validator = Validator::new_with_features(WasmFeatures::all());
     let mut names = Names::default();
     let mut depth = 0_usize;
@@ -145,11 +151,11 @@ fn walk(bytes: &[u8]) -> wasmparser::Result<Option<Interfaces>> {
             ValidPayload::Ok | ValidPayload::Func(..) => {}
         }
     }
-    // The parser answers an error before it runs out of payloads without an end.
+    // Not reached: the parser returns an error if the input ends early.
     Ok(Some(Interfaces::default()))
 }
 
-/// The outermost names, in the file's order.
+/// The names of a component's top-level imports and exports, in file order.
 #[derive(Default)]
 struct Names<'a> {
     imports: Vec<&'a str>,
@@ -210,12 +216,13 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Turns the validator's types into ours.
+/// Converts the validator's types to [`Type`] within a memory budget.
 struct TypeReader<'a> {
     types: TypesRef<'a>,
-    /// Names of imported resources.
+    /// The names of the imported resources, by id.
     resources: HashMap<ResourceId, String>,
-    /// What is left of [`MAX_TYPE_BYTES`]. At 0 nothing more is copied, and the result is void.
+    /// The remaining memory budget in bytes. Once it reaches 0, copying stops and the result is
+    /// discarded.
     room: Cell<usize>,
 }
 
@@ -293,7 +300,7 @@ impl TypeReader<'_> {
         })
     }
 
-    /// The recursion is bounded by the validator's limits on types.
+    /// Converts one type. The validator's limits on types bound the recursion.
     fn read(&self, ty: ComponentValType) -> Type {
         if !self.has_room_for(size_of::<Type>()) {
             return Type::Other("too large a type".to_owned());

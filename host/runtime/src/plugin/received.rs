@@ -1,4 +1,5 @@
-//! A worker's side of its plugins: checks what the owner sent, and compiles it as a host does.
+//! Loads plugins on a remote worker: verifies the files that the owner sent, and compiles them as a
+//! host would.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -20,12 +21,12 @@ use super::storage::make_private;
 use crate::engine::Sandbox;
 use crate::host::Components;
 
-/// Why a version was not loaded.
+/// The reason why a worker could not load a plugin version.
 #[derive(Debug)]
 pub enum NotLoaded {
-    /// Another try may succeed.
+    /// The failure may be temporary, so a retry may succeed.
     ForNow(String),
-    /// This program cannot run these bytes.
+    /// This worker can never run the component.
     Refused(String),
 }
 
@@ -38,7 +39,7 @@ impl From<NotPassed> for NotLoaded {
     }
 }
 
-/// The versions that a worker can start. Must not be dropped in an async context.
+/// The plugin versions that a remote worker has loaded. Must not be dropped in an async context.
 pub struct ReceivedPlugins {
     loader: Loader,
     components: Components,
@@ -51,10 +52,11 @@ impl std::fmt::Debug for ReceivedPlugins {
 }
 
 impl ReceivedPlugins {
-    /// Loads into `components`. Workers of one user may share the `cache`.
+    /// Creates a loader that adds versions to `components`. Workers that run as the same user may
+    /// share the `cache` directory.
     ///
     /// # Errors
-    /// The cache cannot be made, or others could put machine code into it.
+    /// Fails if the cache cannot be created, or if other users could write native code to it.
     pub fn open(
         sandbox: Sandbox,
         components: Components,
@@ -89,10 +91,11 @@ impl ReceivedPlugins {
         Ok(Self { loader, components })
     }
 
-    /// Blocks until the version can be started; answers whether it had to be compiled.
+    /// Verifies, compiles and loads a version, blocking until it is done. Returns false if the code
+    /// came from the cache.
     ///
     /// # Errors
-    /// The bytes are not the version's, no trusted key has signed them, or they do not compile.
+    /// Fails if the bytes do not match the digest, lack a trusted signature, or do not compile.
     pub fn load(
         &self,
         version: &ComponentVersion,
@@ -125,12 +128,12 @@ impl ReceivedPlugins {
         Ok(compile_time.is_some())
     }
 
-    /// Tasks that run keep their version.
+    /// Unloads a version. Running tasks keep using it.
     pub fn unload(&self, digest: &str) {
         self.components.remove(digest);
     }
 
-    /// Ends the compilation under way, and all later ones.
+    /// Cancels the current compilation and all later ones.
     pub fn cancel(&self) {
         self.loader.cancelled.store(true, Ordering::Relaxed);
     }

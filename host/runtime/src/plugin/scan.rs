@@ -1,12 +1,11 @@
-//! One look at the directory: which files are there, and how each looks from outside.
+//! Scans the plugins directory for file names and metadata.
 //!
-//! It reads no content and draws no conclusion: a look is compared with the next by `settle`, and
-//! only then is a file [read](read()). Symbolic links are followed at every look, so a swapped
-//! link shows as a changed file.
+//! `settle` compares consecutive scans, and only then is a file [read](read()). Every scan follows
+//! symbolic links, so a replaced link appears as a changed file.
 //!
-//! Not seen: names that start with a dot (`..data` of a ConfigMap among them), names without
-//! `.wasm` or `.toml` (so README.md, `orders.wasm.tmp`, `orders.wasm~`), folders and devices, and
-//! `example.toml` while no `example.wasm` stands beside it.
+//! A scan ignores directories, devices, names that start with a dot (such as a ConfigMap's
+//! `..data`), and names that do not end in `.wasm` or `.toml`. It also ignores `example.toml`
+//! unless `example.wasm` exists.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -17,21 +16,21 @@ use std::path::Path;
 use super::bounds::{MAX_COMPONENT_BYTES, MAX_ENTRIES, MAX_MANIFEST_BYTES};
 use super::signatures::beside;
 
-/// A manifest of this name without its component is documentation.
+/// The name of the sample manifest, which is ignored unless its component exists.
 const EXAMPLE_MANIFEST: &str = "example.toml";
 const EXAMPLE_COMPONENT: &str = "example.wasm";
 
-/// What a name says a file is.
+/// The kind of a plugin file, according to its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
-    /// `NAME.wasm`.
+    /// A component, named `NAME.wasm`.
     Component,
-    /// `NAME.toml`.
+    /// A manifest, named `NAME.toml`.
     Manifest,
 }
 
 impl FileKind {
-    /// The most bytes that are read of such a file.
+    /// Returns the maximum size of a file of this kind, in bytes.
     pub(crate) fn max_bytes(self) -> u64 {
         match self {
             Self::Component => MAX_COMPONENT_BYTES,
@@ -40,10 +39,10 @@ impl FileKind {
     }
 }
 
-/// How a handler's project is built: it lies beside manifests in the author's folder and is none.
+/// The name of a handler project's build configuration, which must not be mistaken for a manifest.
 const PROJECT: &str = "oncue-project.toml";
 
-/// Splits a file name into the plugin's name and the kind; `None` for what is no plugin's file.
+/// Splits a file name into the plugin's name and the file's kind. Returns `None` for other files.
 pub(crate) fn classify(name: &str) -> Option<(&str, FileKind)> {
     if name.starts_with('.') || name == PROJECT {
         return None;
@@ -56,18 +55,19 @@ pub(crate) fn classify(name: &str) -> Option<(&str, FileKind)> {
     (!stem.is_empty()).then_some((stem, kind))
 }
 
-/// What tells two states of a file apart without reading it.
+/// The metadata that is compared to detect a change in a file without reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     device: u64,
     inode: u64,
     size: u64,
-    /// Seconds and nanoseconds of the last write.
+    /// The modification time, as seconds and nanoseconds.
     modified: (i64, i64),
-    /// The same of the last change of any kind: it shows a file written over with its old size
-    /// and its old time.
+    /// The status change time (ctime). It reveals an overwrite that preserved the size and the
+    /// modification time.
     changed: (i64, i64),
-    /// How its signature looks, where signatures are looked at: a file changes with it.
+    /// The fingerprint of the signature file, if signatures are required. A new signature counts as
+    /// a change of the signed file.
     signature: Option<Box<Self>>,
 }
 
@@ -76,7 +76,7 @@ impl Fingerprint {
         self.modified != before.modified
     }
 
-    /// The same file, whatever its signature is.
+    /// Returns whether `metadata` matches this fingerprint, ignoring the signature file.
     fn is_of(&self, metadata: &Metadata) -> bool {
         let bare = Self {
             signature: None,
@@ -97,33 +97,34 @@ impl Fingerprint {
     }
 }
 
-/// How one file looks.
+/// The state of one file as seen by a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FileStamp {
-    /// A file that can be opened, as far as one can tell.
+    /// A regular file with this fingerprint.
     File(Fingerprint),
-    /// There is something of that name, and why it cannot be looked at.
+    /// The name exists, but its metadata cannot be read for the given reason.
     Unreadable(String),
 }
 
-/// One look at the whole directory.
+/// The result of one scan of the plugins directory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    /// By file name.
+    /// The state of each file, by name.
     pub(crate) files: BTreeMap<String, FileStamp>,
-    /// Names that were not looked at because of [`MAX_ENTRIES`].
+    /// The number of entries that were skipped because the directory exceeds [`MAX_ENTRIES`].
     pub(crate) passed_over: usize,
 }
 
-/// Looks at the directory; at the files' signatures too, where they count.
+/// Lists the plugin files in a directory. If `signed` is true, fingerprints include signature
+/// files.
 ///
 /// # Errors
-/// When the directory itself cannot be read. Nothing follows from that about its files.
+/// Fails if the directory cannot be read. That does not mean that its files were removed.
 pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
     list_of(directory, signed, |name| classify(name).is_some())
 }
 
-/// The same for any choice of names.
+/// Like [`list`], but lists the files whose names satisfy `is_meant`.
 pub(crate) fn list_of(
     directory: &Path,
     signed: bool,
@@ -161,31 +162,31 @@ pub(crate) fn list_of(
     Ok(listing)
 }
 
-/// Looks at one path; `None` when nothing is there that could be a plugin's file.
+/// Returns the state of the file at `path`, or `None` if it is missing or not a regular file.
 pub(crate) fn look_at(path: &Path) -> Option<FileStamp> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => Some(FileStamp::File(Fingerprint::of(&metadata))),
-        // A folder, a pipe, a device: opening one could block for ever.
+        // Opening a pipe or device could block forever.
         Ok(_) => None,
-        // Also a link that points nowhere, as during a swap.
+        // This includes a dangling link, as during a swap.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => Some(FileStamp::Unreadable(error.to_string())),
     }
 }
 
-/// What came of reading a file that had settled.
+/// The result of reading a file that appeared to be completely written.
 #[derive(Debug)]
 pub(crate) enum Content {
-    /// Its bytes, as they were when it looked as expected.
+    /// The contents of the file, which did not change during the read.
     Bytes(Vec<u8>),
-    /// It changed before or while it was read: it is waited for again.
+    /// The file changed before or during the read, so it must settle again.
     Changed,
 }
 
-/// Reads a settled file whole, once.
+/// Reads a whole file, and checks that it matches `expected` before and after the read.
 ///
 /// # Errors
-/// When it cannot be opened or read, or is larger than such a file may be.
+/// Fails if the file cannot be read or is larger than `max` bytes.
 pub(crate) fn read(path: &Path, expected: &Fingerprint, max: u64) -> io::Result<Content> {
     if expected.size > max {
         let text = format!("has {} bytes of at most {max}", expected.size);
@@ -201,7 +202,7 @@ pub(crate) fn read(path: &Path, expected: &Fingerprint, max: u64) -> io::Result<
     }
     let capacity = usize::try_from(expected.size).unwrap_or_default();
     let mut bytes = Vec::with_capacity(capacity);
-    // One byte more than expected shows growth, and bounds what a growing file can take.
+    // Reading one extra byte detects growth while still bounding the read.
     (&mut file)
         .take(expected.size.saturating_add(1))
         .read_to_end(&mut bytes)?;

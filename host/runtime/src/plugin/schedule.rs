@@ -1,5 +1,5 @@
-//! When to look at the directory: on hints, when a file can settle, and on a period whatever
-//! happens.
+//! Schedules scans of the plugins directory: after a change notification, when a file may have
+//! settled, and periodically.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,18 +12,18 @@ use super::directory::{Event, PluginDirectoryConfig};
 use super::settle::Moment;
 use super::watch::{Hint, Watch};
 
-/// When to look next.
+/// Determines the time of the next scan of the plugins directory.
 pub(crate) struct Schedule {
     start: Instant,
     rescan: Duration,
-    /// When nothing hints at anything.
+    /// The time of the next periodic scan.
     next_rescan: Instant,
-    /// After a hint.
+    /// The time of the scan that a change notification requested, if any.
     hinted: Option<Instant>,
     watch: Option<Watch>,
-    /// Set by the watcher, so that a flood of events is one hint.
+    /// Set while a notification is queued, so that a flood of events produces only one.
     pending: Arc<AtomicBool>,
-    /// Whether a look has begun since the start.
+    /// Whether the first scan has begun.
     pub(crate) has_looked: bool,
 }
 
@@ -50,12 +50,13 @@ impl Schedule {
         }
     }
 
-    /// The time on the thread's own clock.
+    /// Returns the time elapsed since this schedule was created.
     pub(crate) fn now(&self) -> Moment {
         self.start.elapsed()
     }
 
-    /// When to look: when a file can settle, when a hint has aged a little, or on the period.
+    /// Returns the time of the next scan: the earliest of `settles`, a debounced notification, and
+    /// the periodic scan.
     pub(crate) fn due(&self, settles: Option<Moment>) -> Instant {
         let settles = settles.map(|moment| self.start + moment);
         let others = [settles, self.hinted].into_iter().flatten();
@@ -67,7 +68,7 @@ impl Schedule {
         self.hinted.get_or_insert_with(|| Instant::now() + DEBOUNCE);
     }
 
-    /// A look begins. Answers whether it is one on the period.
+    /// Records the start of a scan, and returns whether the periodic scan was due.
     pub(crate) fn begin_look(&mut self) -> bool {
         self.has_looked = true;
         self.hinted = None;

@@ -1,4 +1,5 @@
-//! Every call that the plugins directory makes to the sandbox and to the manager, in one place.
+//! Connects the plugins directory to the rest of the host: calls the sandbox, and converts updates
+//! to the manager's types.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,12 +17,12 @@ use crate::crashes::VersionTag;
 use crate::engine::{self, Loaded, Sandbox, Smoked};
 use crate::error::PluginError;
 
-/// Names the engine that this build compiles for, 64 hexadecimal digits.
+/// Returns the compatibility hash of this build's engine, as 64 hexadecimal digits.
 pub(crate) fn compatibility() -> Result<String, PluginError> {
     engine::compile_compatibility()
 }
 
-/// Compiles in this process.
+/// Compiles a component in this process. If it uses an unsupported feature, the error names it.
 pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
     engine::compile(component).map_err(|error| match unsupported::explain(component) {
         Some(text) => format!("it {text} [{}]", error.code()),
@@ -29,9 +30,9 @@ pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
     })
 }
 
-/// Why a compiled component was not loaded.
+/// The reason why compiled code could not be loaded.
 pub(crate) enum LoadFault {
-    /// The file is not what this engine compiled: compile again.
+    /// The file was not compiled for this engine, and must be compiled again.
     Stale(String),
     NotPassed(NotPassed),
 }
@@ -53,7 +54,7 @@ pub(crate) fn load(
     }
 }
 
-/// Tries a component under its limits.
+/// Checks a component's initial memory and tables against its limits, then instantiates it once.
 pub(crate) async fn try_out(
     sandbox: &Sandbox,
     loaded: &Loaded,
@@ -87,12 +88,12 @@ fn not_passed(file: &str, error: &PluginError) -> NotPassed {
     }
 }
 
-/// Whether the component really has a handler of the style.
+/// Returns whether the linked component has a handler of the given style.
 pub(crate) fn has_style(loaded: &Loaded, style: Style) -> bool {
     loaded.bound(style).is_some()
 }
 
-/// A version in the manager's words.
+/// Builds the manager's description of a component version.
 pub(crate) fn version(plugin: &PluginName, digest: &Digest, style: Style) -> ComponentVersion {
     ComponentVersion {
         plugin: plugin.clone(),
@@ -101,7 +102,7 @@ pub(crate) fn version(plugin: &PluginName, digest: &Digest, style: Style) -> Com
     }
 }
 
-/// The update in the manager's words. `directory` is where the file lies.
+/// Converts a catalog update to the manager's type. `directory` is the plugins directory.
 pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
     let version = |found: &Version| version(&update.plugin, &found.component, found.style);
     PluginUpdate {

@@ -1,9 +1,8 @@
-//! When a file counts as whole: after two equal looks at it, far enough apart, with no writer.
+//! Decides when a file is completely written, or "settled": two scans that are far enough apart
+//! found it unchanged, and no process has it open for writing.
 //!
-//! Pure: looks and times go in, settled names come out. A file that changes is waited for without
-//! end; nothing here ever gives it up half-written. That a file is gone is held to the same rule,
-//! so that an editor that removes and writes anew does not remove a plugin. Neighbours: `scan`
-//! makes the looks, `directory` reads what has settled.
+//! This module does no I/O. It waits indefinitely for a file that keeps changing. A removal must
+//! settle too, so that an editor which deletes and recreates a file does not remove the plugin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,43 +10,43 @@ use std::time::Duration;
 use super::bounds::{DEBOUNCE, SLOW_FILE};
 use super::scan::FileStamp;
 
-/// A moment on the clock of the directory's thread, since its start.
+/// A point in time, measured from the start of the scanning thread.
 pub(crate) type Moment = Duration;
 
 #[derive(Debug)]
 struct Watched {
-    /// How it looked last; `None`: it is gone.
+    /// The file's state at the last scan, or `None` if it was missing.
     look: Option<FileStamp>,
-    /// Since when it looks so.
+    /// The time since which the file has been unchanged.
     since: Moment,
-    /// Since when it has not been settled.
+    /// The time at which the file first changed after it was last settled.
     restless_since: Moment,
     settled: bool,
     warned: bool,
 }
 
-/// Compares looks.
+/// Compares consecutive scans of a directory to find the files that are completely written.
 #[derive(Debug)]
 pub(crate) struct Settler {
     interval: Duration,
     files: BTreeMap<String, Watched>,
 }
 
-/// What one look at the directory brought.
+/// The changes in file states that one scan produced.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
-    /// Names that have settled now, and how; `None`: gone for good.
+    /// The files that have just settled, with their state. `None` means that the file was removed.
     pub(crate) settled: Vec<(String, Option<FileStamp>)>,
-    /// Names that have settled now after they had been warned of.
+    /// The files that have just settled after being reported as slow.
     pub(crate) recovered: Vec<String>,
-    /// Names that have not settled for long; each is named once until it settles.
+    /// The files that have been changing for a long time. Each is reported once until it settles.
     pub(crate) slow: Vec<String>,
-    /// Names that would have settled now but for a writer.
+    /// The files that would have settled, but are still open for writing.
     pub(crate) held_open: Vec<String>,
 }
 
 impl Settler {
-    /// Two looks count when they are `interval` apart.
+    /// Creates a settler that requires a file to stay unchanged for `interval`.
     pub(crate) fn new(interval: Duration) -> Self {
         Self {
             interval,
@@ -55,7 +54,8 @@ impl Settler {
         }
     }
 
-    /// Takes in one look at the directory. `is_writing` is asked of files that would settle now.
+    /// Processes one scan of the directory. `is_writing` is called for each file that is about to
+    /// settle.
     pub(crate) fn look(
         &mut self,
         files: &BTreeMap<String, FileStamp>,
@@ -90,7 +90,7 @@ impl Settler {
         round
     }
 
-    /// Says that a settled file was found changed when it was read.
+    /// Marks a file as changed, so that it must settle and be read again.
     pub(crate) fn disturb(&mut self, name: &str, now: Moment) {
         if let Some(watched) = self.files.get_mut(name) {
             watched.settled = false;
@@ -99,13 +99,14 @@ impl Settler {
         }
     }
 
-    /// The names that have not settled.
+    /// Returns the names of the files that are not yet completely written.
     pub(crate) fn restless(&self) -> BTreeSet<String> {
         let restless = self.files.iter().filter(|(_, watched)| !watched.settled);
         restless.map(|(name, _)| name.clone()).collect()
     }
 
-    /// When the next look can settle something.
+    /// Returns the earliest time at which a scan could settle a file, or `None` if all have
+    /// settled.
     pub(crate) fn next(&self) -> Option<Moment> {
         let restless = self.files.values().filter(|watched| !watched.settled);
         restless
@@ -134,7 +135,7 @@ impl Watched {
             self.settled = false;
         } else if has_rested && look.is_some() && is_writing(name) {
             round.held_open.push(name.to_owned());
-            // Asked again after a pause, also where the interval is none.
+            // Check again after a pause, even if the interval is zero.
             self.since = now + DEBOUNCE.saturating_sub(interval);
         } else if has_rested {
             self.settled = true;

@@ -1,8 +1,8 @@
-//! Which style a component has, found by what it exports and never by its name; and, when it has
-//! none, the sentence for its author: what it exports, the nearest known world, what differs.
+//! Detects a component's style from its exports. If no style fits, the error lists the exports, the
+//! most similar known world, and the difference.
 //!
-//! It compiles nothing and runs nothing. The linker of the sandbox checks every type afterwards;
-//! this check comes first because it is cheap and speaks plainly.
+//! Nothing is compiled or run here. The sandbox's linker checks all types later, but this check
+//! comes first because it is cheap and gives better messages.
 
 use oncue_core::code::Code;
 use oncue_core::definition::{NEXT_FAULT, Style, nearest};
@@ -14,14 +14,15 @@ use crate::contract::difference;
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
 use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
 
-/// How a component is called, and why.
+/// The style that was detected for a component, with the export that identified it and any
+/// warnings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Judgement {
     pub(crate) style: Style,
     pub(crate) why: String,
-    /// What is accepted and perhaps not meant.
+    /// A warning if several styles fit and the manifest does not choose one.
     pub(crate) warning: Option<String>,
-    /// Why the host cannot guard against the faults of the component's toolchain.
+    /// A warning if the host cannot guard against known defects of the component's toolchain.
     pub(crate) unguarded: Option<String>,
 }
 
@@ -36,10 +37,11 @@ impl Judgement {
     }
 }
 
-/// Judges a component that is to be called in the style `wanted` ([`Style::Auto`]: as it can be).
+/// Checks that a component can be called in the style `wanted`. [`Style::Auto`] selects the first
+/// style that fits.
 ///
 /// # Errors
-/// Everything at once, a whole sentence each: imports that nobody offers, no export that fits.
+/// Returns one message that covers both unknown imports and a missing handler export.
 pub(crate) fn judge(
     interfaces: &Interfaces,
     wanted: Style,
@@ -77,7 +79,8 @@ pub(crate) fn judge(
     })
 }
 
-/// What to do about a component that has a handler which fits, and one of a version that does not.
+/// Returns advice for a component that exports both a supported handler and a handler of an
+/// unsupported version.
 pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     let mut styles = STYLES.iter();
     let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
@@ -91,8 +94,8 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     ))
 }
 
-/// An export of a style's package in a version which that style does not call. Its interface may
-/// have another name there: `incoming-handler` of `wasi:http` 0.2 is `handler` in 0.3.
+/// Finds an export from a style's package in an unsupported version. Only the package is compared,
+/// because interfaces get renamed: `incoming-handler` in `wasi:http` 0.2 is `handler` in 0.3.
 fn of_another_version(
     interfaces: &Interfaces,
 ) -> Option<(&'static StyleDef, &'static HandlerExport, &Export)> {
@@ -107,7 +110,7 @@ fn of_another_version(
     })
 }
 
-/// That the first of several fitting styles is used, and how another is.
+/// Returns the warning that several styles fit, which explains how to select another.
 fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
     let exports: Vec<String> = fits.iter().map(|(_, by)| by.full()).collect();
     let others: Vec<String> = fits
@@ -122,7 +125,7 @@ fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
     )
 }
 
-/// The export by which a component has the style.
+/// Returns the style's handler export that the component provides, if any.
 fn fitting(interfaces: &Interfaces, def: &StyleDef) -> Option<&'static HandlerExport> {
     def.exports.iter().find(|wanted| {
         let mut exports = interfaces.exports.iter();
@@ -148,7 +151,8 @@ fn fits(export: &Export, wanted: &HandlerExport) -> bool {
         .is_none_or(|contract| difference(&contract(), function).is_none())
 }
 
-/// The sentence for imports that nobody offers: all of them, and what to do about each package.
+/// Returns an error message that lists the imports which this host does not offer, with advice for
+/// each package.
 fn refuse_imports(imports: &[Import], file: &str) -> Option<String> {
     let unknown: Vec<&Import> = imports
         .iter()
@@ -203,7 +207,7 @@ fn import_cure(name: &Name<'_>) -> String {
     }
 }
 
-/// Names in a sentence; past a number of them, how many more there are.
+/// Joins up to [`MAX_LISTED`] names for a message, and says how many more there are.
 pub(crate) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let count = names.len();
     if count == 0 {
@@ -227,7 +231,7 @@ fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str
     )
 }
 
-/// The sentence for a component that fits no world.
+/// Returns the error message for a component that fits no known world.
 fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
     let exports = list(interfaces.exports.iter().map(|export| export.name.as_str()));
     let (def, by, differs) = nearest_world(interfaces, wanted);
@@ -240,20 +244,21 @@ fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
     )
 }
 
-/// Every export that makes a component a handler, in the order of the styles.
+/// Returns the handler exports of all styles, in order of preference.
 fn all_wanted() -> impl Iterator<Item = (&'static StyleDef, &'static HandlerExport)> {
     STYLES
         .iter()
         .flat_map(|def| def.exports.iter().map(|wanted| (*def, wanted)))
 }
 
-/// The world that was probably meant, and what differs from it with what to do.
+/// Guesses the world that the author intended. Returns its style, its export, and a description of
+/// the mismatch with advice.
 fn nearest_world(
     interfaces: &Interfaces,
     wanted: Style,
 ) -> (&'static StyleDef, &'static HandlerExport, String) {
     let exports = &interfaces.exports;
-    // An export of the right name: its version or its type differs.
+    // First, look for an export with the right name but the wrong version or type.
     for (def, by) in all_wanted() {
         let same = exports.iter().find(|it| Name::path(&it.name) == by.name);
         if let Some(export) = same {
@@ -263,8 +268,8 @@ fn nearest_world(
     if let Some((def, by, export)) = of_another_version(interfaces) {
         return (def, by, same_interface(export, by));
     }
-    // One of the right interface and another package: of several, the one that is most alike. Many
-    // are called `handler`, so it must have more in common than that.
+    // Next, look for the right interface in another package. The name `handler` is too common to
+    // count by itself.
     let same_name = all_wanted().flat_map(|(def, by)| {
         let interface = Name::of(by.name).interface;
         let same = exports
@@ -273,7 +278,7 @@ fn nearest_world(
             .filter(move |it| interface != "handler" || likeness(it, by) != (false, false));
         same.map(move |export| (def, by, export))
     });
-    // Of equals, the first in the order of the styles.
+    // On a tie, the earlier style wins.
     let most = same_name.reduce(|first, other| {
         let is_more = likeness(other.2, other.1) > likeness(first.2, first.1);
         if is_more { other } else { first }
@@ -281,7 +286,7 @@ fn nearest_world(
     if let Some((def, by, export)) = most {
         return (def, by, same_interface(export, by));
     }
-    // An interface, or a function that stands alone, with nearly the right name.
+    // Finally, look for a misspelled interface or function name.
     for export in exports {
         let interface = Name::of(&export.name).interface;
         let near = nearest(
@@ -317,8 +322,8 @@ fn nearest_world(
     )
 }
 
-/// How much an export of the right last name is like another: its function's type, then the name
-/// that its package has behind the colon.
+/// Ranks the similarity of an export to a handler export: first whether the function types match,
+/// then whether the package names match without their namespaces.
 fn likeness(export: &Export, wanted: &HandlerExport) -> (bool, bool) {
     let function = match &export.kind {
         ExportKind::Interface(functions) => functions.get(wanted.function),
@@ -337,7 +342,7 @@ fn likeness(export: &Export, wanted: &HandlerExport) -> (bool, bool) {
     (is_same_type, behind(&export.name) == behind(wanted.name))
 }
 
-/// What is wrong with an export of the right last name.
+/// Describes how an export differs from the handler export that it resembles, with advice.
 fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     let (name, ours) = (Name::of(&export.name), Name::of(wanted.name));
     let build = format!("build it against {}", against(wanted));
@@ -404,7 +409,7 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     }
 }
 
-/// The package that a handler of that export is built against.
+/// Returns the package and version that a handler with this export must be built against.
 fn against(wanted: &HandlerExport) -> String {
     let package = Name::of(wanted.name).package;
     match (package, wanted.version) {

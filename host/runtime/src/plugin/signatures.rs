@@ -1,9 +1,8 @@
-//! Signatures of plugins: with keys set, only files that one of them signed are used.
+//! Verifies plugin signatures. If keys are configured, only files signed with one of them are used.
 //!
-//! The signature of `NAME.wasm` is `NAME.wasm.minisig` beside it, as minisign makes it; that of
-//! `NAME.toml` is `NAME.toml.minisig`: a manifest says what a component may reach, so it counts as
-//! much as the component. What is kept for a rollback is kept with its signature, and held to the
-//! keys of now.
+//! Signatures are minisign files named `NAME.wasm.minisig` and `NAME.toml.minisig`. A manifest must
+//! be signed too, because it controls the component's permissions. An archived version is stored
+//! with its signature, and is verified against the current keys.
 
 use std::fs;
 use std::io;
@@ -14,19 +13,19 @@ use minisign_verify::{PublicKey, Signature};
 use oncue_core::code::Code;
 use oncue_core::text::read_text;
 
-/// Behind a file's name, that of its signature.
+/// The suffix that is appended to a file's name to get the name of its signature.
 pub(crate) const SUFFIX: &str = ".minisig";
 
-/// Longest signature, in bytes.
+/// The maximum size of a signature file, in bytes.
 pub(crate) const MAX_SIGNATURE: u64 = 8 << 10;
 
-/// Longest file of keys, in bytes.
+/// The maximum size of a file of public keys, in bytes.
 const MAX_KEYS_FILE: u64 = 64 << 10;
 
-/// Most keys.
+/// The maximum number of public keys.
 const MAX_KEYS: usize = 100;
 
-/// The keys that plugins must be signed with; without any every plugin is taken.
+/// The public keys with which plugins must be signed. If there are none, no signature is required.
 #[derive(Clone, Default)]
 pub struct PluginKeys(Arc<[PublicKey]>);
 
@@ -37,11 +36,12 @@ impl std::fmt::Debug for PluginKeys {
 }
 
 impl PluginKeys {
-    /// Reads public keys: minisign's, in base64 between commas, or a file with a key in each line.
-    /// Lines that begin with `untrusted comment:` or `#` are passed over.
+    /// Parses minisign public keys. `setting` is a comma-separated list of base64 keys, or the path
+    /// of a file with one key per line. Lines that begin with `untrusted comment:` or `#` are
+    /// skipped.
     ///
     /// # Errors
-    /// What is no key, or a file that cannot be read.
+    /// Fails if a key is invalid, the file cannot be read, or there are no keys or too many.
     pub fn parse(setting: &str) -> Result<Self, String> {
         let text = if Path::new(setting).is_file() {
             let read = fs::File::open(setting).and_then(|file| read_text(file, MAX_KEYS_FILE));
@@ -65,21 +65,22 @@ impl PluginKeys {
         }
     }
 
-    /// Whether every plugin is taken.
+    /// Returns whether no keys are configured, so that unsigned plugins are accepted.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Holds a file to the signature beside it; answers with the signature, none without keys.
+    /// Verifies `bytes` against the signature file next to `path`. Returns the signature, or `None`
+    /// if no keys are configured.
     ///
     /// # Errors
-    /// What is wrong, as it follows after the file's name.
+    /// Describes the missing or invalid signature, as a phrase that follows the file name.
     pub(crate) fn check(&self, path: &Path, bytes: &[u8]) -> Result<Option<String>, String> {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         self.check_with(&file, bytes, || read(&beside(path)))
     }
 
-    /// The same with a signature from elsewhere.
+    /// Like [`Self::check`], but obtains the signature by calling `signature`.
     pub(crate) fn check_with(
         &self,
         file: &str,
@@ -114,7 +115,7 @@ impl PluginKeys {
         ))
     }
 
-    /// Whether one of the keys has made this signature of these bytes.
+    /// Returns whether `signature` is a valid signature of `bytes` by one of the keys.
     pub(crate) fn have_signed(&self, bytes: &[u8], signature: &str) -> bool {
         let Ok(signature) = Signature::decode(signature) else {
             return false;
@@ -124,7 +125,7 @@ impl PluginKeys {
     }
 }
 
-/// Where the signature of a file is.
+/// Returns the path of the signature file for `path`.
 pub(crate) fn beside(path: &Path) -> PathBuf {
     let mut beside = path.as_os_str().to_owned();
     beside.push(SUFFIX);
@@ -132,7 +133,7 @@ pub(crate) fn beside(path: &Path) -> PathBuf {
 }
 
 pub(super) fn read(path: &Path) -> io::Result<String> {
-    // Opening a pipe would wait for whoever writes to it, and every other plugin with it.
+    // Opening a pipe would block until it has a writer, and so stall all plugins.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("is no file"));
     }

@@ -1,9 +1,7 @@
-//! One plugin by itself, loaded as a host would load it: for the workshop, where its author runs
-//! it with no host.
+//! Loads one plugin without a server, for commands such as `oncue run` and `oncue test`.
 //!
-//! It refuses what a host would quarantine, with every fault at once. What was compiled is kept
-//! in the user's own cache if there is one, so that only the first run of a large component waits.
-//! Neighbours: `check` reports about many plugins and keeps none; `loader` does the work.
+//! A plugin that a host would quarantine is refused with all its errors. Compiled code is stored in
+//! the user's cache, if there is one, so that only the first run of a large component is slow.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -33,61 +31,62 @@ use super::seam;
 use super::storage::make_private;
 use crate::engine::{Loaded, Sandbox};
 
-/// Bits of a folder's mode by which others than its owner could write there.
+/// The permission bits that allow users other than the owner to write to a directory.
 const OTHERS_WRITE: u32 = 0o022;
 
-/// What to load, and with what.
+/// The arguments for loading a single plugin without a server.
 #[derive(Debug)]
 pub struct SingleRequest<'a> {
-    /// The component, or a manifest that names it.
+    /// The path of the component, or of a manifest that names it.
     pub plugin: &'a Path,
-    /// The manifest; else the one beside the component, else defaults.
+    /// The path of the manifest. If `None`, the manifest next to the component or the defaults are
+    /// used.
     pub manifest: Option<&'a Path>,
-    /// Where compiled components are kept; none: nowhere.
+    /// The directory of the compile cache, or `None` to cache nothing.
     pub cache: Option<&'a Path>,
-    /// What the plugin may ask for.
+    /// The total resources, which the plugin's limits must not exceed.
     pub capacity: Capacity,
 }
 
-/// A plugin that can be started.
+/// A plugin that was loaded without a server and is ready to run.
 #[derive(Debug)]
 pub struct SinglePlugin {
-    /// Its name, digest and style.
+    /// The plugin's name, digest and style.
     pub version: ComponentVersion,
-    /// The component's file.
+    /// The path of the component file.
     pub component: PathBuf,
-    /// The manifest's file, if there is one.
+    /// The path of the manifest file, if there is one.
     pub manifest: Option<PathBuf>,
-    /// What the manifest defines, or what stands for one.
+    /// The process and queue definitions from the manifest, or the defaults.
     pub definitions: PluginDefinitions,
-    /// The attributes of its process.
+    /// The resolved attributes of the plugin's process.
     pub attributes: ProcessAttributes,
-    /// The loaded code.
+    /// The compiled and linked component.
     pub loaded: Arc<Loaded>,
-    /// By what its style was found.
+    /// The export from which the style was detected.
     pub why: String,
-    /// How long compiling took; none when it came from the cache.
+    /// The compile time, or `None` if the code came from the cache.
     pub compile_time: Option<Duration>,
-    /// What is accepted and probably not meant.
+    /// Warnings about things that are valid but probably unintended.
     pub warnings: Vec<String>,
 }
 
-/// Why a plugin is not loaded.
+/// The reason why a single plugin could not be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SingleFault {
-    /// No such file.
+    /// The component or manifest file does not exist.
     Absent(String),
-    /// A host would quarantine it: every fault, one sentence each.
+    /// A host would quarantine the plugin. There is one message for each error.
     Refused(Vec<String>),
-    /// It could not be found out.
+    /// Loading failed for a reason unrelated to the plugin's contents, such as an I/O error.
     Host(String),
 }
 
-/// Loads one plugin. `compiling` is told the component's file when it is not in the cache, before
-/// the compiler begins.
+/// Loads one plugin. If the component is not in the cache, `compiling` is called with its file name
+/// before compilation starts.
 ///
 /// # Errors
-/// [`SingleFault`].
+/// Fails if a file is missing or unreadable, or if a host would quarantine the plugin.
 pub fn load_single(
     request: &SingleRequest<'_>,
     sandbox: &Sandbox,
@@ -144,7 +143,7 @@ pub fn load_single(
     })
 }
 
-/// A loader for a command, with the user's cache if nobody else can write there.
+/// Creates a loader for a command. The cache is used only if no other user can write to it.
 pub(super) fn loader(
     cache: Option<&Path>,
     sandbox: &Sandbox,
@@ -162,7 +161,7 @@ pub(super) fn loader(
         .map_err(|error| error.to_string())
 }
 
-/// Whether nobody else can put native code into the folder, which is made if it is not there.
+/// Creates the directory if necessary, and returns whether only the current user can write to it.
 fn is_private(folder: &Path) -> bool {
     if make_private(folder).is_err() {
         return false;
@@ -171,7 +170,7 @@ fn is_private(folder: &Path) -> bool {
     fs::metadata(folder).is_ok_and(|found| found.uid() == user && found.mode() & OTHERS_WRITE == 0)
 }
 
-/// The files of one plugin.
+/// The name and file paths of one plugin.
 struct Files {
     name: PluginName,
     component: PathBuf,
@@ -222,8 +221,8 @@ impl Files {
         })
     }
 
-    /// What the manifest defines, which may be inside of the component; its faults are added to
-    /// the others.
+    /// Returns the definitions from the manifest file, the embedded manifest or the defaults. If
+    /// the manifest is invalid, appends its errors to `faults` and returns `None`.
     fn definitions(
         &self,
         component: &[u8],
@@ -252,7 +251,7 @@ impl Files {
     }
 }
 
-/// The component of a manifest: the one that it names, or that of its own name.
+/// Returns the path of the component that a manifest names, or else of the one with the same stem.
 fn component_of(manifest: &Path) -> Result<PathBuf, SingleFault> {
     if !manifest.is_file() {
         let text = format!(

@@ -1,5 +1,4 @@
-//! Small helpers for the directory's own files: private folders, and files that are there whole or
-//! not at all.
+//! File helpers for the archive and the cache: private directories and atomic writes.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -7,11 +6,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Only the host's own user may look into its folders: a compiled component is native code that
-/// the host loads.
+/// The mode of a directory that only the host's user may access. This matters because the host
+/// loads native code from such directories.
 const PRIVATE: u32 = 0o700;
 
-/// Makes a private folder, with those above it.
+/// Creates a private directory and any missing parents.
 pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
     DirBuilder::new()
         .recursive(true)
@@ -19,7 +18,7 @@ pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
         .create(folder)
 }
 
-/// Writes a file whole or not at all; `durable` waits until it is on the disk.
+/// Replaces a file atomically. If `durable` is true, also syncs it to disk.
 pub(crate) fn replace(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
     let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     make_private(folder)?;
@@ -37,7 +36,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()
     Ok(())
 }
 
-/// Removes a file; that it is gone already is fine.
+/// Removes a file. A missing file is not an error.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -45,12 +44,14 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes what a process that died has left half-written. At start only: nobody else writes here.
+/// Removes the temporary files that a crashed process left. Call this only at start-up, and only if
+/// no other process uses the directory.
 pub(crate) fn sweep(folder: &Path) {
     sweep_old(folder, Duration::ZERO);
 }
 
-/// The same where others may write at the same time: only what is older than `age` is removed.
+/// Removes temporary files that are at least `age` old, for directories that other processes use
+/// too.
 pub(crate) fn sweep_old(folder: &Path, age: Duration) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
@@ -59,7 +60,7 @@ pub(crate) fn sweep_old(folder: &Path, age: Duration) {
         let written = entry.metadata().and_then(|metadata| metadata.modified());
         let is_old = || written.is_ok_and(|time| time.elapsed().unwrap_or_default() >= age);
         if entry.file_name().to_string_lossy().starts_with(".new-") && is_old() {
-            // What cannot be removed is found again at the next start.
+            // A failed removal is retried at the next start.
             let _ = fs::remove_file(entry.path());
         }
     }

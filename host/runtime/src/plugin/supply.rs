@@ -1,4 +1,4 @@
-//! The owner's side of a worker's plugins: files as they were dropped, never compiled code.
+//! Supplies plugin files to remote workers. Workers get the original files, never compiled code.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -9,7 +9,7 @@ use oncue_manager::contract::task::ComponentVersion;
 use super::digest::Digest;
 use super::{kept, signatures};
 
-/// Reads the files of versions that serve.
+/// Reads the component files and signatures of serving versions, to send them to remote workers.
 #[derive(Debug)]
 pub struct PluginFiles {
     plugins: PathBuf,
@@ -17,7 +17,7 @@ pub struct PluginFiles {
 }
 
 impl PluginFiles {
-    /// Those of a host with these directories.
+    /// Creates a reader for a host with the given plugins directory and data directory.
     #[must_use]
     pub fn new(plugins: &Path, data: &Path) -> Self {
         Self {
@@ -33,10 +33,11 @@ impl PluginFiles {
         ]
     }
 
-    /// Up to `max_bytes` of a version's file. Whoever gathers the pieces checks the digest.
+    /// Reads up to `max_bytes` of a version's file from `offset`. The receiver must verify the
+    /// digest of the assembled file.
     ///
     /// # Errors
-    /// No copy can be read.
+    /// Fails if neither the archive nor the plugins directory has a readable copy.
     pub fn read(
         &self,
         version: &ComponentVersion,
@@ -45,7 +46,7 @@ impl PluginFiles {
     ) -> io::Result<Vec<u8>> {
         let [kept, dropped] = self.paths(version);
         let mut file = match File::open(kept) {
-            // On a full disk a version serves without a kept copy.
+            // If the disk is full, a version serves without an archived copy.
             Err(_)
                 if dropped.is_file() && Digest::of_file(&dropped)?.as_str() == version.digest =>
             {
@@ -59,8 +60,8 @@ impl PluginFiles {
         Ok(piece)
     }
 
-    /// Signatures that may be the version's. A host without keys keeps none, so the one beside the
-    /// plugin's file is among them.
+    /// Returns the signatures that may belong to a version. A host without keys archives no
+    /// signatures, so the one in the plugins directory is included.
     #[must_use]
     pub fn signatures(&self, version: &ComponentVersion) -> Vec<String> {
         let read = |path: PathBuf| signatures::read(&signatures::beside(&path));

@@ -11,15 +11,17 @@ use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
 /// The name of the module that componentize-py adds to the interpreter.
 const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
 
-/// The interpreter with which the guard against dropped coroutines is tested.
+/// The name of the Python library with which the guard against dropped coroutines is tested.
 const KNOWN_PYTHON: &[u8] = b"libpython3.14";
 
-/// Returns the warning, as the rest of a sentence about the file.
+/// Returns a warning if the component's toolchain needs a guard that cannot be applied. The text
+/// follows the file name.
 pub(super) fn unguarded(component: &[u8], interfaces: &Interfaces) -> Option<String> {
     repair::unguarded(component).or_else(|| unguarded_python(component, interfaces))
 }
 
-/// Checks everything that [`crate::style::unawaited`] relies on.
+/// Returns a warning if a Python component lacks anything that [`crate::style::unawaited`] relies
+/// on.
 fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String> {
     if !contains(component, PYTHON_MARKER) {
         return None;

@@ -1,15 +1,15 @@
-//! Features of WebAssembly that the sandbox does not run, named with the languages that use them
-//! and the flags that leave them out.
+//! Explains which unsupported WebAssembly features a file uses, and which compiler flags avoid
+//! them.
 //!
-//! Asked only about a file that was refused already. A feature is found by validating the file
-//! without it, which does not depend on the wording of the engine's errors.
+//! This runs only for a file that was already refused. A feature is detected by validating the file
+//! with the feature disabled, which does not depend on the wording of the engine's errors.
 
 use oncue_core::definition::NEXT_FAULT;
 use wasmparser::{Validator, WasmFeatures};
 
 use super::{reading, shape};
 
-/// Proposals, what they are called, and what to do.
+/// The unsupported WebAssembly proposals, each with its display name and advice for avoiding it.
 const FEATURES: [(WasmFeatures, &str, &str); 4] = [
     (
         WasmFeatures::EXCEPTIONS.union(WasmFeatures::LEGACY_EXCEPTIONS),
@@ -37,8 +37,8 @@ const FEATURES: [(WasmFeatures, &str, &str); 4] = [
     ),
 ];
 
-/// What a module or component uses and must not, to follow its subject: "uses ...". None when it
-/// has another fault.
+/// Describes the unsupported features that a module or component uses, as a phrase that starts with
+/// "uses". Returns `None` if the file is invalid or uses none.
 pub(super) fn explain(bytes: &[u8]) -> Option<String> {
     let needs = |features: WasmFeatures| {
         let mut validator = Validator::new_with_features(WasmFeatures::all() - features);

@@ -1,5 +1,6 @@
-//! Hints that the directory may have changed. Only hints: a missed one costs time, a false one a
-//! look, and a directory that cannot be watched is looked at more often.
+//! Watches the plugins directory for changes. Notifications are only hints: a missed one causes a
+//! delay, and a false one causes a needless scan. A directory that cannot be watched is polled more
+//! often.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,20 +11,20 @@ use notify::event::{AccessKind, AccessMode};
 use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use tracing::{info, warn};
 
-/// Called at each hint, on a thread of the watcher's. Must not block.
+/// A callback for possible file changes. It runs on the watcher's thread and must not block.
 pub type Hint = Arc<dyn Fn() + Send + Sync>;
 
-/// A watched directory.
+/// Watches one directory for changes.
 pub(crate) struct Watch {
     directory: PathBuf,
     hint: Hint,
-    /// The watcher, and which directory it watches: another may take the path's place.
+    /// The watcher and the identity of its directory, which reveals if the directory is replaced.
     watcher: Option<(RecommendedWatcher, Identity)>,
-    /// Whether the last try failed: said on the edge.
+    /// Whether the last attempt to watch failed. Only changes of this state are logged.
     failing: bool,
 }
 
-/// Device and inode.
+/// A directory's device and inode numbers.
 type Identity = (u64, u64);
 
 fn identity(directory: &Path) -> Option<Identity> {
@@ -33,7 +34,7 @@ fn identity(directory: &Path) -> Option<Identity> {
 }
 
 impl Watch {
-    /// Begins to watch. That it cannot is no error.
+    /// Starts watching `directory`. A failure is only logged, and [`Self::refresh`] retries.
     pub(crate) fn new(directory: PathBuf, hint: Hint) -> Self {
         let mut watch = Self {
             directory,
@@ -45,12 +46,12 @@ impl Watch {
         watch
     }
 
-    /// Whether hints can be expected.
+    /// Returns whether the directory is being watched.
     pub(crate) fn is_watching(&self) -> bool {
         self.watcher.is_some()
     }
 
-    /// Watches what is at the path now, if it was not watched or was replaced.
+    /// Starts watching again if the directory is not being watched or has been replaced.
     pub(crate) fn refresh(&mut self) {
         let now = identity(&self.directory);
         if now.is_some() && self.watcher.as_ref().map(|(_, identity)| *identity) == now {
@@ -86,7 +87,8 @@ impl Watch {
     }
 }
 
-/// Reading a file is no change; our own looks would otherwise lead to looks without end.
+/// Returns whether an event may have changed a file. Reads are excluded, because otherwise each
+/// scan would trigger another.
 pub(crate) fn is_change(event: &Event) -> bool {
     match event.kind {
         EventKind::Access(AccessKind::Close(AccessMode::Write)) => true,

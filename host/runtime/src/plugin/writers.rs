@@ -1,10 +1,10 @@
-//! Whether somebody has a file of the directory open for writing. A writer that stalls leaves a
-//! file that looks settled, and half a manifest is often a valid one.
+//! Detects whether a process has a plugin file open for writing. A stalled writer leaves a file
+//! that appears complete, and half a manifest is often valid.
 //!
-//! Linux tells in two ways. A read lease is refused while a file is open for writing: that is
-//! exact, and only for the file's owner. For other users' files the directory's open, write and
-//! close events are followed, which miss a writer that began before the host did. Neither sees a
-//! writer on another machine; there a file has to be renamed into place.
+//! Linux offers two methods. A read lease is refused while a file is open for writing, which is
+//! exact but works only for the file's owner. For other users' files, inotify events are tracked,
+//! which misses a writer that started before the host. Neither method detects a writer on another
+//! machine, which must rename the file into place instead.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +17,11 @@ use rustix::fs::{Mode, OFlags};
 
 use super::bounds::MAX_ENTRIES;
 
-/// Events that are taken in at a time: as many as the kernel keeps by default.
+/// The maximum number of inotify events processed at once, which is the kernel's default queue
+/// size.
 const MAX_EVENTS: usize = 16_384;
 
-/// Bytes that events are read into; one with the longest name has 272.
+/// The size of the inotify read buffer, in bytes. The largest event has 272 bytes.
 const EVENT_BYTES: usize = 4096;
 
 /// The `fcntl` command that chooses a descriptor's signal; the libc crate lacks it.
@@ -38,24 +39,24 @@ const LOCAL_FILE_SYSTEMS: [u32; 7] = [
     0xF2F5_2010,
 ];
 
-/// What the events have told of one file.
+/// The state of one file according to its inotify events.
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    /// Opens that were not closed yet. An event does not say whether one is for writing.
+    /// The number of open descriptors. Events do not say whether a file was opened for writing.
     opens: u32,
     is_written: bool,
 }
 
-/// The writers of one directory.
+/// Tracks which files in one directory are open for writing.
 pub(crate) struct Writers {
     directory: PathBuf,
-    /// Not shared with the hints: `notify` leaves out the close of a reader, and delivers on a
-    /// thread of its own, later than a look may need it. `None` when the system has none to give.
+    /// The inotify descriptor, or `None` if it could not be created. The `notify` watcher cannot be
+    /// used instead, because it omits closes by readers and may deliver events too late for a scan.
     events: Option<OwnedFd>,
     watch: Option<i32>,
     /// The watch on the target of each file that is a symbolic link, at most [`MAX_ENTRIES`].
     links: BTreeMap<String, i32>,
-    /// By file name or [`target_key`], at most [`MAX_ENTRIES`].
+    /// The state of each file, by name or [`target_key`]. It has at most [`MAX_ENTRIES`] entries.
     files: BTreeMap<String, Usage>,
 }
 
@@ -72,7 +73,7 @@ impl Writers {
         writers
     }
 
-    /// Whether the file is known to be open for writing.
+    /// Returns whether the file is known to be open for writing.
     pub(crate) fn is_writing(&self, file: &str) -> bool {
         by_lease(&self.directory.join(file)).unwrap_or_else(|| self.by_events(file))
     }
@@ -84,8 +85,8 @@ impl Writers {
             .any(|usage| usage.is_written && usage.opens > 0)
     }
 
-    /// Follows the writers of a link's target, of whom the directory's events say nothing. Called
-    /// whenever a file has settled or is gone.
+    /// Watches the target of `file` if it is a symbolic link, because the directory's events do not
+    /// cover link targets. Called whenever a file has settled or was removed.
     pub(crate) fn watch_link(&mut self, file: &str) {
         let Some(events) = &self.events else { return };
         let old = self.links.remove(file);
@@ -97,12 +98,12 @@ impl Writers {
                 .extend(watch.map(|watch| (file.to_owned(), watch)));
         }
         if let Some(old) = old.filter(|old| !self.links.values().any(|watch| watch == old)) {
-            // The watch of a deleted target is gone already. Its last event ends its usage.
+            // This fails if the target was deleted, whose last event has cleared its state.
             let _ = inotify::remove_watch(events, old);
         }
     }
 
-    /// Takes in what has happened in the directory, which may have been replaced by another.
+    /// Processes pending inotify events, and watches the new directory if it has been replaced.
     pub(crate) fn catch_up(&mut self) {
         let Some(events) = &self.events else { return };
         let wanted = WatchFlags::CREATE
@@ -125,7 +126,7 @@ impl Writers {
         for count in 1.. {
             let Ok(event) = reader.next() else { return };
             if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
-                // A close may be lost, and its file would be waited for without end.
+                // A close event may have been lost, which would block its file forever.
                 self.files.clear();
             } else if Some(event.wd()) == watch {
                 if let Some(name) = event.file_name().and_then(|name| name.to_str().ok()) {
@@ -146,7 +147,7 @@ impl Writers {
     }
 }
 
-/// Stands for the target of a link; no file has such a name.
+/// Returns the map key for a watched link target. It cannot collide with a file name.
 fn target_key(watch: i32) -> String {
     format!("/{watch}")
 }
@@ -179,7 +180,7 @@ fn follow(
     }
 }
 
-/// Whether the file is open for writing; `None` when no lease can tell.
+/// Returns whether the file is open for writing, or `None` if a lease cannot determine that.
 fn by_lease(path: &Path) -> Option<bool> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = rustix::fs::open(path, flags, Mode::empty()).ok()?;
@@ -198,8 +199,8 @@ fn by_lease(path: &Path) -> Option<bool> {
         -1 => Err(io::Error::last_os_error()),
         _ => Ok(()),
     };
-    // A writer that comes during the lease has its holder signalled. SIGIO, the default, would end
-    // the host; SIGURG is ignored.
+    // The lease holder is signalled if a writer opens the file. The default, SIGIO, would kill the
+    // host, whereas SIGURG is ignored.
     control(F_SETSIG, libc::SIGURG).ok()?;
     match control(libc::F_SETLEASE, libc::F_RDLCK) {
         // The lease ends with the descriptor.

@@ -1,8 +1,9 @@
-//! Systems other than Linux do not tell who has a file open: it counts as whole when it has rested.
+//! The fallback for systems other than Linux, where open files cannot be detected. A file counts as
+//! complete once it stops changing.
 
 use std::path::PathBuf;
 
-/// The writers of one directory, of which none is known.
+/// A writer tracker that never reports a file as open for writing.
 pub(crate) struct Writers;
 
 impl Writers {

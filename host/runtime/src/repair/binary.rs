@@ -1,5 +1,5 @@
-//! A module or component as its list of sections, for small edits that leave all else byte for
-//! byte as it is. Every function answers `None` for what is malformed.
+//! Edits individual sections of a WebAssembly module or component, leaving all other bytes
+//! unchanged. Every function returns `None` for malformed input.
 
 use std::borrow::Cow;
 
@@ -9,10 +9,10 @@ use wasmparser::{
     TypeSectionReader,
 };
 
-/// Bytes of the magic number and the version.
+/// The length of the magic number and version at the start of a file, in bytes.
 const HEADER: usize = 8;
 
-/// A module or a component.
+/// A WebAssembly module or component, split into its sections.
 pub(super) struct Binary<'a> {
     header: &'a [u8],
     sections: Vec<(u8, Cow<'a, [u8]>)>,
@@ -40,19 +40,19 @@ impl<'a> Binary<'a> {
         bytes
     }
 
-    /// Whether any section was replaced or added.
+    /// Returns whether any section was replaced or added.
     pub(super) fn is_changed(&self) -> bool {
         let mut sections = self.sections.iter();
         sections.any(|(_, content)| matches!(content, Cow::Owned(_)))
     }
 
-    /// The contents of all sections of a kind.
+    /// Returns the contents of all sections with the given id.
     pub(super) fn all(&self, wanted: SectionId) -> impl Iterator<Item = &[u8]> {
         let sections = self.sections.iter();
         sections.filter_map(move |(id, content)| (*id == wanted as u8).then_some(&**content))
     }
 
-    /// The contents of all sections of a kind, to be replaced.
+    /// Returns mutable references to the contents of all sections with the given id.
     pub(super) fn all_mut(
         &mut self,
         wanted: impl Into<u8>,
@@ -62,7 +62,7 @@ impl<'a> Binary<'a> {
         sections.filter_map(move |(id, content)| (*id == wanted).then_some(content))
     }
 
-    /// The content of the custom section of that name.
+    /// Returns the content of the custom section called `name`.
     pub(super) fn custom(&self, name: &str) -> Option<&[u8]> {
         let name = encoded(name);
         self.all(SectionId::Custom)
@@ -76,7 +76,7 @@ impl<'a> Binary<'a> {
             .push((SectionId::Custom as u8, content.into()));
     }
 
-    /// The items of a section.
+    /// Parses the items of the first section with the given id.
     pub(super) fn items<'b, T: FromReader<'b>>(&'b self, id: SectionId) -> Option<Vec<T>> {
         let section = SectionLimited::<T>::new(BinaryReader::new(self.all(id).next()?, 0));
         section.ok()?.into_iter().map(Result::ok).collect()
@@ -102,7 +102,7 @@ impl<'a> Binary<'a> {
         Some(())
     }
 
-    /// Adds an encoded item at the end of a section; answers its position there.
+    /// Appends an encoded item to a section and returns the item's position in the section.
     pub(super) fn append(&mut self, id: SectionId, item: &[u8]) -> Option<u32> {
         let before = self.all(id).next()?;
         let mut reader = BinaryReader::new(before, 0);
@@ -114,7 +114,7 @@ impl<'a> Binary<'a> {
         Some(count)
     }
 
-    /// Adds a mutable `i32` global; answers its position among those that the module defines.
+    /// Adds a mutable `i32` global and returns its position, not counting imported globals.
     pub(super) fn add_variable(&mut self, initial: i32) -> Option<u32> {
         let mut global = encoded(&GlobalType {
             val_type: ValType::I32,
@@ -125,8 +125,8 @@ impl<'a> Binary<'a> {
         self.append(SectionId::Global, &global)
     }
 
-    /// Puts instructions at the start of a function, by its position among those that the module
-    /// defines.
+    /// Inserts instructions at the start of a function. `function` is its position, not counting
+    /// imported functions.
     pub(super) fn prepend(&mut self, function: usize, instructions: &[u8]) -> Option<()> {
         let bodies: Vec<FunctionBody<'_>> = self.items(SectionId::Code)?;
         let mut code = encoded(&bodies.len());
@@ -149,7 +149,7 @@ pub(crate) fn contains(bytes: &[u8], marker: &[u8]) -> bool {
     memchr::memmem::find(bytes, marker).is_some()
 }
 
-/// A value in the binary format.
+/// Encodes a value in the WebAssembly binary format.
 pub(super) fn encoded(value: &(impl Encode + ?Sized)) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut bytes);

@@ -19,31 +19,33 @@ use super::binary::{Binary, contains, encoded};
 /// The minor versions of Go 1 whose `runtime.moduledata` is known.
 const KNOWN_VERSIONS: std::ops::RangeInclusive<u8> = 21..=27;
 
-/// Bytes of a page.
+/// The size of a page of linear memory, in bytes.
 const PAGE: i32 = 64 << 10;
 
-/// Pages of the adapter: its stack and its state.
+/// The number of pages that the WASI adapter needs: one for its stack and one for its state.
 const ADAPTER_PAGES: u8 = 2;
 
-/// The most initialised data of a program that is looked through, in bytes.
+/// The maximum size of a program's initialised data that is searched, in bytes.
 const MAX_DATA: usize = 256 << 20;
 
-/// Bytes of one of Go's pointers.
+/// The size of a Go pointer, in bytes.
 const WORD: usize = 8;
 
-/// Positions in `runtime.moduledata`, in words: the start and end of the four kinds of variables.
+/// The word offsets in Go's `runtime.moduledata` of the start and end addresses of its four data
+/// segments.
 const VARIABLES: std::ops::Range<usize> = 24..32;
-/// The position of `end` there.
+/// The word offset of the field `end` in Go's `runtime.moduledata`.
 const END: usize = 34;
 
-/// How the table begins that the first word of `runtime.moduledata` points to: its magic number,
-/// padding, the sizes of an instruction and of a pointer.
+/// The header of the table that the first word of Go's `runtime.moduledata` points to: a magic
+/// number, padding, the instruction size and the pointer size.
 const TABLE_HEADER: [u8; WORD] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
 
-/// Separates the two, if they are among the modules of one component.
+/// Separates Go's heap from the WASI adapter's memory, if `modules` contains both a Go program and
+/// the adapter.
 ///
 /// # Errors
-/// They are, and the program is not laid out as expected.
+/// Fails if the program's memory layout is not recognised.
 pub(super) fn separate(modules: &mut [&mut Cow<'_, [u8]>]) -> Result<(), String> {
     let Some(program) = modules.iter().position(|module| is_go(module)) else {
         return Ok(());
@@ -130,8 +132,8 @@ fn are_allocators_confined(bytes: &[u8]) -> Option<bool> {
     allocators.reduce(|all, one| all && one)
 }
 
-/// Whether the standard Go compiler made it: by its sections, or where those are stripped by a
-/// name or an error message that its runtime has in the data.
+/// Returns whether the standard Go compiler built the module. If the custom sections were stripped,
+/// looks for strings from Go's runtime in the data.
 fn is_go(bytes: &[u8]) -> bool {
     const MARKERS: [&[u8]; 2] = [b"runtime.sysReserveOS", b"all goroutines are asleep"];
     Binary::read(bytes).is_some_and(|module| {
@@ -141,8 +143,8 @@ fn is_go(bytes: &[u8]) -> bool {
     })
 }
 
-/// The position of the function by which an adapter grows the memory. It has none when the program
-/// exports an allocator, or when it has been confined.
+/// Returns the position of the adapter's function that grows the memory. There is none if the
+/// program exports an allocator, or if [`confine`] has already patched the adapter.
 fn growing_allocator(bytes: &[u8]) -> Option<usize> {
     let module = Binary::read(bytes)?;
     let exports: Vec<Export<'_>> = module.items(SectionId::Export)?;
@@ -157,7 +159,8 @@ fn growing_allocator(bytes: &[u8]) -> Option<usize> {
     })
 }
 
-/// The program with pages between its static data and its heap, and their addresses.
+/// Inserts pages between a Go program's static data and its heap. Returns the patched program and
+/// the address range of the new pages.
 fn make_room(bytes: &[u8]) -> Option<(Vec<u8>, std::ops::Range<i32>)> {
     let mut module = Binary::read(bytes)?;
     let memory: MemoryType = *module.items(SectionId::Memory)?.first()?;
@@ -166,7 +169,7 @@ fn make_room(bytes: &[u8]) -> Option<(Vec<u8>, std::ops::Range<i32>)> {
     let first = i32::try_from(end.next_multiple_of(page)).ok()?;
     let heap = first.checked_add(i32::from(ADAPTER_PAGES) * PAGE)?;
 
-    // An active segment of the first memory. As the last one it wins over the linker's value.
+    // Append an active segment for memory 0. Being last, it overwrites the linker's value.
     let mut segment = vec![0];
     ConstExpr::i32_const(i32::try_from(field).ok()?).encode(&mut segment);
     i64::from(heap).to_le_bytes().encode(&mut segment);
@@ -186,7 +189,7 @@ fn make_room(bytes: &[u8]) -> Option<(Vec<u8>, std::ops::Range<i32>)> {
     Some((module.write(), first..heap))
 }
 
-/// The memory as the program starts with it, to the end of its last segment.
+/// Returns the program's initial memory contents, up to the end of its last data segment.
 fn image(module: &Binary<'_>) -> Option<Vec<u8>> {
     let mut image = Vec::new();
     for segment in module.items::<Data<'_>>(SectionId::Data)? {
@@ -204,7 +207,7 @@ fn image(module: &Binary<'_>) -> Option<Vec<u8>> {
     Some(image)
 }
 
-/// The address and the value of `runtime.firstmoduledata.end`, if exactly one place looks like it.
+/// Returns the address and value of `runtime.firstmoduledata.end`, if exactly one location matches.
 fn end_of_data(image: &[u8], memory: u64) -> Option<(usize, u64)> {
     let (words, _) = image.as_chunks::<WORD>();
     let mut found = words
@@ -221,9 +224,9 @@ fn end_of_data(image: &[u8], memory: u64) -> Option<(usize, u64)> {
     found.next().filter(|_| found.next().is_none())
 }
 
-/// The adapter with an allocator that hands out the pages of `room` and traps for any other wish.
+/// Patches the adapter's allocator to return the pages in `room`, and to trap on any other request.
 fn confine(bytes: &[u8], allocator: usize, room: std::ops::Range<i32>) -> Option<Vec<u8>> {
-    /// The allocator's parameter that says how many bytes are wanted.
+    /// The index of the allocator's size parameter.
     const SIZE: u32 = 3;
     let mut adapter = Binary::read(bytes)?;
     // An adapter imports no globals, so the position is the index.

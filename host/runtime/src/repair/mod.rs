@@ -19,19 +19,19 @@ mod binary;
 mod go;
 pub(crate) mod quickjs;
 
-/// The version of all that the host does to a file before the compiler sees it: this module,
-/// `plugin::adapt`, `plugin::reading` and the adapter. It is a part of every key of the cache, so
-/// raise it with any change of their results.
+/// The version of the host's preprocessing of components: this module, `plugin::adapt`,
+/// `plugin::introspect` and the WASI adapter. It is part of every cache key, so raise it whenever
+/// their output changes.
 pub(crate) const VERSION: u32 = 2;
 
-/// Levels of components within components that are looked through; composition makes a few.
+/// The maximum depth of nested components that is searched. Composition creates a few levels.
 const MAX_DEPTH: usize = 32;
 
-/// The component with its known faults corrected. Correcting it again changes nothing, and what
-/// is malformed is left for the validator to describe.
+/// Returns the component with known toolchain defects corrected. This is idempotent, and malformed
+/// input is returned unchanged for the validator to report.
 ///
 /// # Errors
-/// A fault that is recognised and cannot be corrected, as the rest of a sentence about the file.
+/// Describes a defect that cannot be corrected, as a phrase that follows the file name.
 pub(crate) fn repair(component: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let corrected = repaired(component, 0, &mut None)?;
     Ok(corrected.map_or(Cow::Borrowed(component), Cow::Owned))
@@ -46,7 +46,8 @@ pub(crate) fn unguarded(component: &[u8]) -> Option<String> {
     warning
 }
 
-/// `None` when there is nothing to correct. Keeps the first warning.
+/// Returns the corrected component, or `None` if nothing needs correcting. Stores the first warning
+/// in `warning`.
 fn repaired(
     bytes: &[u8],
     depth: usize,

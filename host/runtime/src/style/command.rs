@@ -1,13 +1,15 @@
-//! Command style: any program that exports `wasi:cli/run`, run once for each message. The body is
-//! its standard input, what it writes to standard output is put on, its end decides.
+//! Command style: a program that exports `wasi:cli/run` is run once for each message. The body is
+//! its standard input, its standard output is put as a new message, and its exit decides the
+//! outcome.
 //!
-//! An end without failure (return, or exit with status 0) is a success. A failure (an error, or an
-//! exit with another status) is another attempt, with the end of standard error as the reason; a
-//! failure or a trap whose last line on standard error is `oncue-reject: REASON` rejects the
-//! message. A success stays a success whatever was written: text that came in with a message and is
-//! written to standard error must not lose it. The limits' own ends are theirs. A program gets no
-//! message but the one it is run for. Neighbours: [`environment`] is what it is told, [`pipes`]
-//! what it reads and writes, [`super::output`] puts what it wrote.
+//! Returning or exiting with status 0 commits the message. An error or any other status retries it,
+//! with the end of standard error as the reason. If the last line of standard error after a failure
+//! or trap is `oncue-reject: REASON`, the message is rejected. That line is ignored after a
+//! success, so that a program which echoes its input cannot lose a message. Exceeding a limit has
+//! its usual outcome. A program cannot get further messages.
+//!
+//! [`environment`] builds the variables and arguments, [`pipes`] implements the standard streams,
+//! and [`super::output`] puts the output.
 
 use std::sync::Arc;
 
@@ -43,17 +45,17 @@ pub(super) const DEF: StyleDef = StyleDef {
     offers: &[],
     link: |_| Ok(()),
     bind,
-    // A program is over when it has run.
+    // A program can run only once per instance.
     fresh: true,
 };
 
-/// How the last line of standard error begins that rejects the message.
+/// The prefix with which the last line of standard error rejects the message.
 const REJECT: &str = "oncue-reject:";
 
-/// The reason of a failure that gave none.
+/// The reason that is recorded if a program fails without writing to standard error.
 const NO_WORDS: &str = "ended with a failure and wrote nothing to standard error";
 
-/// `run: func() -> result`.
+/// Returns the type of `run`, which is `func() -> result`.
 fn run() -> Function {
     Function {
         asynchronous: false,
@@ -88,7 +90,7 @@ impl Caller for CommandStyle {
             wasi.env(name, value);
         }
         wasi.stdin(Body::new(session, message));
-        // With nowhere to put it, standard output stays a part of the log.
+        // Without a destination queue, standard output goes to the log.
         if let Some(room) = session.output_room(message) {
             let capture = Capture::new(room);
             wasi.stdout(capture.clone());
@@ -133,7 +135,7 @@ async fn call(
     }
 }
 
-/// The status of a run that exited with a failure. Only `exit-with-code` passes one other than 1.
+/// Returns the exit status of a failed run. It is 1 unless the program called `exit-with-code`.
 fn failure_status(ended: &wasmtime::Result<Result<(), ()>>) -> Option<i32> {
     let status = match ended {
         Ok(result) => i32::from(result.is_err()),
@@ -142,7 +144,8 @@ fn failure_status(ended: &wasmtime::Result<Result<(), ()>>) -> Option<i32> {
     (status != 0).then_some(status)
 }
 
-/// What the end of a run means for its message. `starved`: it was denied memory on the way.
+/// Decides the message's outcome from the way the program ended. `starved` is true if the program
+/// was denied memory during the run.
 fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) -> CallResult {
     let error = match ended {
         Ok(Ok(())) => None,
@@ -161,7 +164,7 @@ fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) ->
     let trapped = error
         .downcast_ref::<Trap>()
         .is_some_and(|trap| *trap != Trap::OutOfFuel);
-    // A limit that was reached says more than the program's last words.
+    // An exceeded limit explains the failure better than the program's error output.
     if starved || !(failed || trapped) {
         return Err(error);
     }
@@ -175,7 +178,7 @@ fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) ->
     }
 }
 
-/// The reason on the last line of standard error, if it rejects.
+/// Returns the reason if the last line of standard error rejects the message.
 fn rejection(log: &Log) -> Option<String> {
     let text = log.error_tail();
     let line = text.trim_end().lines().next_back()?;
@@ -184,7 +187,7 @@ fn rejection(log: &Log) -> Option<String> {
     Some(if reason.is_empty() { unsaid } else { reason }.to_owned())
 }
 
-/// The end of standard error.
+/// Returns the end of standard error as the reason for a retry.
 fn reason(log: &Log) -> String {
     let text = log.error_tail();
     match text.trim() {
@@ -193,8 +196,8 @@ fn reason(log: &Log) -> String {
     }
 }
 
-/// Standard output of a run until it is put. What is not goes to the log, however the run ends:
-/// its author will look for it there.
+/// Holds a run's captured standard output. On drop, output that was not put is written to the log,
+/// where the program's author will look for it.
 struct Written {
     capture: Option<Capture>,
     log: Log,

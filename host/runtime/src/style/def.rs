@@ -8,64 +8,64 @@ use crate::contract::Function;
 use crate::interfaces::Guest;
 use crate::interfaces::caller::Caller;
 
-/// Everything that the host knows of a style.
+/// The definition of a handler style: how to detect, link and call it.
 pub(crate) struct StyleDef {
     pub(crate) style: Style,
-    /// The world that its authors know, for sentences.
+    /// The name of the style's WIT world, for use in messages.
     pub(crate) world: &'static str,
-    /// The exports by which it is found; one of them is enough.
+    /// The exports that identify this style. A component needs only one of them.
     pub(crate) exports: &'static [HandlerExport],
-    /// What its components may import beside what everybody may.
+    /// The interfaces that this style offers in addition to the common ones.
     pub(crate) offers: &'static [Offer],
-    /// Links those imports. Called once for the linker of each pool.
+    /// Links the style's additional interfaces. Called once for each pool's linker.
     pub(crate) link: fn(&mut Linker<Guest>) -> wasmtime::Result<()>,
-    /// Looks the exports up, once for each component.
+    /// Looks up the style's exports in a component. Fails if the component lacks them.
     pub(crate) bind: fn(&InstancePre<Guest>) -> wasmtime::Result<Bound>,
-    /// Whether an instance serves one message only, whatever `reuse` says.
+    /// Whether every message needs a new instance, regardless of the `reuse` attribute.
     pub(crate) fresh: bool,
 }
 
 /// An export that makes a component a handler.
 #[derive(Clone, Copy)]
 pub(crate) struct HandlerExport {
-    /// `package:name/interface`, or the name of a function that stands alone.
+    /// The export's name: `package:name/interface`, or the name of a top-level function.
     pub(crate) name: &'static str,
-    /// The version: `0.1` for any patch of it, a draft's whole version, empty for a name that has
-    /// none.
+    /// The required version. `0.1` matches any patch release, a draft version must match exactly,
+    /// and an empty string matches an unversioned name.
     pub(crate) version: &'static str,
-    /// The function in the interface; empty for a function that stands alone.
+    /// The name of the function within the interface, or empty for a top-level function.
     pub(crate) function: &'static str,
-    /// What its type must be. None: only the sandbox looks at the type.
+    /// Returns the function's required type. If `None`, only the linker checks the type.
     pub(crate) contract: Option<fn() -> Function>,
 }
 
 impl HandlerExport {
-    /// The name in full, as people write it in WIT.
+    /// Returns the export's name with its version, as written in WIT.
     pub(crate) fn full(&self) -> String {
         match self.version {
             "" => self.name.to_owned(),
-            // A package's first patch.
+            // Show a `major.minor` version with patch number 0.
             version if version.matches('.').count() == 1 => format!("{}@{version}.0", self.name),
             version => format!("{}@{version}", self.name),
         }
     }
 }
 
-/// Interfaces that may be imported.
+/// A set of interfaces from one package that the host offers for import.
 #[derive(Clone, Copy)]
 pub(crate) struct Offer {
-    /// `wasi:http`.
+    /// The package name, such as `wasi:http`.
     pub(crate) package: &'static str,
-    /// The interfaces; none listed: all of the package.
+    /// The offered interfaces. An empty list means all interfaces of the package.
     pub(crate) interfaces: &'static [&'static str],
-    /// The version, as in [`HandlerExport`].
+    /// The offered version, in the format of [`HandlerExport::version`].
     pub(crate) version: &'static str,
 }
 
-/// A style's exports, found in a component.
+/// A handler that was found in a component's exports and is ready to be called.
 pub(crate) enum Bound {
-    /// Called once for each message.
+    /// A handler that is called once for each message.
     EachMessage(Box<dyn Caller>),
-    /// Works the queue itself.
+    /// A trigger-style handler, which gets messages from the queue itself.
     Queue(OnTrigger),
 }

@@ -1,6 +1,6 @@
-//! Message style: `oncue:handler/on-message`, called once for each message with the message lent
-//! for the call; or `oncue:handler/on-owned-message`, with the message given for good, for
-//! languages that give back late what was lent to them.
+//! Message style: the handler is called once for each message. `oncue:handler/on-message` borrows
+//! the message for the call. `oncue:handler/on-owned-message` takes ownership of it, for languages
+//! that release borrowed handles too late.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
         Ok(lent) => Export::Lent(lent),
         Err(error) => match on_owned_message::GuestIndices::new(pre) {
             Ok(owned) => Export::Owned(owned),
-            // It has neither: the usual one is what to say.
+            // The component has neither export. Report the more common one.
             Err(_) => return Err(error),
         },
     };
@@ -56,11 +56,11 @@ struct OnMessage {
     export: Export,
 }
 
-/// How the message is handed over.
+/// The handler's export, which determines whether it borrows or owns the message.
 enum Export {
-    /// For the call.
+    /// The handler borrows the message for the duration of the call.
     Lent(on_message::GuestIndices),
-    /// For good: it is the guest's to drop.
+    /// The handler owns the message handle and must drop it.
     Owned(on_owned_message::GuestIndices),
 }
 

@@ -1,10 +1,11 @@
-//! The styles in which a component may be called: one file each, and the table that lists them.
+//! The styles in which a component can be called, one per module, and the table that lists them.
 //!
-//! A style is found by what a component exports, never by its name. Its file says by which exports,
-//! what it brings to import, and how one message becomes one call. A new style is a new file, a
-//! line in [`STYLES`] and its word in `oncue_core::definition::Style`. Nothing here takes messages
-//! or settles them: that is the drain's. Neighbours: `plugin::shape` judges a file by the table
-//! before it is compiled, [`crate::loaded`] binds, `crate::task` calls.
+//! A style is detected from a component's exports, never from its name. Each module defines its
+//! style's exports, its additional imports, and how a message becomes a call. To add a style, add a
+//! module, an entry in [`STYLES`] and a variant of `oncue_core::definition::Style`.
+//!
+//! The manager gets and commits the messages. `plugin::detect` checks a file against the table
+//! before compilation, [`crate::loaded`] binds the exports, and `crate::task` calls them.
 
 use oncue_core::definition::Style;
 use wasmtime::component::Linker;
@@ -27,8 +28,9 @@ mod wasmcloud_messaging;
 pub(crate) use def::{Bound, HandlerExport, StyleDef};
 pub(crate) use offers::is_offered;
 
-/// All styles. Where several fit a component, the first of this order is used, with a warning: our
-/// own worlds say most of what a handler can do, a plain command says least.
+/// All styles, in order of preference. If several fit a component, the first is used with a
+/// warning. Our own worlds come first because they are the most expressive, and a plain command
+/// comes last.
 pub(crate) const STYLES: &[&StyleDef] = &[
     &message::DEF,
     &trigger::DEF,
@@ -39,7 +41,7 @@ pub(crate) const STYLES: &[&StyleDef] = &[
     &command::DEF,
 ];
 
-/// What is known of a style.
+/// Returns the definition of `style`, or `None` for `Style::Auto`.
 pub(crate) fn find(style: Style) -> Option<&'static StyleDef> {
     STYLES.iter().copied().find(|def| def.style == style)
 }

@@ -1,11 +1,12 @@
-//! What components may import, by name and version. The linker has the final word on types.
+//! The names and versions of the interfaces that components may import. The linker checks their
+//! types.
 
 use super::STYLES;
 use super::def::Offer;
 
-/// The package of our interfaces and the version of it that is known here.
+/// The name of oncue's own WIT package.
 pub(crate) const PACKAGE: &str = "oncue:handler";
-/// Any patch of it.
+/// The supported version of oncue's WIT package. Any patch release matches.
 pub(crate) const VERSION: &str = "0.1";
 
 const fn offer(
@@ -20,10 +21,10 @@ const fn offer(
     }
 }
 
-/// Nobody serves `watcher`.
+/// The supported interfaces of `wasi:keyvalue`. `watcher` is not implemented.
 const KEYVALUE: &[&str] = &["store", "atomics", "batch"];
 
-/// Interfaces that are there for every component.
+/// The interfaces that every component may import.
 const COMMON: &[Offer] = &[
     offer(
         PACKAGE,
@@ -46,13 +47,13 @@ const COMMON: &[Offer] = &[
     offer("wasi:sockets", &[], "0.2"),
 ];
 
-/// All that may be imported: what is there for everybody, and what the styles bring.
+/// Returns all importable interfaces: the common ones and those that the styles add.
 pub(crate) fn offers() -> impl Iterator<Item = &'static Offer> {
     let brought = STYLES.iter().flat_map(|def| def.offers);
     COMMON.iter().chain(brought)
 }
 
-/// Whether an import of that full name is offered.
+/// Returns whether the host offers an import, given its full name with the version.
 pub(crate) fn is_offered(import: &str) -> bool {
     let name = Name::of(import);
     offers().any(|offer| {
@@ -62,7 +63,7 @@ pub(crate) fn is_offered(import: &str) -> bool {
     })
 }
 
-/// A name like `wasi:cli/run@0.2.6`, in parts; a plain name is all interface.
+/// The parts of a name such as `wasi:cli/run@0.2.6`. A plain name has only `interface` set.
 pub(crate) struct Name<'a> {
     pub(crate) package: &'a str,
     pub(crate) interface: &'a str,
@@ -80,19 +81,18 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// Without the version.
+    /// Returns the name without its version.
     pub(crate) fn path(text: &str) -> &str {
         text.split('@').next().unwrap_or(text)
     }
 }
 
-/// Whether a version is the offered one: the same for a draft (`0.2.0-draft`), any patch of it for
-/// `0.2`, none for none.
+/// Returns whether `version` matches `offered`. A `major.minor` offer such as `0.2` matches any
+/// patch release. Any other offer, including a draft or an empty one, must match exactly.
 pub(crate) fn version_fits(version: &str, offered: &str) -> bool {
     if offered.is_empty() || offered.contains('-') {
         return version == offered;
     }
-    // A whole version is offered as it is; of a minor one any patch.
     if offered.matches('.').count() > 1 {
         return version == offered;
     }

@@ -1,5 +1,5 @@
-//! What a handler without puts of its own made of its message, put on when it has succeeded. Used
-//! by the styles whose answer is a body.
+//! Puts a handler's output as a new message after a successful call. Used by the styles in which
+//! the handler returns a body instead of putting messages itself.
 
 use bytes::Bytes;
 use oncue_core::outcome::Failure;
@@ -11,16 +11,16 @@ use crate::interfaces::Guest;
 use crate::interfaces::caller::CallResult;
 use crate::interfaces::types::unput;
 
-/// After how long a message is tried again whose output found its queue full, in milliseconds.
+/// The delay before a message is retried because its output queue was full, in milliseconds.
 const FULL_AGAIN: Millis = 1_000;
 
-/// Puts `body` where the definition or the message wants it, as a part of the unit of work.
+/// Puts `body` to the output queue or the message's reply queue, as part of the unit of work.
 ///
-/// A full queue charges nothing: the handler has done its part, so its message is deferred and the
-/// log says why. Any other refusal is another attempt with the refusal as its reason.
+/// If the queue is full, the message is deferred without counting a failed attempt, and the log
+/// says why. Any other refusal is a failed attempt with the refusal as its reason.
 ///
 /// # Errors
-/// What ends the guest: a limit of the unit, or the host stopping.
+/// Terminates the guest if the unit of work exceeds a limit or the host is stopping.
 pub(super) async fn put(
     guest: &mut Guest,
     message: &Delivered,
@@ -37,11 +37,12 @@ pub(super) async fn put(
     }
 }
 
-/// Ends a success without a body. Where a body would have gone to the message's `reply-to`, an
-/// empty reply goes, because somebody waits for it; an `output` queue gets nothing.
-///
-/// A handler that never answers needs no grant for replies: that refusal is logged and fails
+/// Completes a successful call that produced no body. If output would go to the message's
+/// `reply-to` queue, puts an empty reply, because the requester is waiting. An `output` queue gets
 /// nothing.
+///
+/// A handler that never replies needs no grant for the reply queue, so a missing grant is only
+/// logged.
 ///
 /// # Errors
 /// As [`put`].
@@ -67,7 +68,7 @@ pub(super) async fn reply_empty(
     }
 }
 
-/// What a refused put of an output means for the message.
+/// Converts a failure to put the output into a deferral or a retry of the input message.
 ///
 /// # Errors
 /// As [`put`].

@@ -1,7 +1,7 @@
-//! What foreign shapes share: a put to where the guest says by name, its tie to the message in
-//! flight, and the function that a component exports.
+//! Helpers shared by the third-party messaging styles: putting to a named queue, correlating
+//! replies, and looking up exported functions.
 //!
-//! Grants and limits are the session's; the shapes turn what it refuses into errors of their own.
+//! The session enforces grants and limits. Each style converts refusals to its own error type.
 
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{PortError, PutRequest};
@@ -14,14 +14,14 @@ use wasmtime::component::{
 use crate::interfaces::Guest;
 use crate::interfaces::types::stop;
 
-/// A name from the guest: one that cannot be a name is no queue's.
+/// Parses a queue name from the guest. An invalid name is reported as an unknown queue.
 pub(super) fn queue_name(text: &str) -> Result<QueueName, PortError> {
     let unknown = |error| PortError::UnknownQueue(format!("{error} [unknown-queue]"));
     QueueName::new(text).map_err(unknown)
 }
 
-/// Puts as part of the unit of work. What goes where the message in flight wants its reply is the
-/// reply to it, unless the guest tied it to something else.
+/// Puts a message as part of the unit of work. A put to the current message's `reply-to` queue gets
+/// the reply's correlation id, unless the guest has set one.
 pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
     if let Some(message) = &guest.in_flight {
         let header = &message.message.header;
@@ -33,10 +33,10 @@ pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime:
     refusal(guest.session()?.put_async(request).await.map(drop))
 }
 
-/// A put that was accepted, or why not.
+/// The result of a put that the guest requested.
 pub(super) type Sent = Result<(), PortError>;
 
-/// What the guest is answered: a refusal is a value, and what can have no answer ends it.
+/// Separates errors that are returned to the guest (inner) from those that terminate it (outer).
 pub(super) fn refusal<T>(answer: Result<T, PortError>) -> wasmtime::Result<Result<T, PortError>> {
     match answer {
         Ok(value) => Ok(Ok(value)),
@@ -52,7 +52,7 @@ pub(super) fn refusal<T>(answer: Result<T, PortError>) -> wasmtime::Result<Resul
     }
 }
 
-/// The place of a function in an interface that a component exports.
+/// Returns the index of a function in an interface that the component exports.
 pub(super) fn exported(
     pre: &InstancePre<Guest>,
     interface: &str,
@@ -65,7 +65,7 @@ pub(super) fn exported(
     found.ok_or_else(|| wasmtime::Error::msg(format!("no {function} of {interface} is exported")))
 }
 
-/// The function of an instance, its type checked.
+/// Returns an instance's exported function after checking its type.
 pub(super) fn function<Parameters, Answer>(
     store: StoreContextMut<'_, Guest>,
     instance: &Instance,

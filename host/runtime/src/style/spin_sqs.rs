@@ -1,8 +1,9 @@
-//! Spin's SQS trigger: the function `handle-queue-message` of `fermyon:spin-sqs@2.0.0`, which
-//! stands alone in the world and is called once for each message.
+//! The style of Spin's SQS trigger: the top-level function `handle-queue-message` of
+//! `fermyon:spin-sqs@2.0.0` is called once for each message.
 //!
-//! `delete` commits, `leave` and an error back out. A body that is not UTF-8 has no form there and
-//! is rejected without a call. See `wit/styles/spin-sqs.md`.
+//! Returning `delete` commits the message, while `leave` or an error backs it out. A body that is
+//! not UTF-8 cannot be passed, so it is rejected without a call. See
+//! `host/docs/handlers/styles/spin-sqs.md`.
 
 use std::sync::Arc;
 
@@ -24,9 +25,9 @@ use crate::interfaces::types::MAX_REASON;
 use crate::sink::cut;
 
 const HANDLE: &str = "handle-queue-message";
-/// The data type of a text, as SQS calls it.
+/// The SQS data type of a text attribute.
 const TEXT: &str = "String";
-/// The data type of a number.
+/// The SQS data type of a numeric attribute.
 const NUMBER: &str = "Number";
 
 pub(super) const DEF: StyleDef = StyleDef {
@@ -38,7 +39,7 @@ pub(super) const DEF: StyleDef = StyleDef {
         function: "",
         contract: Some(contract::handle_queue_message),
     }],
-    // Types alone: there is nothing to link.
+    // The interface has only types, so there is nothing to link.
     offers: &[Offer {
         package: "fermyon:spin-sqs",
         interfaces: &["sqs-types"],
@@ -95,7 +96,7 @@ enum SqsError {
     Other(String),
 }
 
-/// The function's type.
+/// The typed `handle-queue-message` function.
 type Handle = TypedFunc<(SqsMessage,), (Result<Action, SqsError>,)>;
 
 struct HandleQueueMessage(ComponentExportIndex);
@@ -161,8 +162,8 @@ async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> 
     }))
 }
 
-/// The message's properties under their own names, then its fields under the names that they have
-/// as headers of HTTP.
+/// Returns a message's SQS attributes: its properties, followed by its header fields under their
+/// HTTP header names.
 fn attributes(delivered: &Delivered) -> Vec<Attribute> {
     let Message {
         header, attempts, ..

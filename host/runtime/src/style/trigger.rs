@@ -1,5 +1,5 @@
-//! Trigger style: `oncue:handler/on-trigger`, called once for a task with the trigger message; the
-//! handler works the queue itself.
+//! Trigger style: `oncue:handler/on-trigger` is called once per task with the trigger message, and
+//! the handler gets messages from the queue itself.
 
 use oncue_core::definition::Style;
 use oncue_core::trigger::message::TriggerMessage;
@@ -36,17 +36,17 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
     }))
 }
 
-/// A component that works its queue itself.
+/// A trigger-style handler, which gets messages from its queue itself.
 pub(crate) struct OnTrigger {
     indices: GuestIndices,
     is_python: bool,
 }
 
 impl OnTrigger {
-    /// Checks the type of what an instance exports.
+    /// Checks the type of an instance's handler export.
     ///
     /// # Errors
-    /// How it differs.
+    /// Describes the type mismatch.
     pub(crate) fn check(
         &self,
         store: StoreContextMut<'_, Guest>,

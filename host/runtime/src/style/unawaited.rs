@@ -1,6 +1,9 @@
-//! Python's binding takes any return for a success, also the coroutine of an `async def handle`,
-//! which has not run. The template runs it; for components built without the template's entry
-//! module, the interpreter's warning on standard error is the only sign, and it fails the call.
+//! Detects a Python coroutine that was never awaited.
+//!
+//! Python's binding treats any return value as success, including the coroutine of an `async def
+//! handle` that has not run. The project template runs the coroutine. For components built without
+//! the template, the only evidence is the interpreter's warning on standard error, so that warning
+//! fails the call.
 
 use std::sync::Arc;
 
@@ -14,16 +17,16 @@ use crate::interfaces::Guest;
 use crate::interfaces::caller::{Caller, Calling, GuestSetup};
 use crate::sink::{Log, cut};
 
-/// The most of a coroutine's name that goes into a reason, in bytes.
+/// The maximum length of a coroutine's name in a failure reason, in bytes.
 const MAX_NAME: usize = 200;
 
 /// The interface and function through which componentize-py initialised the component.
 pub(crate) const INIT_EXPORT: (&str, &str) = ("exports", "init");
 
-/// The end of the interpreter's warning.
+/// The end of Python's warning about a coroutine that was never awaited.
 pub(crate) const WARNING_END: &str = "' was never awaited";
 
-/// Binds a caller, with the check after each call if the component is Python's.
+/// Wraps a caller as a bound handler. For a Python component, adds [`check`] after each call.
 pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'static) -> Bound {
     match is_python(pre) {
         true => Bound::EachMessage(Box::new(Checked(caller))),
@@ -72,7 +75,7 @@ pub(super) fn is_python(pre: &InstancePre<Guest>) -> bool {
     })
 }
 
-/// Fails a call in which a coroutine was dropped.
+/// Returns a failure if standard error reports a coroutine that was never awaited.
 pub(super) fn check(log: &Log) -> Result<(), Failure> {
     let errors = log.error_tail();
     let dropped = errors.lines().find_map(|line| {

@@ -1,10 +1,10 @@
-//! `wasi:http/incoming-handler@0.2`: each message is a `POST`, and the answer's status says what
-//! becomes of it.
+//! The style of `wasi:http/incoming-handler@0.2`: each message becomes a `POST` request, and the
+//! response's status decides the outcome.
 //!
-//! A 2xx commits, and the answer's body is put where answers go; any other status backs out; the
-//! header `oncue-reject` rejects. The whole of it is settled when the handler has returned, so what
-//! it does after its answer is part of the call. See `wit/styles/wasi-http.md`. Neighbours:
-//! [`request`] makes the one, [`answer`] reads the other.
+//! A 2xx status commits the message and puts the response body as output. Any other status backs
+//! the message out, and the header `oncue-reject` rejects it. The outcome is applied only when the
+//! handler returns, so work after the response is part of the call. See
+//! `host/docs/handlers/styles/wasi-http.md`.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -87,19 +87,19 @@ async fn call(
     let progress = Progress::default();
     let answered = {
         let called = handler.call_handle(&mut *store, given, out);
-        // Nobody reads the answer but this task: it must never wait for its turn to do so.
+        // Only this task reads the response, so tokio's cooperative budget must not delay it.
         let gathered = unconstrained(answer::gather(receiver, &progress));
         both(called, gathered, &progress).await?
     };
     if let Some(reason) = unread.take() {
-        // No fault of the guest's, whatever it made of it.
+        // The host failed to read the body, so the guest's response does not count.
         return Err(Stop::Host(reason).into());
     }
     answer::settle(store.data_mut(), message, answered).await
 }
 
-/// Runs the handler to its end and reads what it answers meanwhile. What is not there when it has
-/// returned will never be: nobody is left to write it.
+/// Runs the handler while reading its response. A response that is incomplete when the handler
+/// returns is a failure, because nothing can complete it later.
 async fn both(
     called: impl Future<Output = wasmtime::Result<()>>,
     gathered: impl Future<Output = wasmtime::Result<Answered>>,

@@ -1,8 +1,10 @@
-//! `wasmcloud:messaging/handler@0.2.0`: called once for each message, with its body in the call; an
-//! error's text backs it out. What it publishes is put, to the queue that its subject names.
+//! The style of `wasmcloud:messaging/handler@0.2.0`. The handler is called once for each message
+//! and receives the whole body. An error backs the message out. A published message is put to the
+//! queue that its subject names.
 //!
-//! Linked by hand: two functions and a record. `wit/styles/wasmcloud-messaging.md` says what
-//! becomes of every field; `wit/borrowed` has the interfaces.
+//! The two functions and one record are linked by hand.
+//! `host/docs/handlers/styles/wasmcloud-messaging.md` describes each field, and `wit/borrowed` has
+//! the WIT.
 
 use std::sync::Arc;
 
@@ -45,7 +47,7 @@ pub(super) const DEF: StyleDef = StyleDef {
     fresh: false,
 };
 
-/// A message as these components know it.
+/// The `broker-message` record of `wasmcloud:messaging`.
 #[derive(Clone, ComponentType, Lift, Lower)]
 #[component(record)]
 struct BrokerMessage {
@@ -69,7 +71,8 @@ fn contract() -> Function {
 }
 
 type Context<'a> = StoreContextMut<'a, Guest>;
-/// What a component's call is answered.
+/// The result of a host function. The inner error goes to the guest, and the outer one terminates
+/// it.
 type Reply<T> = wasmtime::Result<(Result<T, String>,)>;
 
 fn link(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
@@ -88,7 +91,7 @@ fn link(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     Ok(())
 }
 
-/// A put of a message; what it refuses is an error of the component's own.
+/// Converts a guest's message to a put request. Fails if a queue name is invalid.
 fn outgoing(message: BrokerMessage) -> Result<PutRequest, PortError> {
     let BrokerMessage {
         subject,
@@ -136,7 +139,7 @@ async fn request(
     }
 }
 
-/// A message as it is handed to the component.
+/// Converts a delivered message to the record that the guest receives.
 fn incoming(guest: &Guest, message: &Delivered) -> wasmtime::Result<BrokerMessage> {
     let reply_to = message.message.header.reply_to.as_ref();
     Ok(BrokerMessage {
@@ -153,7 +156,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
 
 struct Handler(ComponentExportIndex);
 
-/// What `handle-message` takes and answers.
+/// The parameters of the guest's `handle-message` function.
 type BrokerParams = (BrokerMessage,);
 type Answered = (Result<(), String>,);
 

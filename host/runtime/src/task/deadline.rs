@@ -1,9 +1,9 @@
-//! When a guest is ended, and the future that ends it: also one that waits in a host call, where no
-//! epoch reaches.
+//! Enforces a guest's deadline, even while it waits in a host call where epoch ticks cannot
+//! interrupt it.
 //!
-//! The nearer of two points bites: the end of the message or unit, and the end of the task. Time is
-//! the machine's own, not the manager's clock: it bounds real work. A guest that runs is looked at
-//! each time that it gives way; only one that waits in a host call needs a timer.
+//! The earlier of two deadlines applies: that of the message or unit of work, and that of the task.
+//! Both use real time instead of the manager's clock, because they limit real work. A running guest
+//! is checked whenever it yields, so only a waiting guest needs a timer.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -18,27 +18,29 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::worker::meter::Meter;
 
-/// The point at which a guest is ended. Shared between the guest, whose gets may move it, and who
-/// waits for it.
+/// The time at which a guest is terminated. It is shared by the future that enforces it and by the
+/// guest, whose gets may extend it.
 #[derive(Debug)]
 pub(crate) struct Deadline {
     task: Instant,
     each: Duration,
     unit: Mutex<Instant>,
-    /// On a worker. They move the end of the message or unit, and not the task's.
+    /// The time that a remote worker spent on round trips to the store's owner. It extends the
+    /// deadline of the message or unit of work, but not that of the task.
     round_trips: Option<Arc<RoundTrips>>,
     meter: Arc<Meter>,
-    /// The guest has just given way, and goes on when it is polled again.
+    /// Whether the guest has just yielded and will continue as soon as it is polled.
     gave_way: AtomicBool,
 }
 
 impl Deadline {
-    /// A deadline for a task that begins now: so long for each message or unit, so long for all.
+    /// Creates the deadline for a task that starts now. `each` limits each message or unit of work,
+    /// and `task` limits the whole task.
     pub(crate) fn new(each: Duration, task: Duration) -> Self {
         Self::metered(each, task, Arc::default())
     }
 
-    /// The same, with the meter that is told when a message or unit begins.
+    /// Like [`Self::new`], but notifies `meter` whenever a message or unit of work begins.
     pub(crate) fn metered(each: Duration, task: Duration, meter: Arc<Meter>) -> Self {
         let now = Instant::now();
         Self {
@@ -58,7 +60,7 @@ impl Deadline {
         }
     }
 
-    /// A new message or unit begins.
+    /// Restarts the deadline for a new message or unit of work.
     pub(crate) fn renew(&self) {
         self.meter.begin_message();
         *self.unit.lock() = Instant::now() + self.each;
@@ -67,19 +69,20 @@ impl Deadline {
         }
     }
 
-    /// One with a later end of the task, if this one would cut short a call that begins now.
+    /// Returns a deadline with more time for the task, if this one would cut short a call that
+    /// starts now.
     pub(crate) fn prolonged(&self) -> Option<Self> {
         let is_short = self.task < Instant::now() + self.each;
         let longer = || Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter));
         is_short.then(|| longer().without(self.round_trips.clone()))
     }
 
-    /// The guest gives way and wants to go on at once.
+    /// Records that the guest is yielding and can continue immediately.
     pub(crate) fn give_way(&self) {
         self.gave_way.store(true, Ordering::Relaxed);
     }
 
-    /// When the guest is ended.
+    /// Returns the time at which the guest is terminated.
     pub(crate) fn ends(&self) -> Instant {
         self.unit_ends().min(self.task)
     }
@@ -92,25 +95,25 @@ impl Deadline {
         }
     }
 
-    /// How long that is from now.
+    /// Returns the time remaining until the guest is terminated.
     pub(crate) fn left(&self) -> Duration {
         self.ends().saturating_duration_since(Instant::now())
     }
 
-    /// True when the task's own end is the one that bites.
+    /// Returns whether the task's deadline expires no later than that of the current message.
     pub(crate) fn is_task(&self) -> bool {
         self.task <= self.unit_ends()
     }
 }
 
-/// How a call ended that was bounded.
+/// The way in which a call with a deadline ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Ended<T> {
-    /// It returned.
+    /// The call returned this value.
     Done(T),
-    /// Its time was over; it was dropped.
+    /// The deadline expired, and the call was cancelled.
     PastDeadline,
-    /// The host is stopping; it was dropped.
+    /// The host is stopping, and the call was cancelled.
     Stopped,
 }
 
@@ -121,7 +124,7 @@ pub(crate) async fn within<T>(
     stopped: impl Future<Output = ()>,
 ) -> Ended<T> {
     let (mut call, mut stopped) = (pin!(call), pin!(stopped));
-    // Most calls return without ever having waited, and have no timer.
+    // Most calls return without waiting, so the timer is created lazily.
     let mut sleep = pin!(None);
     std::future::poll_fn(|context| {
         if let Poll::Ready(value) = call.as_mut().poll(context) {
@@ -143,7 +146,8 @@ pub(crate) async fn within<T>(
     .await
 }
 
-/// Whether the deadline is over; if it is not, has the task woken when it is.
+/// Returns whether the deadline has expired. If not, arranges for the task to be woken when it
+/// does.
 fn is_over(
     mut sleep: Pin<&mut Option<Sleep>>,
     deadline: &Deadline,
@@ -155,8 +159,8 @@ fn is_over(
     let Some(mut sleep) = sleep.as_pin_mut() else {
         return false;
     };
-    // At most twice: a deadline that was moved is in the future, unless its whole time is over
-    // already.
+    // This loops at most twice, because an extended deadline is either in the future or expired
+    // too.
     while sleep.as_mut().poll(context).is_ready() {
         let ends = deadline.ends();
         if ends <= sleep.deadline() {

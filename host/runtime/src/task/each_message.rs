@@ -1,4 +1,4 @@
-//! A task whose handler is called once for each message that the drain takes.
+//! Runs a task whose handler is called once for each message.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,30 +21,30 @@ use crate::pool::PoolSlot;
 use crate::style::{Bound, StyleDef};
 use crate::ticker::IdleTimeout;
 
-/// How long a task that has emptied its queue waits for the next message, in ticks of a
-/// millisecond, the present one included.
+/// The time that a task waits for another message after emptying its queue, in ticks of one
+/// millisecond, including the current tick.
 const IDLE_WAIT_TICKS: u64 = 3;
 
-/// Calls a component for one message after the other.
+/// Calls a component's handler for one message after another, reusing the instance if allowed.
 pub(super) struct EachMessage<'a> {
     run: Run,
     sandbox: &'a Sandbox,
-    /// The version that is called, and which of the two of a rollout it is.
+    /// The version that is currently called. `side` says which version of a rollout it is.
     version: Version<'a>,
     side: Side,
-    /// The other one.
+    /// During a rollout, the version that is not currently called.
     other: Option<Version<'a>>,
-    /// The instance that may be used again.
+    /// The instance from the previous call, if it may be reused.
     live: Option<Live<'a>>,
-    /// To wait for the next message with; made when it is first waited for.
+    /// The timer used to wait for the next message, created on first use.
     idle_timeout: Option<IdleTimeout>,
 }
 
-/// A component, and how it is called.
+/// A loaded component with the style in which it is called.
 struct Version<'a> {
     loaded: &'a Loaded,
     style: Style,
-    /// Messages that one instance handles.
+    /// The maximum number of messages that one instance handles.
     reuse: u32,
 }
 
@@ -58,21 +58,21 @@ impl<'a> Version<'a> {
     }
 }
 
-/// An instance, or the store for one to come.
+/// A store and its instance. The instance is created by the first call.
 struct Live<'a> {
     store: Store<Guest>,
     instance: Option<Instance>,
-    /// The component in its pool, and how it is called there.
+    /// The component, linked for the pool that this instance uses.
     linked: &'a Linked,
     caller: &'a dyn Caller,
-    /// Messages that it has handled.
+    /// The number of messages that the instance has handled.
     uses: u32,
-    /// Its place. Dropped after what is in it.
+    /// The instance's pool slot. It is the last field so that it is released after the store.
     _place: PoolSlot<'a>,
 }
 
 impl<'a> EachMessage<'a> {
-    /// For a component that has that style.
+    /// Creates the handler for a component of the style `def`.
     pub(super) fn new(run: Run, sandbox: &'a Sandbox, loaded: &'a Loaded, def: &StyleDef) -> Self {
         Self {
             version: Version::new(&run, loaded, def),
@@ -91,12 +91,12 @@ impl<'a> EachMessage<'a> {
         self.other = bound.map(|(def, _)| Version::new(&self.run, loaded, def));
     }
 
-    /// Drops the instance; the costs remain.
+    /// Drops the instance and returns the task's state, which includes its accumulated costs.
     pub(super) fn end(self) -> Run {
         self.run
     }
 
-    /// What to call: the last instance while it may be used again, else a store for a new one.
+    /// Returns the previous instance if it may be reused, or else a store for a new instance.
     fn take(&mut self, message: &Arc<Delivered>) -> Result<Live<'a>, CallEnd> {
         let failed = |error: wasmtime::Error| CallEnd::HostFailed(error.to_string());
         if let Some(mut live) = self.live.take() {
@@ -124,7 +124,7 @@ impl<'a> EachMessage<'a> {
     }
 }
 
-/// Makes the instance if there is none yet, and calls it.
+/// Calls the handler for `message`, first creating the instance if necessary.
 async fn invoke(run: &Run, live: &mut Live<'_>, message: &Arc<Delivered>) -> CallResult {
     let Live {
         store,
@@ -173,7 +173,7 @@ impl Handler for EachMessage<'_> {
             };
             std::mem::swap(&mut self.version, other);
             self.side = side;
-            // A task is granted one instance.
+            // A task may hold only one instance at a time.
             self.live = None;
         }
         // Neither version may fail for the time that the other has used up.

@@ -1,25 +1,25 @@
-//! The one place where a `wasmtime::Store` is made, with every limit set. A store serves one
-//! instance, and none after a trap or a dropped call.
+//! Creates each `wasmtime::Store` with all limits set. A store holds one instance, and is never
+//! reused after a trap or a cancelled call.
 
 use wasmtime::{Engine, Store, UpdateDeadline};
 
 use super::limits::Limits;
 use crate::interfaces::Guest;
 
-/// A store with its limits.
+/// Creates a store for `guest` that enforces `limits`.
 ///
 /// # Errors
-/// The host has no memory for it.
+/// Fails if the host is out of memory.
 pub(crate) fn new_store(
     engine: &Engine,
     guest: Guest,
     limits: &Limits,
 ) -> wasmtime::Result<Store<Guest>> {
     let mut store = Store::try_new(engine, guest)?;
-    // Samples the counts of instances, tables and memories: the limiter in `guest` is final here.
+    // This reads the limits on instances, tables and memories once, so they cannot change later.
     store.limiter(|guest| &mut guest.limiter);
     store.set_fuel(limits.fuel)?;
-    // Each tick gives way to other tasks of the worker, and lets the deadline be looked at.
+    // At each tick the guest yields to other tasks, and its deadline is checked.
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|mut store| {
         store.data_mut().report_held()?;

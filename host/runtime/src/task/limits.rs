@@ -4,37 +4,36 @@ use std::time::Duration;
 
 use oncue_core::definition::ProcessAttributes;
 
-/// What one call into the host may bring with it beside a body that fills the guest's memory, in
-/// bytes.
+/// The bytes that one host call may pass in addition to a body as large as the guest's memory.
 const HOST_CALL_SPARE: u64 = 64 << 10;
 
-/// Handles that the host itself gives: the message in flight, standard streams and what hangs on
-/// them.
+/// Extra handles allowed for those that the host creates: the current message, the standard streams
+/// and their pollables.
 const SPARE_HANDLES: usize = 8;
 
-/// Every limit of one task.
+/// The resource limits of one task.
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
-    /// Fuel of one message or unit.
+    /// The fuel allowance for one message or unit of work.
     pub(crate) fuel: u64,
-    /// Linear memory of one instance, in bytes.
+    /// The maximum linear memory of one instance, in bytes.
     pub(crate) memory: u64,
-    /// Table elements of one instance.
+    /// The maximum number of table elements of one instance.
     pub(crate) table_elements: u64,
-    /// Time for one message or unit.
+    /// The time limit for one message or unit of work.
     pub(crate) deadline: Duration,
-    /// Time for the task.
+    /// The time limit for the whole task.
     pub(crate) task_deadline: Duration,
-    /// The tail of the log that is kept, in bytes.
+    /// The number of bytes that are kept from the end of the task's log.
     pub(crate) log: u64,
-    /// Resource handles at a time.
+    /// The maximum number of resource handles that the guest may hold at once.
     pub(crate) handles: usize,
-    /// Messages that one instance handles.
+    /// The maximum number of messages that one instance handles.
     pub(crate) reuse: u32,
 }
 
 impl Limits {
-    /// The limits that a definition sets.
+    /// Reads the limits from the attributes of a process definition.
     pub(crate) fn new(attributes: &ProcessAttributes) -> Self {
         Self {
             fuel: attributes.fuel,
@@ -49,13 +48,14 @@ impl Limits {
         }
     }
 
-    /// Handles with those that the host gives unasked.
+    /// Returns the handle limit including the handles that the host creates itself.
     pub(crate) fn all_handles(&self) -> usize {
         self.handles.saturating_add(SPARE_HANDLES)
     }
 
-    /// The most bytes that one call may bring into the host. A body comes out of the guest's memory
-    /// and is no larger; lists that name one string many times could be, and are stopped by this.
+    /// Returns the maximum number of bytes that the guest may pass in one host call. A body always
+    /// fits, but a list that refers to the same string many times could be far larger than the
+    /// guest's memory.
     pub(crate) fn host_call_bytes(&self) -> u64 {
         self.memory.saturating_add(HOST_CALL_SPARE)
     }

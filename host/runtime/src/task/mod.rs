@@ -1,8 +1,8 @@
-//! One task in the sandbox, from its start to its end: an instance, its calls, and what they cost.
+//! Runs one task in the sandbox: creates its instances, calls them under their limits, and reports
+//! outcomes and costs.
 //!
-//! Which messages are taken and what becomes of them is the session's and the drain's; here a call
-//! is made under its limits and its end is named. Neighbours: [`crate::worker`] polls what is
-//! written here, [`crate::classify`] names ends.
+//! The manager decides which messages are handled and what happens to them. [`crate::worker`] polls
+//! the task's future, and [`crate::classify`] converts errors to outcomes.
 
 use std::sync::Arc;
 
@@ -56,15 +56,15 @@ pub(crate) async fn run(
             run = handler.end();
         }
         Some((_, Bound::Queue(_))) => whole_queue::run(&mut run, &sandbox, &loaded).await,
-        // The host starts no task with a style that its component has not; the session then ends
-        // with nothing taken.
+        // A task is never started with a style that its component lacks. If it were, the session
+        // would end without getting a message.
         None => {}
     }
-    // The instance is gone by now: the ledger grants its slot anew as soon as it hears of the end.
+    // The instance must be gone by now, because the manager reassigns its slot once the task ends.
     session.finish(run.cost(&meter));
 }
 
-/// What all calls of one task share.
+/// The state that all calls of one task share.
 pub(crate) struct Run {
     sandbox: Sandbox,
     session: Arc<TaskSession>,
@@ -97,8 +97,8 @@ impl Run {
         }
     }
 
-    /// A `wasmtime::Store` for a new instance in that place, prepared by its style for the message
-    /// that it is made for.
+    /// Creates the store for a new instance in the given pool slot. If `message` is set, its style
+    /// configures WASI for that message.
     fn open(
         &self,
         place: &PoolSlot<'_>,
@@ -118,7 +118,7 @@ impl Run {
             .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be made: {error}")))
     }
 
-    /// Names the end of a call, and counts what it cost.
+    /// Builds the report for a finished call, and adds its cost to the task's totals.
     fn report(&mut self, store: &Store<Guest>, ended: Ended<CallResult>) -> CallReport {
         let guest = store.data();
         // Fuel is always on; a guest that ran out has 0 left.
@@ -134,7 +134,7 @@ impl Run {
             Ended::Stopped => CallEnd::HostFailed("the host is stopping".to_owned()),
         };
         let end = self.log.redact_end(end);
-        // A dead letter tells what was written; a success does not ask, and the tail costs a copy.
+        // Only a failure needs the log, for its dead letter. Skip the copy after a success.
         let log_tail = if end == CallEnd::Ok {
             String::new()
         } else {
@@ -147,7 +147,7 @@ impl Run {
         }
     }
 
-    /// The end of a call that could not be made.
+    /// Builds the report for a call that could not be started.
     fn not_called(&self, end: CallEnd) -> CallReport {
         CallReport {
             end,
@@ -170,7 +170,7 @@ impl Run {
         }
     }
 
-    /// What the task cost in all.
+    /// Returns the total cost of the task, with the end of its log.
     fn cost(&self, meter: &Meter) -> TaskCost {
         let (log_tail, log_cut) = self.log.tail();
         TaskCost {

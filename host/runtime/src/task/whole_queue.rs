@@ -1,4 +1,5 @@
-//! A task whose handler works the queue itself: one call with the trigger message.
+//! Runs a trigger-style task: one call with the trigger message, in which the handler gets messages
+//! itself.
 
 use std::pin::pin;
 
@@ -14,7 +15,7 @@ use crate::interfaces::caller::CallResult;
 use crate::loaded::Linked;
 use crate::style::Bound;
 
-/// Calls the handler and lets the session commit or undo what is still open.
+/// Calls the handler, then lets the session commit or back out the unit of work that is still open.
 pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {
     let report = call(run, sandbox, loaded).await;
     trigger_style::end(&run.session, report).await;
@@ -22,7 +23,7 @@ pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {
 
 async fn call(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) -> CallReport {
     run.deadline.renew();
-    // Held until the store is gone, which is declared after it.
+    // The slot is declared before the store so that it is released after it.
     let place = sandbox.place();
     let mut store = match run.open(&place, None) {
         Ok(store) => store,

@@ -5,22 +5,22 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// Guest time after which a task goes to the low lane, in microseconds.
+/// The run time after which a task moves to the low-priority lane, in microseconds.
 const HIGH_LANE: u64 = 5_000;
 
-/// A task past that time stays in the high lane while its messages take less than this on average,
-/// in microseconds, and the one in flight less than [`HIGH_LANE`].
+/// A long-running task stays in the high-priority lane while its messages average at most this many
+/// microseconds, and the current message is within [`HIGH_LANE`].
 const SHORT_MESSAGE: u64 = 1_000;
 
-/// The time that a task has spent on a worker, waits excluded.
+/// Measures the time that a task has run on executor threads, excluding time spent waiting.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(super) micros: AtomicU64,
-    /// Those of the message in flight, from the first time that it gave way.
+    /// The microseconds spent on the current message since it first yielded.
     pub(super) message: AtomicU64,
-    /// Messages that were begun.
+    /// The number of messages that the task has started.
     pub(super) messages: AtomicU64,
-    /// A message was begun since the task was last given way to.
+    /// Whether a new message was started during the current poll.
     pub(super) fresh: AtomicBool,
     pub(super) since: Mutex<Option<Instant>>,
 }
@@ -36,8 +36,8 @@ impl Meter {
         };
         let spent = micros(since);
         self.micros.fetch_add(spent, Ordering::Relaxed);
-        // A message that began in between took a part of it, which is not worth a look at the clock
-        // for every message: less than a tick.
+        // A message that started during this poll used less than a tick of it. Ignoring that saves
+        // reading the clock for every message.
         if self.fresh.swap(false, Ordering::Relaxed) {
             self.message.store(0, Ordering::Relaxed);
         } else {
@@ -45,13 +45,13 @@ impl Meter {
         }
     }
 
-    /// The task begins with its next message.
+    /// Records that the task is starting its next message.
     pub(crate) fn begin_message(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         self.fresh.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the task still belongs to the high lane.
+    /// Returns whether the task still belongs in the high-priority lane.
     pub(super) fn is_high(&self) -> bool {
         let spent = self.micros();
         let short = || {
@@ -61,7 +61,7 @@ impl Meter {
         spent <= HIGH_LANE || short()
     }
 
-    /// Microseconds up to now.
+    /// Returns the task's total run time in microseconds, including the current poll.
     pub(crate) fn micros(&self) -> u64 {
         let now = self.since.lock().map_or(0, micros);
         self.micros.load(Ordering::Relaxed) + now

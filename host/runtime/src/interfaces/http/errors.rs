@@ -1,5 +1,5 @@
-//! The errors of HTTP requests in a recording: the name of the code that the guest saw, as in
-//! `wasi:http`, then a space and its value if it has one.
+//! Converts HTTP errors to and from their text in a recording: the `wasi:http` name of the error
+//! code, followed by a space and the code's value if it has one.
 
 use std::io::ErrorKind;
 
@@ -8,11 +8,12 @@ use wasmtime_wasi_http::{Error, WasiHttpHooks as _};
 
 use super::Gate;
 
-/// What the library tells a guest of a name that is not found, and of one that is no name.
+/// The recorded forms of the errors for a host name that is not found and for an invalid one.
 const NOT_FOUND: &str = "DNS-error address not available";
 const INVALID_NAME: &str = "DNS-error invalid dns name";
 
-/// Lists the codes that requests end with here: without a value, then with a size.
+/// Generates conversions for the listed error codes: first those without a value, then those with a
+/// size.
 macro_rules! codes {
     ($($plain:ident = $name:literal),+; $($sized:ident = $sized_name:literal),+) => {
         fn code_of(error: &Error) -> ErrorCode {
@@ -32,7 +33,7 @@ macro_rules! codes {
             }
         }
 
-        /// An error that a guest sees as the recorded one.
+        /// Parses a recorded error into one that looks the same to the guest.
         pub(super) fn read(text: &str) -> Error {
             let (name, value) = text.split_once(' ').unwrap_or((text, ""));
             match name {
@@ -62,7 +63,7 @@ codes! {
     HttpResponseHeaderSectionSize = "HTTP-response-header-section-size"
 }
 
-/// An error as it is recorded.
+/// Formats an error for a recording.
 pub(super) fn write(error: &Error) -> String {
     let mut gate = Gate::default();
     name_of(&match error {
@@ -75,7 +76,8 @@ pub(super) fn write(error: &Error) -> String {
     })
 }
 
-/// The library decides so before it asks the gate; a failed look-up has no kind of its own.
+/// Returns whether a DNS lookup failed. There is no `ErrorKind` for this, so the test repeats the
+/// one that wasmtime makes before it calls our hooks.
 fn is_not_found(error: &std::io::Error) -> bool {
     error.kind() == ErrorKind::AddrNotAvailable || error.to_string().starts_with("failed to lookup")
 }

@@ -1,5 +1,5 @@
-//! Notes an HTTP response on its way to the guest. Of the request only method and URL are noted:
-//! its headers and body are the guest's own work, and hold its credentials.
+//! Records an HTTP response as it is passed to the guest. Only the method and URL of the request
+//! are recorded, because the guest computes the headers and body, which may contain credentials.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use wasmtime_wasi_http::{Error, Result, WasiBody};
 
 use super::{Driver, errors};
 
-/// A request as a recording knows it.
+/// Returns the method and URL that identify a request in a recording.
 pub(super) fn call_of<B>(request: &Request<B>) -> Call {
     Call::Http {
         method: request.method().to_string(),
@@ -34,7 +34,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// `None` when it is not recorded.
+    /// Starts recording a request. Returns `None` if the session does not record it.
     pub(super) fn begin<B>(session: Arc<TaskSession>, request: &Request<B>) -> Option<Self> {
         let slot = session.record_call(call_of(request))?;
         Some(Self {
@@ -49,7 +49,7 @@ impl Exchange {
     }
 }
 
-/// What `sending` comes to, noted.
+/// Awaits the response from `sending` and records it, if `exchange` is set.
 pub(super) async fn recorded(
     exchange: Option<Exchange>,
     sending: impl Future<Output = Result<(Response<WasiBody>, Driver)>>,
@@ -94,7 +94,7 @@ type Polled = Poll<Option<Result<Frame<Bytes>>>>;
 
 struct NotedBody {
     body: WasiBody,
-    /// `None` once the body has ended, or the recording is full.
+    /// The request being recorded, or `None` once the body has ended or the recording is full.
     exchange: Option<Exchange>,
     is_read: bool,
 }
@@ -142,8 +142,8 @@ impl Body for NotedBody {
     }
 }
 
-/// A handler often fails on the status alone, and its fix reads the body: what has arrived of an
-/// unread one is noted, without waiting.
+/// Records whatever has already arrived of a body that the guest never read. A handler often fails
+/// on the status alone, while its corrected version reads the body during a replay.
 impl Drop for NotedBody {
     fn drop(&mut self) {
         if self.is_read {

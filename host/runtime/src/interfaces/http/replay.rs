@@ -1,7 +1,7 @@
-//! Answers an HTTP request from a recording. Nothing here can open a connection.
+//! Responds to an HTTP request from a recording, without opening a connection.
 //!
-//! A response takes as long as it took and comes in the same pieces, so that time-outs, races and
-//! short reads come out as they did.
+//! A response arrives with its original delays and in its original chunks, so that timeouts, races
+//! and short reads are reproduced.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -35,7 +35,7 @@ pub(super) fn answer(
         session.unanswered(&call);
         return Box::new(pending());
     };
-    // The guest must be able to write its body, which goes nowhere. This ends with its instance.
+    // Discard the request body, so that the guest can write it. This ends with the instance.
     let mut sent = request.into_body();
     tokio::spawn(async move { while let Some(Ok(_)) = sent.frame().await {} });
     let session = Arc::clone(session);
@@ -94,7 +94,7 @@ fn headers(pairs: &[(String, Blob)]) -> Option<HeaderMap> {
 struct RecordedBody {
     pieces: VecDeque<(Instant, Bytes)>,
     end: BodyEnd,
-    /// When the wait for a piece that never came is over.
+    /// The time at which to time out, if the recorded body stalled.
     times_out: Instant,
     timer: Pin<Box<Sleep>>,
     session: Arc<TaskSession>,

@@ -1,6 +1,5 @@
-//! `wasi:keyvalue@0.2.0-draft`, the draft before the one that our worlds name: wasmCloud's and
-//! other hosts' components import it. The same state through the same calls; what differs are
-//! cursors, which are numbers here, and counters, which have no sign.
+//! `wasi:keyvalue@0.2.0-draft`, the earlier draft that components for wasmCloud and other hosts
+//! import. It accesses the same state, but its cursors are numbers and its counters are unsigned.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Linker, Lower, Resource, ResourceType};
@@ -60,7 +59,7 @@ async fn increment(
         Err(error) => return Ok((Err(error),)),
     };
     let Ok(after) = u64::try_from(after) else {
-        // What cannot be answered is not done either.
+        // The result cannot be returned, so undo the increment.
         return Ok((match guest.increment(again, key, -delta).await? {
             Ok(_) => other("the number is below 0, which this version cannot say"),
             Err(error) => Err(error),
@@ -82,7 +81,7 @@ async fn get_many(
     Ok((pairs,))
 }
 
-/// Links the interfaces of that version.
+/// Links the interfaces of `wasi:keyvalue@0.2.0-draft`.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut store = linker.instance("wasi:keyvalue/store@0.2.0-draft")?;
     let bucket = ResourceType::host::<Bucket>();

@@ -1,5 +1,5 @@
-//! From settled files to what each plugin should be: the component, and the definitions of the
-//! manifest or what stands for one.
+//! Derives each plugin's desired state from the settled files: its component, and the definitions
+//! from its manifest or the defaults.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,18 +18,18 @@ use super::super::manifest::{self, Definitions, Manifest};
 use super::super::packed;
 use super::super::scan::{FileKind, classify};
 
-/// A settled file, as the directory's thread read it.
+/// The contents of a completely written file in the plugins directory.
 #[derive(Clone, Debug)]
 pub(crate) enum FileState {
-    /// A component, by content, with the manifest that is embedded in it.
+    /// A component's digest, and its embedded manifest if it has one.
     Component(Digest, Option<Arc<ManifestFile>>),
-    /// A manifest, read.
+    /// A parsed manifest.
     Manifest(Arc<ManifestFile>),
-    /// It cannot be read, and why.
+    /// The file cannot be read, for the given reason.
     Unreadable(String),
 }
 
-/// A manifest with its text.
+/// A parsed manifest together with its source text and digest.
 #[derive(Clone, Debug)]
 pub(crate) struct ManifestFile {
     digest: Digest,
@@ -39,10 +39,10 @@ pub(crate) struct ManifestFile {
 }
 
 impl ManifestFile {
-    /// Reads a manifest; its faults are part of the answer.
+    /// Parses a manifest. Any errors are stored in the result.
     pub(crate) fn read(bytes: &[u8], file: &str, plugin: &PluginName) -> Self {
         if bytes.len() as u64 > MAX_MANIFEST_BYTES {
-            // Only an embedded one: a file so large is not read.
+            // Only an embedded manifest gets here, because a file of this size is never read.
             let reason = format!("{file}: {}", packed::too_large(bytes));
             return Self {
                 digest: Digest::of(bytes),
@@ -68,8 +68,8 @@ impl ManifestFile {
 }
 
 impl ManifestFile {
-    /// Reads the manifest that is embedded in a component's file, if there is one and the file's
-    /// name can be a plugin's.
+    /// Parses the manifest embedded in a component. Returns `None` if there is none, or if the file
+    /// name is not a valid plugin name.
     pub(crate) fn embedded(component: &[u8], file: &str) -> Option<Arc<Self>> {
         let bytes = packed::find(component)?;
         let (stem, _) = classify(file)?;
@@ -78,15 +78,15 @@ impl ManifestFile {
     }
 }
 
-/// What a version is made of, by content.
+/// Identifies a plugin version by the digests of its component and manifest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) component: Digest,
-    /// The manifest's digest; none: no manifest.
+    /// The manifest's digest, or `None` if there is no manifest.
     pub(crate) manifest: Option<Digest>,
 }
 
-/// The component of a candidate.
+/// The state of a plugin's component file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Component {
     There(Digest),
@@ -94,26 +94,27 @@ pub(crate) enum Component {
     Unreadable(String),
 }
 
-/// What the directory wants of one plugin.
+/// The desired state of one plugin, according to the files in the plugins directory.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Candidate {
     /// The component's file name.
     pub(crate) file: String,
-    /// The file that makes its claims, for sentences: the manifest, or else the component.
+    /// The file to name in error messages: the manifest file if there is one, or else the
+    /// component.
     pub(crate) speaker: String,
     pub(crate) component: Component,
-    /// The manifest that holds; none: no manifest.
+    /// The digest of the manifest in effect, or `None` if there is no manifest.
     pub(crate) manifest: Option<Digest>,
-    /// The text of the manifest beside the component.
+    /// The text of the manifest file next to the component.
     pub(crate) manifest_text: Option<String>,
-    /// The text of the manifest inside of it, which holds when there is none beside.
+    /// The text of the manifest embedded in the component. It applies if there is no manifest file.
     pub(crate) embedded_text: Option<String>,
-    /// What it defines, or why that cannot be told.
+    /// The plugin's process and queue definitions, or the error from reading its manifest.
     pub(crate) definitions: Result<Arc<Definitions>, String>,
 }
 
 impl Candidate {
-    /// A version that was kept.
+    /// Builds the candidate for an archived version.
     pub(crate) fn kept(plugin: &PluginName, version: &KeptVersion) -> Candidate {
         let read =
             |text: &String, speaker: &str| ManifestFile::read(text.as_bytes(), speaker, plugin);
@@ -126,8 +127,8 @@ impl Candidate {
         Self::new(plugin, file, component, beside.as_ref(), embedded.as_ref())
     }
 
-    /// The same plugin as wanted with another version of its component: what lies beside stays,
-    /// what is inside of the component goes with it.
+    /// Returns this candidate as it applies to an archived version of its component. A manifest
+    /// file still applies, but an embedded manifest is replaced by that version's own.
     pub(crate) fn with_version(&self, plugin: &PluginName, version: &KeptVersion) -> Cow<'_, Self> {
         if self.manifest_text.is_some() || self.embedded_text == version.embedded {
             return Cow::Borrowed(self);
@@ -171,7 +172,7 @@ impl Candidate {
         }
     }
 
-    /// Where the manifest that holds is, for people, if one is embedded.
+    /// Describes which manifest is in effect. Returns `None` if the component embeds no manifest.
     pub(crate) fn packed_fact(&self) -> Option<String> {
         let Self { file, speaker, .. } = self;
         self.embedded_text.as_ref()?;
@@ -182,17 +183,17 @@ impl Candidate {
         })
     }
 
-    /// Whether the manifest that holds is inside of the component.
+    /// Returns whether the manifest in effect is embedded in the component.
     pub(crate) fn is_packed(&self) -> bool {
         self.embedded_text.is_some() && self.manifest_text.is_none()
     }
 
-    /// Whether there is an embedded manifest that does not hold, for the one beside it.
+    /// Returns whether a manifest file overrides an embedded manifest.
     pub(crate) fn is_overridden(&self) -> bool {
         self.embedded_text.is_some() && self.manifest_text.is_some()
     }
 
-    /// The content of the component's file, if it is there.
+    /// Returns the component's digest, or `None` if its file is missing or unreadable.
     pub(crate) fn digest(&self) -> Option<&Digest> {
         match &self.component {
             Component::There(digest) => Some(digest),
@@ -200,12 +201,13 @@ impl Candidate {
         }
     }
 
-    /// The queues it claims; none while that cannot be told.
+    /// Returns the queues that the plugin claims. The set is empty if the manifest is invalid.
     pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
         self.definitions.as_deref().map(queues).unwrap_or_default()
     }
 
-    /// What is wrong with it whatever its component is.
+    /// Returns an error that can be found without loading the component, such as a reserved name or
+    /// an invalid manifest.
     pub(crate) fn fault(&self, plugin: &PluginName, capacity: &Capacity) -> Option<String> {
         if plugin.is_reserved() {
             let code = Code::ReservedName;
@@ -226,7 +228,7 @@ impl Candidate {
     }
 }
 
-/// What is wrong with a file, with a code unless it brings its own.
+/// Formats an error about a file, and appends `code` unless `reason` already has a code.
 fn coded(file: &str, reason: &str, code: Code) -> String {
     if Code::split(reason).1.is_some() {
         format!("\"{file}\" {reason}")
@@ -235,7 +237,7 @@ fn coded(file: &str, reason: &str, code: Code) -> String {
     }
 }
 
-/// The queues of some definitions.
+/// Returns the names of the queues in `definitions`.
 pub(super) fn queues(definitions: &Definitions) -> BTreeSet<QueueName> {
     definitions
         .queues
@@ -244,22 +246,22 @@ pub(super) fn queues(definitions: &Definitions) -> BTreeSet<QueueName> {
         .collect()
 }
 
-/// The process's attributes as the manifest alone has them.
+/// Returns the process attributes from the manifest alone, without an operator's overrides.
 pub(crate) fn attributes(definitions: &Definitions) -> ProcessAttributes {
     Layered::from_manifest(definitions.process.clone()).resolve()
 }
 
-/// What the host has in all, and what its sandbox can enforce.
+/// The host's total resources, against which each plugin's limits are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     /// Memory and fuel for all tasks together.
     pub total: Demand,
-    /// Most table elements that the sandbox can hold an instance to.
+    /// The largest limit on table elements that the sandbox can enforce.
     pub table_elements: u64,
 }
 
 impl Capacity {
-    /// Why a process with these attributes could never run.
+    /// Returns an error message if a process with these attributes exceeds the host's capacity.
     pub(crate) fn refuse(&self, file: &str, attributes: &ProcessAttributes) -> Option<String> {
         let Self {
             total,
@@ -290,18 +292,18 @@ impl Capacity {
     }
 }
 
-/// All candidates that the files make, by plugin, and names that no plugin can have.
+/// The plugins that were derived from the files in the plugins directory.
 #[derive(Debug, Default)]
 pub(crate) struct Derived {
     pub(crate) candidates: BTreeMap<PluginName, Candidate>,
-    /// File names whose plugin's name is none, with why.
+    /// Maps each file whose name is not a valid plugin name to the error message.
     pub(crate) nameless: BTreeMap<String, String>,
-    /// Plugins whose component is there and not whole yet.
+    /// The new plugins whose files are still being written.
     pub(crate) arriving: BTreeSet<PluginName>,
 }
 
-/// Pairs manifests and components. A component that another plugin's manifest names is no plugin
-/// of its own; one whose manifest is being written waits for it.
+/// Pairs manifests with components. A component that another plugin's manifest refers to is not a
+/// plugin itself. A component whose manifest is still being written is left out for now.
 pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<String>) -> Derived {
     let mut derived = Derived::default();
     let mut named = BTreeSet::new();
@@ -357,9 +359,9 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
     derived
 }
 
-/// Plugins whose component comes for the first time. While the manifest of another is not whole
-/// there is none: it may name the component as its own. Also those whose first manifest is not
-/// whole yet.
+/// Returns the plugins whose first component or first manifest is still being written. A new
+/// component is left out while another plugin's manifest is being written, because that manifest
+/// may refer to it.
 fn arriving(
     files: &BTreeMap<String, FileState>,
     restless: &BTreeSet<String>,
@@ -383,7 +385,7 @@ fn arriving(
         .collect()
 }
 
-/// The component's file, and the manifest that is embedded in it.
+/// Returns the state of a component file, and its embedded manifest if it has one.
 fn component_of<'a>(
     files: &'a BTreeMap<String, FileState>,
     file: &str,

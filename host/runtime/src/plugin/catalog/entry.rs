@@ -1,4 +1,5 @@
-//! One plugin: what is wanted of it, what serves, what was told of it, and what should be told now.
+//! The catalog's state for one plugin: the desired version, the serving version, and the last
+//! update that was published to the manager.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,32 +16,32 @@ use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Component, Key, queues};
 use super::{Action, PINNED, RollbackId, Runnable, Update, Version};
 
-/// Refusals of the manager that are remembered until the next retry.
+/// The maximum number of updates refused by the manager that are remembered until the next retry.
 const MAX_REFUSALS: usize = 4;
 
-/// What is known of a version.
+/// The state of the check that loads and smoke-tests a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum VersionCheck {
-    /// The workers have it. If it was tried before, why that told nothing.
+    /// The check is queued or running. `before` is the reason why an earlier attempt was deferred.
     Asked { before: Option<String> },
-    /// It can be started.
+    /// The version loaded successfully and can run tasks.
     Passed(Passed),
-    /// It never can.
+    /// The version can never run, for the given reason.
     Failed(String),
-    /// The host could not tell, and why; asked again when it is due.
+    /// The check failed because of the host, and is repeated once `is_due` is set.
     Deferred { reason: String, is_due: bool },
 }
 
-/// What the workers found out of a version that can be started.
+/// The result of successfully loading and smoke-testing a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Passed {
-    /// How it is called.
+    /// The style in which the version's handler is called.
     pub(crate) style: Style,
-    /// Facts for people.
+    /// Named details for display, such as the size and the compile time.
     pub(crate) facts: Vec<(String, String)>,
 }
 
-/// A version that serves or served last.
+/// A version that passed its check, with the definitions that it runs under.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Good {
     pub(super) key: Key,
@@ -49,29 +50,29 @@ pub(super) struct Good {
     pub(super) facts: Vec<(String, String)>,
 }
 
-/// An update that the manager did not take.
+/// An update that the manager refused, with the reason.
 #[derive(Clone, Debug)]
 pub(super) struct RefusedUpdate {
     pub(super) update: Update,
     pub(super) reason: String,
 }
 
-/// A rollback whose end someone waits for.
+/// A rollback whose result has not been sent to the caller yet.
 #[derive(Clone, Debug)]
 pub(super) struct PendingRollback {
     pub(super) id: RollbackId,
     pub(super) component: Digest,
-    /// What to go back to if it fails.
+    /// The previous pin, which is restored if the rollback fails.
     pub(super) before: Option<Pin>,
 }
 
-/// Facts of a version itself, whatever holds it.
+/// Returns the facts about the version itself, without those about a rollback or rollout.
 fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
     let lasts = |fact: &&(String, String)| fact.0 != PINNED && fact.0 != NEXT_UNGUARDED;
     facts.iter().filter(lasts).cloned().collect()
 }
 
-/// Makes a component the newest good version.
+/// Makes `component` the newest version in the plugin's history, and drops the excess old versions.
 pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Digest) {
     let version = KeptVersion {
         component,
@@ -87,28 +88,28 @@ pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Dige
 
 #[derive(Debug, Default)]
 pub(super) struct PluginEntry {
-    /// None: its files are gone.
+    /// The desired state according to the plugin's files, or `None` if they have been removed.
     pub(super) wanted: Option<Candidate>,
     pub(super) good: Option<Good>,
     pub(super) record: Record,
     pub(super) checks: BTreeMap<Key, VersionCheck>,
-    /// The last update that the manager took.
+    /// The last update that the manager accepted.
     pub(super) published: Option<Update>,
-    /// The queues that the manager has bound to it.
+    /// The queues that the manager has bound to this plugin.
     pub(super) bound: BTreeSet<QueueName>,
     pub(super) waiting: Option<PendingRollback>,
     pub(super) refusals: Vec<RefusedUpdate>,
-    /// The manager's last refusal, as it was warned of.
+    /// The last refusal that was logged, so that retries do not repeat the warning.
     last_denial: Option<String>,
-    /// After a start, a kept version stands in for a bad file.
+    /// Whether an archived version may serve in place of a bad file. Only true after start-up.
     pub(super) may_restore: bool,
-    /// `rollout.share`, if something overrides the manifest.
+    /// The value of `rollout.share` that overrides the manifest's, if there is one.
     pub(super) share: Option<u8>,
 }
 
 impl PluginEntry {
-    /// A plugin that was just seen, with what is remembered of it from before the start. It is
-    /// taken for bound to the queues that it had then.
+    /// Creates the entry for a newly seen plugin from its stored history, if any. The plugin is
+    /// assumed to be bound to the same queues as before the restart.
     pub(super) fn new(plugin: &PluginName, record: Option<Record>) -> Self {
         let record = record.unwrap_or_default();
         let last = record
@@ -123,7 +124,7 @@ impl PluginEntry {
         }
     }
 
-    /// What should serve: the pinned content, or else the file's.
+    /// Returns the key of the version that should serve: the pinned version, or else the file's.
     pub(super) fn key(&self, plugin: &PluginName) -> Option<Key> {
         let wanted = self.meant(plugin)?;
         let component = match self.pin() {
@@ -136,8 +137,8 @@ impl PluginEntry {
         })
     }
 
-    /// What is wanted, with the manifest that is embedded in a pinned version instead of the
-    /// file's.
+    /// Returns the desired state. If a version is pinned, its embedded manifest replaces the one in
+    /// the current file.
     pub(super) fn meant(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
         let wanted = self.wanted.as_ref()?;
         let pinned = self.pin().and_then(|pin| {
@@ -150,19 +151,19 @@ impl PluginEntry {
         })
     }
 
-    /// The rollback that holds for the present file.
+    /// Returns the pin of a rollback or rollout, if it applies to the current component file.
     pub(super) fn pin(&self) -> Option<&Pin> {
         let file = self.wanted.as_ref().and_then(Candidate::digest)?;
         let pin = self.record.pin.as_ref();
         pin.filter(|pin| pin.instead_of == *file)
     }
 
-    /// Whether a rollback holds for the present file.
+    /// Returns whether a rollback or rollout applies to the current component file.
     pub(super) fn is_pinned(&self) -> bool {
         self.pin().is_some()
     }
 
-    /// The versions to which a rollback can go from the one that serves.
+    /// Returns the versions that a rollback from `serving` can go to, newest first.
     pub(super) fn previous(&self, serving: Option<&Digest>) -> Vec<Digest> {
         let versions = self
             .record
@@ -179,7 +180,7 @@ impl PluginEntry {
         digests.into_iter().take(KEPT_VERSIONS).cloned().collect()
     }
 
-    /// Whether the update says anything new.
+    /// Returns whether `update` differs from the state that the manager already has.
     pub(super) fn is_news(&self, update: &Update) -> bool {
         match (&self.published, &update.state) {
             (None, Runnable::Removed) => false,
@@ -187,7 +188,7 @@ impl PluginEntry {
         }
     }
 
-    /// Takes in that the manager took an update.
+    /// Records that the manager accepted `update`.
     pub(super) fn accepted(&mut self, update: Update) {
         if let Some(definitions) = &update.definitions {
             self.bound = queues(definitions);
@@ -220,7 +221,7 @@ impl PluginEntry {
         self.published = Some(update);
     }
 
-    /// A kept version stands in from now on.
+    /// Records that an archived version now serves in place of a bad file.
     fn adopt(&mut self, version: &Version, update: &Update) {
         let kept = self
             .record
@@ -239,7 +240,7 @@ impl PluginEntry {
         });
     }
 
-    /// Puts a version that serves first among those that were good. A rollback changes no order.
+    /// Makes the serving version the newest in the history. A pinned version keeps its position.
     fn remember(&mut self, component: Digest) {
         self.last_denial = None;
         if self.is_pinned() {
@@ -249,7 +250,7 @@ impl PluginEntry {
         put_first(&mut self.record, wanted, component);
     }
 
-    /// Takes in that the manager did not take an update.
+    /// Records that the manager refused `update`, and returns the resulting actions.
     pub(super) fn denied(
         &mut self,
         plugin: &PluginName,
@@ -257,7 +258,7 @@ impl PluginEntry {
         reason: String,
     ) -> Vec<Action> {
         let mut actions = Vec::new();
-        // It is tried again and again; it is said once.
+        // The update is retried repeatedly, so log each reason only once.
         if self.last_denial.as_ref() != Some(&reason) {
             actions.push(Action::Warn(format!("plugin \"{plugin}\": {reason}")));
             self.last_denial = Some(reason.clone());
@@ -272,14 +273,15 @@ impl PluginEntry {
         actions
     }
 
-    /// Whether a kept version can be given up: neither the newest nor a pinned one.
+    /// Returns whether the oldest archived version may be evicted. It must be neither the only
+    /// version nor the pinned one.
     pub(super) fn can_give_up(&self) -> bool {
         let versions = &self.record.versions;
         let last = versions.last().map(|version| &version.component);
         versions.len() > 1 && self.record.pin.as_ref().map(|pin| &pin.component) != last
     }
 
-    /// Forgets what may have changed outside: the manager's refusals, the host's own failures.
+    /// Clears the manager's refusals and marks deferred checks as due, so that both are retried.
     pub(super) fn retry(&mut self) {
         self.refusals.clear();
         for check in self.checks.values_mut() {
@@ -289,7 +291,7 @@ impl PluginEntry {
         }
     }
 
-    /// A version is given to the workers.
+    /// Records that a check of the version has been requested.
     pub(super) fn ask(&mut self, key: &Key) {
         let before = match self.checks.remove(key) {
             Some(VersionCheck::Deferred { reason, .. }) => Some(reason),
@@ -299,7 +301,7 @@ impl PluginEntry {
             .insert(key.clone(), VersionCheck::Asked { before });
     }
 
-    /// Forgets checks of versions that nobody asks for any more.
+    /// Discards the check results of versions that are no longer needed.
     pub(super) fn prune(&mut self, plugin: &PluginName) {
         let mut wanted: BTreeSet<Key> = self.key(plugin).into_iter().collect();
         wanted.extend(self.file_key().filter(|_| self.can_be_promoted(plugin)));
@@ -317,7 +319,7 @@ impl PluginEntry {
         self.checks.retain(|key, _| wanted.contains(key));
     }
 
-    /// The components whose bytes are needed.
+    /// Returns the digests of the components that must stay in the archive for this plugin.
     pub(super) fn components(&self) -> impl Iterator<Item = &Digest> {
         let file = self
             .wanted

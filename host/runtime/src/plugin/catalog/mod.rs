@@ -1,15 +1,16 @@
-//! The plugins as a pure state machine: settled files, results of checks and the manager's answers
-//! go in; trials, updates and records to write come out.
+//! A pure state machine that decides which version of each plugin serves. Its inputs are settled
+//! files, check results and the manager's responses. Its outputs are [`Action`]s. It does no I/O
+//! and has no clock.
 //!
-//! Level-triggered: every change leads to a fresh look at all plugins, and an update is told only
-//! when it differs from the last one that was taken. It reads no file, runs nothing and knows no
-//! time. Rules that hold here:
+//! It is level-triggered: every change re-evaluates all plugins, and an update is published only if
+//! it differs from the last accepted one. These rules apply:
 //!
-//! - A version serves only after its check passed. Until then, and if it fails, the version before
-//!   it serves on.
-//! - Two plugins never claim one queue: the bound one goes on; if none is bound, neither is.
-//! - A rollback pins a content until the file has another. So does a rollout, until it is promoted.
-//!   If the pinned content cannot be loaded, the file's does not serve in its place.
+//! - A version serves only after its check has passed. Until then, or if the check fails, the
+//!   previous version keeps serving.
+//! - Two plugins never serve one queue. The plugin that is already bound keeps the queue. If
+//!   neither is bound, both are refused.
+//! - A rollback pins a version until the file changes. A rollout pins it until promotion. If the
+//!   pinned version cannot be loaded, the version in the file does not replace it.
 
 mod candidate;
 mod entry;
@@ -43,17 +44,17 @@ pub(crate) use entry::Passed;
 use entry::{PluginEntry, VersionCheck};
 pub(crate) use rollout::Next;
 
-/// Identity of a rollback that someone waits for.
+/// Identifies a rollback request, so that its result reaches the right caller.
 pub(crate) type RollbackId = u64;
 
-/// A component and how it is called.
+/// A component's digest and the style in which its handler is called.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
     pub(crate) component: Digest,
     pub(crate) style: Style,
 }
 
-/// What can be run of a plugin.
+/// The state of a plugin, which determines whether a version of it can run tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Runnable {
     Compiling,
@@ -67,7 +68,7 @@ pub(crate) enum Runnable {
 }
 
 impl Runnable {
-    /// The version that serves.
+    /// Returns the version that runs new tasks, if there is one.
     pub(crate) fn serving(&self) -> Option<&Version> {
         match self {
             Self::Ready(version) => Some(version),
@@ -77,67 +78,69 @@ impl Runnable {
     }
 }
 
-/// What the manager is told of a plugin.
+/// The new state of one plugin, to be published to the manager.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Update {
     pub(crate) plugin: PluginName,
     /// The component's file name.
     pub(crate) file: String,
     pub(crate) state: Runnable,
-    /// Beside a version that is ready: the one in the file, during a rollout.
+    /// During a rollout, the new version that runs alongside the ready one.
     pub(crate) next: Option<Next>,
-    /// None: the definitions stay as they are.
+    /// The plugin's definitions, or `None` to leave them unchanged.
     pub(crate) definitions: Option<Arc<Definitions>>,
-    /// Where a rollback can go, newest first.
+    /// The versions that a rollback can go to, newest first.
     pub(crate) previous: Vec<Digest>,
     pub(crate) facts: Vec<(String, String)>,
-    /// Only news: what serves is as it was told before, and another version is being found out.
+    /// Whether this update only reports that another version is being checked. The serving version
+    /// is unchanged.
     pub(crate) is_interim: bool,
     /// The pin that the store should have; set by [`Catalog::with_record`].
     pub(crate) pin: Option<Pin>,
 }
 
-/// The fact of a plugin that a rollback holds at a version.
+/// The name of the fact which reports that a rollback has pinned the plugin's version.
 pub(crate) const PINNED: &str = oncue_manager::contract::plugin::PINNED;
 
-/// A version that has to be loaded and tried.
+/// A request to load and smoke-test one version of a plugin.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Trial {
     pub(crate) plugin: PluginName,
     pub(crate) key: Key,
-    /// The component's file name, for sentences.
+    /// The component's file name, for error messages.
     pub(crate) file: String,
-    /// The limits to try it under, and the style that is asked for.
+    /// The process attributes, which set the limits and the requested style.
     pub(crate) attributes: ProcessAttributes,
 }
 
-/// Why a version did not pass.
+/// The reason why a version could not be loaded and smoke-tested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotPassed {
-    /// The same bytes fail again: the sentence names the file.
+    /// The file is at fault, so a retry would fail too. The message names the file.
     Refused(String),
-    /// The host could not tell now.
+    /// The host could not complete the check, and a retry may succeed.
     Host(String),
 }
 
-/// What is to be done. Actions are done in order.
+/// An effect that the catalog asks its caller to perform. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// Load and try a version; answer with [`Catalog::checked`].
+    /// Load and smoke-test a version, then call [`Catalog::checked`].
     Check(Box<Trial>),
-    /// Publish it to the manager; answer with [`Catalog::published`].
+    /// Send the update to the manager, then call [`Catalog::published`].
     Publish(Box<Update>),
-    /// Write what is remembered of a plugin.
+    /// Write the plugin's version history to disk.
     Remember(PluginName, Record),
-    /// Forget a plugin that is gone.
+    /// Delete the plugin's version history.
     Forget(PluginName),
-    /// Answer a rollback: the digest that serves now, or why not.
+    /// Reply to a rollback request with the digest that now serves, or with an error.
     Answer(RollbackId, Result<Digest, (Code, String)>),
-    /// Say something to the operator.
+    /// Log a warning for the operator.
     Warn(String),
 }
 
-/// The sentence for two plugins that claim one queue, the same for both.
+/// Returns the error message for two plugins that claim one queue. The order of `one` and `other`
+/// does not matter.
 pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
     let (first, second) = if one < other {
         (one, other)
@@ -151,23 +154,23 @@ pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
     )
 }
 
-/// All plugins.
+/// The state of all plugins, and the logic that decides which version of each one serves.
 #[derive(Debug)]
 pub(crate) struct Catalog {
     capacity: Capacity,
     files: BTreeMap<String, FileState>,
     restless: BTreeSet<String>,
     entries: BTreeMap<PluginName, PluginEntry>,
-    /// Remembered plugins that have not been seen since the start.
+    /// The stored histories of plugins whose files have not been seen since start-up.
     records: BTreeMap<PluginName, Record>,
     /// The store's pins that have not been compared with a file yet.
     stored_pins: BTreeMap<PluginName, Pin>,
-    /// File names that were warned of.
+    /// The files with invalid plugin names for which a warning has been logged.
     nameless: BTreeSet<String>,
 }
 
 impl Catalog {
-    /// No file is known yet.
+    /// Creates a catalog with the stored version histories and no files.
     pub(crate) fn new(capacity: Capacity, records: BTreeMap<PluginName, Record>) -> Self {
         Self {
             capacity,
@@ -180,7 +183,7 @@ impl Catalog {
         }
     }
 
-    /// A file has settled; `None`: it is gone.
+    /// Records the contents of a completely written file, or its removal if `state` is `None`.
     pub(crate) fn settled(&mut self, file: &str, state: Option<FileState>) {
         match state {
             Some(state) => self.files.insert(file.to_owned(), state),
@@ -188,19 +191,19 @@ impl Catalog {
         };
     }
 
-    /// Names the files that have not settled. Plugins they belong to stay as they are meanwhile.
+    /// Sets the files that are still being written. Their plugins stay unchanged in the meantime.
     pub(crate) fn set_restless(&mut self, files: BTreeSet<String>) {
         self.restless = files;
     }
 
-    /// Takes in the result of a check.
+    /// Records the result of loading and smoke-testing a version.
     pub(crate) fn checked(
         &mut self,
         plugin: &PluginName,
         key: Key,
         result: Result<Passed, NotPassed>,
     ) {
-        // Of a plugin or a version that is gone by now, nobody asks any more.
+        // Ignore the result if the plugin or version has been removed since.
         let Some(entry) = self.entries.get_mut(plugin) else {
             return;
         };
@@ -216,13 +219,13 @@ impl Catalog {
         }
     }
 
-    /// Whether the result of a trial is still waited for.
+    /// Returns whether the result of checking this version is still needed.
     pub(crate) fn awaits(&self, plugin: &PluginName, key: &Key) -> bool {
         let entry = self.entries.get(plugin);
         entry.is_some_and(|entry| matches!(entry.checks.get(key), Some(VersionCheck::Asked { .. })))
     }
 
-    /// The plugins whose files neither serve nor are refused yet.
+    /// Returns the plugins whose files are still being written or compiled.
     pub(crate) fn loading(&self) -> Loading {
         let stems = self.restless.iter().filter_map(|file| classify(file));
         let written = stems.filter_map(|(stem, _)| PluginName::new(stem).ok());
@@ -233,14 +236,15 @@ impl Catalog {
             if self.is_restless(plugin, file) {
                 loading.insert(plugin.clone(), LoadStage::Writing);
             } else if entry.waiting.is_none() && entry.checks.values().any(is_asked) {
-                // Not the trial of a rollback: a second one is refused, and must not queue up.
+                // A rollback's check is left out, so that a second rollback is refused instead of
+                // waiting.
                 loading.insert(plugin.clone(), LoadStage::Compiling);
             }
         }
         loading
     }
 
-    /// The files that are no plugin's, for their names.
+    /// Returns the files that are ignored because their names are not valid plugin names.
     pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
         let ignored = self.nameless.iter().filter_map(|file| {
             let error = PluginName::new(classify(file)?.0).err()?;
@@ -252,7 +256,7 @@ impl Catalog {
         ignored.take(MAX_IGNORED).collect()
     }
 
-    /// Takes in the manager's answer to an update.
+    /// Records the manager's response to an update, and returns the resulting actions.
     pub(crate) fn published(&mut self, update: Update, answer: Result<(), String>) -> Vec<Action> {
         let plugin = update.plugin.clone();
         let Some(entry) = self.entries.get_mut(&plugin) else {
@@ -261,7 +265,7 @@ impl Catalog {
         let mut actions = Vec::new();
         match answer {
             _ if update.state == Runnable::Removed => {
-                // The files are gone whatever the manager says.
+                // The files are gone even if the manager refused the update.
                 self.entries.remove(&plugin);
                 self.stored_pins.remove(&plugin);
                 actions.push(Action::Forget(plugin));
@@ -280,18 +284,19 @@ impl Catalog {
         actions
     }
 
-    /// Asks anew what was refused or failed for reasons outside of the directory.
+    /// Schedules a retry of updates that the manager refused and of checks that the host deferred.
     pub(crate) fn retry(&mut self) {
         self.entries.values_mut().for_each(PluginEntry::retry);
     }
 
-    /// What is to be done now. Empty when all is as it should be.
+    /// Returns the actions that bring all plugins closer to their desired state, or none if they
+    /// have reached it.
     pub(crate) fn decide(&mut self) -> Vec<Action> {
         let mut actions = self.refresh();
         let names: Vec<PluginName> = self.entries.keys().cloned().collect();
         for plugin in &names {
             let entry = self.entries.get(plugin);
-            // Of a file that was not read yet nobody knows whether it is another than the pin's.
+            // Until the file has been read, it is unknown whether it ends the pin.
             if entry.is_some_and(|entry| self.is_arriving(plugin, entry)) {
                 continue;
             }
@@ -323,7 +328,7 @@ impl Catalog {
                     actions.push(Action::Publish(Box::new(update)));
                 }
                 Some(update) if update.state == Runnable::Removed => {
-                    // Nobody was told of it; nobody has to be told that it is gone.
+                    // The manager never knew this plugin, so its removal need not be published.
                     self.entries.remove(plugin);
                 }
                 _ => entry.prune(plugin),
@@ -332,7 +337,7 @@ impl Catalog {
         actions
     }
 
-    /// Brings what is wanted of each plugin up to the files.
+    /// Updates each plugin's desired state from the current files.
     fn refresh(&mut self) -> Vec<Action> {
         let derived = candidate::derive(&self.files, &self.restless);
         let mut actions = Vec::new();
@@ -386,7 +391,7 @@ impl Catalog {
             || component.is_some_and(|file| self.restless.contains(file))
     }
 
-    /// Whether a file of a plugin that was never read is there, and not whole yet.
+    /// Returns whether the plugin has no version yet and its files are still being written.
     fn is_arriving(&self, plugin: &PluginName, entry: &PluginEntry) -> bool {
         let is_new = match entry.published.as_ref().map(|published| &published.state) {
             None | Some(Runnable::Missing | Runnable::Compiling) => entry.good.is_none(),
@@ -401,7 +406,7 @@ impl Catalog {
             }
     }
 
-    /// Why a plugin cannot have these queues.
+    /// Returns an error message if another plugin serves or claims one of `queues`.
     fn conflict(&self, plugin: &PluginName, queues: &BTreeSet<QueueName>) -> Option<String> {
         let own = self.entries.get(plugin)?;
         let file = own
@@ -434,7 +439,7 @@ impl Catalog {
         None
     }
 
-    /// Components whose bytes have to be kept.
+    /// Returns the digests of all components that must stay in the archive.
     pub(crate) fn components(&self) -> BTreeSet<Digest> {
         let entries = self
             .entries
@@ -447,7 +452,7 @@ impl Catalog {
                 .chain(record.pin.iter().map(|pin| &pin.component))
                 .cloned()
         });
-        // Also of files whose plugin waits for another file.
+        // Include files whose plugin is waiting for another file.
         let files = self.files.values().filter_map(|state| match state {
             FileState::Component(digest, _) => Some(digest.clone()),
             FileState::Manifest(_) | FileState::Unreadable(_) => None,
@@ -455,7 +460,7 @@ impl Catalog {
         entries.chain(records).chain(files).collect()
     }
 
-    /// Components that have to stay loaded.
+    /// Returns the digests of the components that must stay loaded in the sandbox.
     pub(crate) fn loaded(&self) -> BTreeSet<Digest> {
         let checks = self.entries.values().flat_map(|entry| entry.checks.iter());
         let loaded = checks.filter(|(_, check)| {
@@ -472,8 +477,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Gives up the oldest kept version of the plugin that has most, and then plugins that have
-    /// not been seen since the start, for want of disk. `None` when nothing is left to give up.
+    /// Frees disk space by evicting the oldest version of the plugin with the longest history, or
+    /// else a plugin that has not been seen since start-up. Returns `None` if nothing can be
+    /// evicted.
     pub(crate) fn give_up_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries

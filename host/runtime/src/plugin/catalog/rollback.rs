@@ -1,4 +1,4 @@
-//! Rollbacks: back to the version before the one that serves, until the file has another content.
+//! Rollbacks: pins the version before the serving one until the component file changes.
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
@@ -11,8 +11,8 @@ use super::entry::{PendingRollback, PluginEntry, VersionCheck};
 use super::{Action, Catalog, RollbackId, Runnable, Version};
 
 impl Catalog {
-    /// Pins the version before the one that serves. The answer comes with a later
-    /// [`Action::Answer`], once that version serves or cannot.
+    /// Starts a rollback by pinning the previous version. A later [`Action::Answer`] reports the
+    /// result, once that version serves or has failed.
     pub(crate) fn rollback(&mut self, plugin: &PluginName, id: RollbackId) -> Vec<Action> {
         let refuse = |code: Code, text: String| vec![Action::Answer(id, Err((code, text)))];
         let Some(wanted) = self
@@ -25,7 +25,7 @@ impl Catalog {
             );
             return refuse(Code::UnknownPlugin, text);
         };
-        // Another component cures neither: it would be refused for the same reason.
+        // An older component would be refused for the same reason.
         let fault = wanted.fault(plugin, &self.capacity);
         if let Some(reason) = fault.or_else(|| self.conflict(plugin, &wanted.queues())) {
             let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
@@ -40,7 +40,8 @@ impl Catalog {
         }
     }
 
-    /// The record of a rollback could not be written: a rollback that a restart would undo is none.
+    /// Cancels a pending rollback whose record could not be written, because a restart would undo
+    /// it.
     pub(crate) fn record_failed(&mut self, plugin: &PluginName, reason: &str) -> Vec<Action> {
         let Some(entry) = self.entries.get_mut(plugin) else {
             return Vec::new();
@@ -53,7 +54,7 @@ impl Catalog {
         vec![Action::Answer(waiting.id, Err((Code::StoreFull, text)))]
     }
 
-    /// What is remembered of a plugin.
+    /// Returns the plugin's version history.
     #[cfg(test)]
     pub(super) fn record(&self, plugin: &PluginName) -> Option<&Record> {
         self.entries.get(plugin).map(|entry| &entry.record)
@@ -95,7 +96,8 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Ends a pin whose file has changed, and a pending rollback whose version cannot be served.
+    /// Removes a pin whose file has changed, and fails a pending rollback whose version cannot
+    /// serve.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -132,7 +134,7 @@ impl PluginEntry {
         actions
     }
 
-    /// Ends the pin; the version that it held is now the last that was good.
+    /// Removes the pin, and makes the pinned version the newest in the history.
     fn unpin(&mut self) {
         let Some(pin) = self.record.pin.take() else {
             return;
@@ -150,7 +152,7 @@ impl PluginEntry {
         }
     }
 
-    /// The manager refuses the version that a rollback goes to.
+    /// Fails the pending rollback if `version`, which the manager refused, is its target.
     pub(super) fn waiting_denied(
         &mut self,
         plugin: &PluginName,
@@ -179,7 +181,7 @@ impl PluginEntry {
         Some(Action::Answer(waiting.id, Err((code, text))))
     }
 
-    /// The answer to a rollback, once the manager has taken what follows from it.
+    /// Returns the reply to a pending rollback, once the manager has accepted the resulting update.
     pub(super) fn answer_waiting(&mut self) -> Option<Action> {
         let (waiting, published) = (self.waiting.as_ref()?, self.published.as_ref()?);
         match &published.state {

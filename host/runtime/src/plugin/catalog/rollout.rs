@@ -15,26 +15,27 @@ use super::entry::{Good, PluginEntry, VersionCheck, put_first};
 use super::target::CheckStatus;
 use super::{Action, Catalog, Key, Runnable, Trial, Update, attributes};
 
-/// The version in the file, during a rollout.
+/// The state of the new version during a rollout.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Next {
     Running(Box<NextVersion>),
-    /// With the whole sentence for people.
+    /// The rollout was aborted. The string is the complete message for the operator.
     TakenBack(String),
 }
 
-/// Each decision is answered as a record, which holds once it is written and [`Self::set_record`]
-/// has it.
+/// These methods return each decision as a new record. It takes effect once the caller has written
+/// it and passed it to [`Self::set_record`].
 impl Catalog {
-    /// Says what overrides the manifest's `rollout.share`; asked when a new version has passed.
+    /// Sets the value that overrides the manifest's `rollout.share`. Called when a new version has
+    /// passed its check.
     pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
         if let Some(entry) = self.entries.get_mut(plugin) {
             entry.share = share;
         }
     }
 
-    /// Adds the kept counts and the pin. They are added last because they are no news by
-    /// themselves.
+    /// Adds the rollout's stored counts and the pin to an update. They are added last because a
+    /// change in them alone must not cause an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
         if update.state != Runnable::Removed {
             update.pin = self.pin_to_store(&update.plugin);
@@ -48,7 +49,8 @@ impl Catalog {
         update
     }
 
-    /// What follows from the manager's report; none if it changes nothing, or comes too late.
+    /// Returns the record that results from the manager's rollout report, or `None` if the report
+    /// is outdated or changes nothing.
     pub(crate) fn reported(&self, report: RolloutReport) -> Option<Record> {
         let entry = self.entries.get(&report.plugin)?;
         let is_open = entry.rollout()?.taken_back.is_none();
@@ -65,7 +67,8 @@ impl Catalog {
         (record != entry.record).then_some(record)
     }
 
-    /// The next version, whose digest must begin with `version`, as the newest good one.
+    /// Returns the record in which the rollout's new version is promoted. That version's digest
+    /// must start with `version`.
     pub(crate) fn promoted(
         &self,
         plugin: &PluginName,
@@ -108,7 +111,8 @@ impl Catalog {
         Ok(record)
     }
 
-    /// The rollout as a plain rollback to the current version; none if there is no rollout.
+    /// Returns the record in which the rollout is replaced by a rollback to the current version, or
+    /// `None` if there is no rollout.
     pub(crate) fn withdrawn(&self, plugin: &PluginName) -> Option<Record> {
         let entry = self.entries.get(plugin)?;
         entry.rollout()?;
@@ -117,14 +121,14 @@ impl Catalog {
         Some(record)
     }
 
-    /// Takes in a record that is written.
+    /// Applies a record that has been written to disk.
     pub(crate) fn set_record(&mut self, plugin: &PluginName, record: Record) {
         if let Some(entry) = self.entries.get_mut(plugin) {
             entry.record = record;
         }
     }
 
-    /// The version that the manager has as ready, or why it has none.
+    /// Returns the digest of the version that was published as ready, or an error if there is none.
     pub(crate) fn ready(&self, plugin: &PluginName) -> Result<Digest, (Code, String)> {
         let published = self
             .entries
@@ -141,7 +145,7 @@ impl Catalog {
 }
 
 impl PluginEntry {
-    /// The rollout of the present file.
+    /// Returns the rollout of the current component file, if there is one.
     pub(super) fn rollout(&self) -> Option<&KeptRollout> {
         self.pin()?.rollout.as_deref()
     }
@@ -163,7 +167,7 @@ impl PluginEntry {
         self.rollout().is_some() || (self.is_pinned() && pinned_has_failed())
     }
 
-    /// What the files hold, whatever is pinned.
+    /// Returns the key of the version in the plugin's files, ignoring any pin.
     pub(super) fn file_key(&self) -> Option<Key> {
         let wanted = self.wanted.as_ref()?;
         Some(Key {
@@ -172,14 +176,15 @@ impl PluginEntry {
         })
     }
 
-    /// Pins the current version if another has just passed its check and is to get a share.
+    /// Starts a rollout by pinning the current version, if a new version has passed its check and
+    /// `rollout.share` is above 0.
     pub(super) fn begin_rollout(&mut self, plugin: &PluginName) -> Option<Action> {
         let key = self.file_key()?;
         let has_passed = matches!(self.checks.get(&key), Some(VersionCheck::Passed(_)));
         if self.is_pinned() || !has_passed {
             return None;
         }
-        // Only an open rollout outlives its file. It goes on whatever the share is: 0 means paused.
+        // Only an open rollout survives a change of file. It continues even if paused with share 0.
         if let Some(pin) = &mut self.record.pin {
             pin.instead_of = key.component;
             pin.rollout = Some(Box::default());
@@ -212,7 +217,8 @@ impl PluginEntry {
         Some(Action::Remember(plugin.clone(), self.record.clone()))
     }
 
-    /// How the current version stands in view of a next one, that one, and the trial that it needs.
+    /// Combines the check status of the pinned version with that of the version in the file.
+    /// Returns the resulting status, the rollout's state, and any check that the new version needs.
     pub(super) fn with_next(
         &self,
         plugin: &PluginName,
@@ -254,7 +260,7 @@ impl PluginEntry {
                  this with oncue plugin rollback {plugin} [{}]",
                 Code::PluginRefused
             )),
-            // Both or neither: else a restart would hand the next version's groups to and fro.
+            // Wait for both versions. Otherwise a restart would move message groups back and forth.
             (None, None) => return (CheckStatus::Pending(None), None, trial),
             (None, Some(checked)) => Next::Running(Box::new(NextVersion {
                 digest: key.component.to_string(),
@@ -266,7 +272,7 @@ impl PluginEntry {
     }
 }
 
-/// How the next version is called in the current one's tasks, or why it cannot be.
+/// Returns the new version's style, or the reason why it cannot share tasks with the current one.
 fn style_beside(current: &Good, next: &Good) -> Result<Style, String> {
     let seen_by_handlers = |good: &Good| ProcessAttributes {
         description: String::new(),

@@ -1,5 +1,5 @@
-//! A start while a plugin's file is being written: the version that served before the start serves
-//! until the file is whole, as it would have without the start.
+//! Handles a restart while a plugin's file is being written. The previous version serves until the
+//! file is complete, as it would have without the restart.
 
 use oncue_core::names::PluginName;
 
@@ -7,8 +7,8 @@ use super::super::kept::Record;
 use super::{Candidate, Catalog, Component, PluginEntry};
 
 impl Catalog {
-    /// A restless file will not settle soon. Its plugins that were not read since the start are
-    /// taken as they are remembered.
+    /// Records that `file` will not be complete soon. Plugins that use it and have not been read
+    /// since start-up fall back to their archived version.
     pub(crate) fn stalled(&mut self, file: &str) {
         let unread = self
             .entries
@@ -29,7 +29,7 @@ impl Catalog {
         }
     }
 
-    /// What the plugin's files held before the start, if `file` is one of them.
+    /// Returns the plugin's desired state from before the restart, if `file` belongs to the plugin.
     fn remembered(&self, plugin: &PluginName, record: &Record, file: &str) -> Option<Candidate> {
         let version = record.versions.first()?;
         let manifest = format!("{plugin}.toml");
@@ -38,7 +38,7 @@ impl Catalog {
             return None;
         }
         let mut candidate = Candidate::kept(plugin, version);
-        // Any other content would end the rollback.
+        // Any other digest would end the rollback.
         if let Some(pin) = &record.pin {
             candidate.component = Component::There(pin.instead_of.clone());
         }

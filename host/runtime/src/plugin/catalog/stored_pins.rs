@@ -35,7 +35,8 @@ impl Catalog {
         Some(pin)
     }
 
-    /// Takes over the store's pin if the record lacks it. Waits until the plugin's file is known.
+    /// Copies the store's pin into the plugin's record if the record lacks it. Does nothing until
+    /// the plugin's file has been read.
     pub(super) fn adopt_stored_pin(&mut self, plugin: &PluginName) -> Option<Action> {
         let entry = self.entries.get_mut(plugin)?;
         let file = entry.wanted.as_ref()?.digest()?;

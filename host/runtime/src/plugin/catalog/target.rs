@@ -1,4 +1,4 @@
-//! What should be told of a plugin now, and what has to be found out first.
+//! Computes the update to publish for a plugin, and the checks that must run first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::entry::{Good, Passed, PluginEntry, RefusedUpdate, VersionCheck};
 use super::rollout::Next;
 use super::{NEXT_VERSION, PINNED, Runnable, Trial, Update, Version};
 
-/// What an entry comes to.
+/// The next steps for one plugin: an update to publish and checks to run.
 pub(super) struct Target {
-    /// What to tell; none: nothing new is known.
+    /// The update to publish, or `None` if there is nothing to report yet.
     pub(super) update: Option<Update>,
-    /// What has to be found out first.
+    /// The versions that must be loaded and smoke-tested.
     pub(super) trials: Vec<Trial>,
 }
 
@@ -30,25 +30,25 @@ impl Target {
     }
 }
 
-/// What can stand in for a bad file.
+/// The result of searching the archive for a version that can replace a bad file.
 enum Restored {
     Serves(Good),
-    /// It is being found out.
+    /// An archived version is still being checked.
     Pending,
     Nothing,
 }
 
-/// Where the check of a version stands.
+/// The status of a version's check, with the job to start if one is needed.
 pub(super) enum CheckStatus {
     Pending(Option<Trial>),
     Passed(Good),
-    /// Why; with a trial when it is worth another try.
+    /// The check failed for the given reason. The job is set if a retry is due.
     Failed(String, Option<Trial>),
 }
 
 impl PluginEntry {
-    /// What to tell of it now. `conflict` is why its claims cannot be met, or those of a version
-    /// that would stand in for it.
+    /// Returns the next steps for this plugin. `conflict` returns an error message if another
+    /// plugin claims one of the given queues.
     pub(super) fn target(
         &self,
         plugin: &PluginName,
@@ -127,8 +127,8 @@ impl PluginEntry {
         Some((NEXT_UNGUARDED.to_owned(), warning.clone()))
     }
 
-    /// The news that its component comes; its definitions stay until it is whole. `None` when that
-    /// was told.
+    /// Returns the update which reports that the component is still being written, without changing
+    /// the definitions. Returns `None` if that update was already published or refused.
     pub(super) fn arriving(&self, plugin: &PluginName) -> Option<Update> {
         let mut update = self.update(plugin, Runnable::Compiling, None);
         if self.wanted.is_none() {
@@ -138,7 +138,7 @@ impl PluginEntry {
         (!is_refused && self.is_news(&update)).then_some(update)
     }
 
-    /// What was told last, with the news that another version is being found out.
+    /// Returns the last published update, extended to report that another version is being checked.
     fn interim(&self) -> Option<Update> {
         let published = self.published.as_ref();
         let mut update = published
@@ -155,7 +155,7 @@ impl PluginEntry {
         (!is_refused).then_some(update)
     }
 
-    /// The update, or what follows from the manager's refusal of it.
+    /// Returns `update` as the target, or a quarantine if the manager has already refused it.
     fn unless_refused(
         &self,
         plugin: &PluginName,
@@ -175,7 +175,8 @@ impl PluginEntry {
         }
     }
 
-    /// What to tell of a candidate that cannot serve. `unbound`: its claims are not met either.
+    /// Returns the target for a candidate that cannot serve. If `unbound` is true, the plugin does
+    /// not get its queues either.
     fn refused(
         &self,
         plugin: &PluginName,
@@ -189,8 +190,8 @@ impl PluginEntry {
             Some(good) => Some(good.clone()),
             None => match self.restore(plugin, conflict, &mut trials) {
                 Restored::Serves(good) => Some(good),
-                // It stays as it was until it is known whether a kept version can stand in; a
-                // plugin of which nothing was told is told of.
+                // Leave the state unchanged until the archived version has been checked, but
+                // announce a plugin that the manager does not know yet.
                 Restored::Pending => {
                     let news = || self.update(plugin, Runnable::Compiling, None);
                     return Target {
@@ -228,7 +229,7 @@ impl PluginEntry {
         }
     }
 
-    /// The newest kept version that can stand in for a bad file after a start.
+    /// Finds the newest archived version that can serve in place of a bad file after start-up.
     fn restore(
         &self,
         plugin: &PluginName,

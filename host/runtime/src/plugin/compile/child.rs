@@ -1,8 +1,9 @@
-//! The child's side: it confines itself, reads a file, and writes what it makes of it.
+//! The compiler's child process: limits its own resources, reads a file from stdin, and writes the
+//! artifact to stdout.
 //!
-//! Memory is bounded by `RLIMIT_DATA`, which counts what the child can write to. `RLIMIT_AS` would
-//! count address space that is only reserved, as allocators and engines do by the gigabyte, and
-//! `RLIMIT_RSS` is not enforced by Linux.
+//! Memory is limited with `RLIMIT_DATA`, which counts writable memory. `RLIMIT_AS` would also count
+//! the gigabytes of address space that allocators and engines only reserve, and Linux does not
+//! enforce `RLIMIT_RSS`.
 
 use std::io::{self, Read, Write};
 use std::thread;
@@ -15,14 +16,14 @@ use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
 use crate::plugin::form::Form;
 use crate::plugin::seam;
 
-/// The whole life of the child: the CLI calls this for [`SUBCOMMAND`] with the arguments after it,
-/// and exits with what it answers.
+/// Runs the compiler's child process and returns its exit code. `arguments` are those that follow
+/// [`SUBCOMMAND`].
 #[must_use]
 pub fn compile_child(arguments: &[String]) -> u8 {
     match work_on_stdin(arguments) {
         Ok(()) => DONE,
         Err((code, words)) => {
-            // One line: the host shows the last one.
+            // The host shows only the last line.
             let words = words.replace('\n', " ");
             let _ = writeln!(io::stderr(), "{words}");
             code
@@ -84,9 +85,9 @@ pub(super) fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the kernel send `SIGXCPU` when this process has used so much processor time, which a busy
-/// machine does not add to. That counts all threads, so the limit is set only once as much time has
-/// passed: until then every core may work.
+/// Makes the kernel send `SIGXCPU` after `seconds` of processor time, which unlike real time does
+/// not grow on a busy machine. The limit counts all threads, so it is set only after `seconds` of
+/// real time. Until then the compiler may use every core.
 fn limit_processor_time(seconds: u64) -> io::Result<()> {
     let limit = Rlimit {
         current: Some(seconds),
@@ -94,7 +95,7 @@ fn limit_processor_time(seconds: u64) -> io::Result<()> {
     };
     thread::Builder::new().spawn(move || {
         thread::sleep(Duration::from_secs(seconds));
-        // It fails only where a lower limit holds already.
+        // This fails only if a lower limit is already set.
         let _ = setrlimit(Resource::Cpu, limit);
     })?;
     Ok(())

@@ -1,4 +1,5 @@
-//! The look of a shared store's owner: at the files that all hosts share, which are always whole.
+//! Reads plugin files on the owner of a shared store. Shared files are always complete, so there is
+//! no need to wait for writers.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::plugin::scan::classify;
 use crate::plugin::shared::SharedPlugins;
 use crate::plugin::signatures::SUFFIX;
 
-/// Each file that the catalog knows, with its signature; `None`: it is to be read again.
+/// Maps each shared file that the catalog knows to the digests of its contents and signature.
+/// `None` means that the file must be read again.
 pub(super) type Taken = BTreeMap<String, Option<(Digest, Option<Digest>)>>;
 
 impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {

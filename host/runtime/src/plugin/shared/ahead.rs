@@ -1,5 +1,5 @@
-//! A follower fills its own compile cache, so that a take-over compiles nothing. Machine code never
-//! comes from the database.
+//! Compiles shared plugins on a follower, so that a failover needs no compilation. Native code is
+//! never taken from the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -14,14 +14,14 @@ use crate::plugin::form::Form;
 use crate::plugin::loader::Loader;
 use crate::plugin::signatures::SUFFIX;
 
-/// Time until a compilation that failed for the host's reasons is tried again.
+/// The delay before retrying a compilation that failed because of the host.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// A component and its signature.
+/// The digests of a component and of its signature, if it has one.
 type Signed = (Digest, Option<Digest>);
 
 pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
-    // With the time of the next try, if there is to be one.
+    // The components already attempted, each with the time of its retry if one is needed.
     let mut tried: BTreeMap<Signed, Option<Instant>> = BTreeMap::new();
     let is_cancelled = || shared.cancelled.load(Ordering::Relaxed);
     while shared.pause() {
@@ -40,7 +40,7 @@ pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
                     info!("not compiled ahead: {why}");
                     Some(Instant::now() + RETRY)
                 }
-                // The owner says why a file is refused.
+                // The owner reports why a file is refused.
                 Ok(()) | Err(NotPassed::Refused(_)) => None,
             };
             tried.insert(signed, again);

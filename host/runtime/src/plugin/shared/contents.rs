@@ -1,4 +1,4 @@
-//! This host's copies of the files that the listing names, by digest.
+//! This host's local copies of the shared plugin files, stored by digest.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,7 +41,7 @@ impl Contents {
         })
     }
 
-    /// A damaged copy is removed, and so fetched again.
+    /// Reads and verifies a local copy. A damaged copy is deleted, so that it is downloaded again.
     pub(crate) fn read(&self, digest: &Digest) -> io::Result<Arc<[u8]>> {
         Source::File(self.path(digest)).read(digest)
     }
@@ -55,7 +55,7 @@ impl Contents {
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
             let digest = entry.file_name().to_str().and_then(Digest::parse);
             if digest.is_some_and(|digest| !wanted.contains(&digest)) {
-                // What cannot be removed is found again the next time.
+                // A failed removal is retried at the next cleanup.
                 let _ = remove(&entry.path());
             }
         }

@@ -1,4 +1,5 @@
-//! The rounds between one host and the database. Each compares everything, so any may fail.
+//! Synchronises one host's plugin files with the database in rounds. Each round compares all files,
+//! so a failed round is simply repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,7 +22,8 @@ use crate::plugin::storage::replace;
 
 const SEEN: &str = "seen.json";
 
-/// Somebody else was faster. That is no trouble: the next round begins from there.
+/// The error kind for losing a race with a concurrent change. It is not reported, because the next
+/// round starts from the new state.
 const OVERTAKEN: io::ErrorKind = io::ErrorKind::Interrupted;
 
 pub(super) struct Exchange {
@@ -31,16 +33,18 @@ pub(super) struct Exchange {
     kept: PathBuf,
     listing: Listing,
     revision: String,
-    /// The revision whose contents this host has.
+    /// The last revision of the listing whose files this host has downloaded.
     fetched: Option<String>,
     seen: BTreeMap<String, Seen>,
-    /// The turn as owner for which the kept versions were laid out.
+    /// The ownership term for which the local archive was initialised from the database.
     turn: Option<u64>,
-    /// Contents that the database does not have whole; asked for again with the next revision.
+    /// Files that are missing or damaged in the database. They are requested again at the next
+    /// revision.
     lost: BTreeSet<Digest>,
-    /// Files that could not be written back since the last retry, and why.
+    /// The files that could not be written to the plugins directory since the last retry, with the
+    /// reasons.
     unwritten: BTreeMap<String, String>,
-    /// Why the directory could not be looked at.
+    /// The error from the last scan, if the plugins directory could not be read.
     blind: Option<String>,
 }
 
@@ -51,7 +55,7 @@ impl Exchange {
         data: &Path,
         store: Box<dyn FileStore>,
     ) -> Self {
-        // Without it this is a new host, which undoes nothing.
+        // Without this file the host counts as new, and so reverts no shared file.
         let seen = fs::read(shared.contents.folder.join(SEEN)).unwrap_or_default();
         Self {
             shared,
@@ -128,7 +132,8 @@ impl Exchange {
             .collect()
     }
 
-    /// `turn` counts this host's turns while it is the owner.
+    /// Runs one round of synchronisation. While this host is the owner, the first argument is the
+    /// number of its ownership term.
     pub(super) fn round(&mut self, turn: Option<u64>, is_touched: bool) -> io::Result<()> {
         let expected = self.seen.iter().filter(|(_, seen)| seen.local.is_some());
         let looked = self.local.look(expected.map(|(name, _)| name));
@@ -141,7 +146,8 @@ impl Exchange {
         if turn != self.turn {
             (self.turn, self.fetched) = (None, None);
             if turn.is_some() {
-                // A write of the last owner that is still under way fails after this one.
+                // Changing the revision makes any write still in flight from the previous owner
+                // fail.
                 self.write(self.listing.clone(), &BTreeSet::new(), true)?;
             }
         } else if turn.is_some() && is_touched {
@@ -198,7 +204,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// The files that can be compared now.
+    /// Returns the names of the files that can be compared now, skipping plugins with an incomplete
+    /// or unreadable file.
     fn names(&self) -> BTreeSet<String> {
         let held = self.local.held();
         let is_free = |name: &&String| {
@@ -209,7 +216,7 @@ impl Exchange {
         known.chain(here).filter(is_free).cloned().collect()
     }
 
-    /// The listing with this host's drops and removals, and their names.
+    /// Returns the listing with this host's changes applied, and the names of the changed files.
     fn changes(&mut self) -> (Listing, Vec<String>) {
         let (mut listing, mut changed) = (self.listing.clone(), Vec::new());
         let mut verdicts = Vec::new();
@@ -250,7 +257,8 @@ impl Exchange {
                     self.store.upload(digest.as_str(), &bytes)?;
                 }
             }
-            // A large file must not be sent anew whenever the owner has noted a rollout's counts.
+            // Refresh the revision first, so that a large file is not uploaded again just because
+            // the owner updated a rollout's counts.
             if let Some((revision, bytes)) = self.store.read(&self.revision)? {
                 (self.listing, self.revision) = (Listing::parse(&bytes)?, revision);
                 continue;
@@ -274,7 +282,7 @@ impl Exchange {
                 let Some(bytes) = versions::if_there(fs::read(self.kept.join(&path)))? else {
                     continue;
                 };
-                // A record may have been replaced since, and a component be damaged.
+                // A record may have changed since it was listed, and a component may be damaged.
                 digest = Digest::of(&bytes);
                 if path.ends_with(".wasm") && !path.starts_with(digest.as_str()) {
                     continue;
@@ -318,7 +326,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// Brings the directory up to the listing, where it can be written, and notes both.
+    /// Updates the plugins directory to match the listing where possible, and saves the state of
+    /// both for the next comparison.
     fn write_back(&mut self) {
         let mut is_changed = false;
         for name in self.names() {
@@ -352,7 +361,8 @@ impl Exchange {
         replace(&path, &serde_json::to_vec(&self.seen)?, true)
     }
 
-    /// The shared side of a file holds. False when the local one has just changed.
+    /// Replaces a local file with the shared version. Returns false if the local file has just
+    /// changed.
     fn give_way(&mut self, name: &str) -> io::Result<bool> {
         let entry = self.listing.files.get(name).cloned().unwrap_or_default();
         let local = self.local.files.get(name).cloned();

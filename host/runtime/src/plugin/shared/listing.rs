@@ -1,5 +1,6 @@
-//! What the database holds: contents by digest, and one listing that gives them names. The listing
-//! is replaced whole, so files that are dropped together arrive together.
+//! The plugin data in a shared database: file contents by digest, and one listing that maps names
+//! to digests. The listing is replaced atomically, so files that are deployed together arrive
+//! together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,58 +11,62 @@ use crate::plugin::digest::Digest;
 use crate::plugin::scan::classify;
 use crate::plugin::signatures::{MAX_SIGNATURE, SUFFIX};
 
-/// Most files of a shared store; removed ones are remembered while there is room.
+/// The maximum number of files in a shared store's listing. Entries of removed files are kept until
+/// the room is needed.
 pub(super) const MAX_FILES: usize = 3_000;
 
-/// Earlier contents of a file that are recognised as stale.
+/// The number of earlier digests that are remembered for each file, to recognise stale copies.
 const MAX_EARLIER: usize = 32;
 
-/// The database. Each call blocks, and fails within a bound.
+/// The database that stores shared plugin files. Every method blocks, and times out on failure.
 pub trait FileStore: Send {
-    /// The listing's revision and bytes, unless it is `known`. It begins empty.
+    /// Returns the listing's revision and bytes, or `None` if the revision equals `known`. The
+    /// initial listing is empty.
     fn read(&mut self, known: &str) -> io::Result<Option<(String, Vec<u8>)>>;
 
-    /// Answers the new revision; `None` when a condition does not hold.
+    /// Replaces the listing and returns its new revision, or `None` if a precondition in `new`
+    /// fails.
     fn write(&mut self, new: &NewListing<'_>) -> io::Result<Option<String>>;
 
     fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// What there is of a content, up to about `max` bytes.
+    /// Downloads the stored bytes for a digest, up to about `max` bytes. They may be incomplete.
     fn download(&mut self, digest: &str, max: u64) -> io::Result<Vec<u8>>;
 
-    /// Deletes some contents that the listing does not need and nobody has just uploaded.
+    /// Deletes some files that the listing does not refer to and that were not uploaded recently.
     fn prune(&mut self) -> io::Result<()>;
 
-    /// Tells the other hosts what this one cannot do, or that all is well.
+    /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.
     fn report(&mut self, trouble: Option<String>);
 }
 
-/// A listing, and the conditions on which it is written.
+/// A new listing of shared plugin files, with the preconditions for writing it.
 #[derive(Debug)]
 pub struct NewListing<'a> {
     pub bytes: &'a [u8],
-    /// All contents that it names.
+    /// The digests of all files that the listing refers to.
     pub needs: Vec<&'a str>,
-    /// The revision that must be the present one.
+    /// The revision that must still be current for the write to succeed.
     pub replaces: &'a str,
-    /// The contents that were uploaded for it, and must still be there.
+    /// The digests that were uploaded for this listing, which must still be in the database.
     pub uploaded: Vec<&'a str>,
-    /// This host must own the store.
+    /// Whether the write requires this host to be the store's owner.
     pub as_owner: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Listing {
     pub(super) files: BTreeMap<String, Entry>,
-    /// The owner's folder of kept versions, by path; `None` until an owner has kept one.
+    /// The digest of each file in the owner's version archive, by path. `None` until a version has
+    /// been archived.
     pub(super) kept: Option<BTreeMap<String, Digest>>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// `None`: it was removed.
+    /// The digest of the file's current contents, or `None` if the file was removed.
     pub(super) content: Option<Digest>,
-    /// Short digests, newest first.
+    /// The abbreviated digests of the file's earlier contents, newest first.
     earlier: Vec<String>,
 }
 
@@ -72,7 +77,7 @@ impl Entry {
 }
 
 impl Listing {
-    /// Leaves out names that no host writes: they become paths here.
+    /// Parses a listing. Invalid file names are dropped, because names are used as local paths.
     pub(super) fn parse(bytes: &[u8]) -> io::Result<Self> {
         if bytes.is_empty() {
             return Ok(Self::default());
@@ -107,7 +112,7 @@ impl Listing {
             .collect()
     }
 
-    /// False when there is no room for another name.
+    /// Sets a file's digest, or marks it as removed. Returns false if the listing is full.
     pub(super) fn set(&mut self, name: &str, content: Option<Digest>) -> bool {
         if self.files.len() >= MAX_FILES && !self.files.contains_key(name) {
             let removed = self.files.iter().find(|(_, entry)| entry.content.is_none());
@@ -126,7 +131,8 @@ impl Listing {
     }
 }
 
-/// The plugin of a component, manifest or signature, and the most bytes that the file may have.
+/// Returns the plugin name and the size limit for a component, manifest or signature file. Returns
+/// `None` for any other name.
 pub(super) fn plugin_file(name: &str) -> Option<(&str, u64)> {
     if name.contains(['/', '\0']) {
         return None;

@@ -1,4 +1,5 @@
-//! This host's plugins directory: the files that are whole, and writing back those of others.
+//! This host's plugins directory on a shared store: tracks its complete files, and writes files
+//! that other hosts deployed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
@@ -20,14 +21,15 @@ use crate::plugin::writers::Writers;
 pub(super) struct Local {
     pub(super) directory: PathBuf,
     pub(super) files: BTreeMap<String, Digest>,
-    /// Files that cannot be read, and why.
+    /// The files that cannot be read or shared, with the reasons.
     pub(super) faults: BTreeMap<String, String>,
     pub(super) is_writable: bool,
-    /// Those that were not simply seen to change, until they are compared.
+    /// How each file was discovered, if not by an ordinary change. An entry lasts until the file
+    /// has been compared.
     pub(super) found: BTreeMap<String, Found>,
-    /// How the files looked when they were read.
+    /// The state of each file when it was last read.
     stamps: BTreeMap<String, FileStamp>,
-    /// Device and inode of the directory.
+    /// The device and inode of the directory, used to detect that it was replaced.
     identity: Option<(u64, u64)>,
     settler: Settler,
     writers: Writers,
@@ -50,7 +52,7 @@ impl Local {
         }
     }
 
-    /// Looks once. `expected` are the files that were here before.
+    /// Scans the directory once. `expected` names the files that were present before.
     pub(super) fn look<'a>(
         &mut self,
         expected: impl Iterator<Item = &'a String>,
@@ -84,7 +86,7 @@ impl Local {
             self.writers.watch_link(&name);
             self.take(name, stamp);
         }
-        // A file that was written back may be gone before any look has met it.
+        // A file that was written from the listing may be removed before any scan sees it.
         let restless = self.settler.restless();
         self.files
             .retain(|name, _| there.contains_key(name) || restless.contains(name));
@@ -109,7 +111,8 @@ impl Local {
         }
     }
 
-    /// A file as it was when it settled. After `None` it is restless, or among the faults.
+    /// Reads a settled file. Returns `None` if it has changed again or is unreadable, and records
+    /// which.
     pub(super) fn read(&mut self, name: &str) -> Option<Vec<u8>> {
         let (path, (_, max)) = (self.directory.join(name), plugin_file(name)?);
         let read = match self.stamps.get(name)? {
@@ -127,25 +130,26 @@ impl Local {
         None
     }
 
-    /// Reads again what could not be read.
+    /// Schedules the unreadable files to be read again.
     pub(super) fn retry(&mut self) {
         for name in self.faults.keys() {
             self.settler.disturb(name, self.start.elapsed());
         }
     }
 
-    /// Plugins with a file that is not whole yet.
+    /// Returns the plugins that have a file which is still being written.
     pub(super) fn writing(&self) -> BTreeSet<String> {
         stems(self.settler.restless().iter())
     }
 
-    /// Plugins whose files wait for one of them: a component must not go without its manifest.
+    /// Returns the plugins that have an incomplete or unreadable file. None of their files is
+    /// shared, because a component must not arrive without its manifest.
     pub(super) fn held(&self) -> BTreeSet<String> {
         stems(self.settler.restless().iter().chain(self.faults.keys()))
     }
 
-    /// Replaces or removes a file, which is renamed to `aside` if that is given. False when
-    /// somebody has touched it since the last look.
+    /// Replaces or removes a file, first renaming the old file to `aside` if that is set. Returns
+    /// false if the file has changed since the last scan.
     pub(super) fn put(
         &mut self,
         name: &str,

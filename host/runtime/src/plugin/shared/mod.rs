@@ -1,9 +1,9 @@
-//! One set of plugins for all hosts of a shared store.
+//! Gives all hosts of a shared store the same set of plugins.
 //!
-//! The database has a `listing` of files by digest, and the owner serves from that, whatever its
-//! own directory holds. On each host `exchange` sends what was dropped into the `local` directory
-//! and writes back what was dropped elsewhere; `rule` says which of the two a difference is. Kept
-//! `versions` go from the owner to the others, who compile `ahead`.
+//! The database has a `listing` of files by digest, and the owner serves from that listing instead
+//! of its own directory. On each host, `sync` uploads changes from the `local` directory and
+//! downloads changes from other hosts, and `conflict` decides which side is newer. The owner's
+//! archived `versions` are copied to the followers, which `precompile` them.
 
 mod ahead;
 mod contents;
@@ -37,19 +37,19 @@ use contents::Contents;
 use exchange::Exchange;
 pub use listing::{FileStore, NewListing};
 
-/// Time between two looks at the directory and the database.
+/// The interval between two synchronisations of the directory with the database.
 const POLL: Duration = Duration::from_millis(200);
 
-/// How long a command waits for the database.
+/// The maximum time that a command waits for synchronisation with the database.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the catalog goes by.
+/// A snapshot of the shared plugin files, which the catalog uses instead of a directory scan.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct View {
     pub(super) files: BTreeMap<String, Digest>,
-    /// By their paths in the folder of kept versions.
+    /// The digest of each file in the version archive, by path.
     kept: BTreeMap<String, Digest>,
-    /// Plugins with a file in this host's directory that is not whole yet.
+    /// The plugins that have a file in this host's directory which is still being written.
     pub(super) writing: BTreeSet<PluginName>,
     /// Files in this host's directory that cannot be shared.
     pub(super) ignored: Vec<IgnoredFile>,
@@ -57,25 +57,25 @@ pub(super) struct View {
 
 #[derive(Default)]
 struct State {
-    /// Counts the waits for a round; a round answers those that began before it.
+    /// The number of requests for a synchronisation round. A round satisfies all earlier requests.
     asked: u64,
     answered: u64,
     turns: u64,
     /// Wakes the catalog, while this host is the owner.
     catalog: Option<Hint>,
-    /// The catalog may have changed its kept versions.
+    /// Whether the version archive may have changed since the last round.
     is_touched: bool,
     is_stopped: bool,
 }
 
-/// Where the threads of one host meet.
+/// The state that a host's threads share to synchronise plugin files with the database.
 pub struct SharedPlugins {
     pub(super) contents: Contents,
-    /// While it is locked, the contents that it names stay.
+    /// The current snapshot. The local copies that it refers to are not deleted while it is locked.
     pub(super) view: Mutex<Arc<View>>,
     state: Mutex<State>,
     changed: Condvar,
-    /// Ends a compilation ahead.
+    /// Cancels precompilation when this host becomes the owner or stops.
     cancelled: Cancelled,
 }
 
@@ -96,15 +96,17 @@ impl SharedPlugins {
         })
     }
 
-    /// Waits, for a few seconds at most, until the database has what was dropped on this host.
+    /// Waits up to a few seconds until this host's plugin files have reached the database.
     pub fn wait_until_sent(&self) {
         self.settled_view();
     }
 
-    /// The same, and says whether the files of one plugin, or of all, have arrived.
+    /// Waits like [`Self::wait_until_sent`], then checks that the files of `plugin`, or of all
+    /// plugins, have reached the database.
     ///
     /// # Errors
-    /// `plugin-loading` while one may be on its way, `plugin-refused` when one cannot be shared.
+    /// `plugin-loading` if a file may still be in transit, and `plugin-refused` if one cannot be
+    /// shared.
     pub fn check_sent(&self, plugin: Option<&str>) -> Result<(), (Code, String)> {
         let is_meant = |name: &str| plugin.is_none_or(|plugin| plugin == name);
         let is_whole = |view: &Arc<View>| !view.writing.iter().any(|it| is_meant(it.as_str()));
@@ -122,7 +124,8 @@ impl SharedPlugins {
         Ok(())
     }
 
-    /// The view once no file is being written, or patience is over. `None` without the database.
+    /// Waits until no file is being written or the timeout expires, and returns the snapshot.
+    /// Returns `None` if the database is unreachable.
     fn settled_view(&self) -> Option<Arc<View>> {
         let end = Instant::now() + PATIENCE;
         if !self.catch_up(PATIENCE) {
@@ -136,13 +139,13 @@ impl SharedPlugins {
         }
     }
 
-    /// Waits for a whole round with the database; false when none has succeeded in time.
+    /// Waits for a complete synchronisation round. Returns false if none succeeds within `time`.
     pub(super) fn catch_up(&self, time: Duration) -> bool {
         let ticket = self.ask();
         self.wait_for(ticket, time)
     }
 
-    /// The same for as long as somebody cares.
+    /// Waits for a complete synchronisation round, or until `is_given_up` returns true.
     pub(super) fn catch_up_unless(&self, is_given_up: impl Fn() -> bool) {
         let ticket = self.ask();
         while !self.wait_for(ticket, POLL) && !is_given_up() {}
@@ -163,7 +166,7 @@ impl SharedPlugins {
         state.answered >= ticket
     }
 
-    /// Waits for news, or for a moment; false at the end.
+    /// Waits for a state change or one poll interval. Returns false if the host is stopping.
     fn pause(&self) -> bool {
         let mut state = self.state.lock();
         if !state.is_stopped {
@@ -172,7 +175,8 @@ impl SharedPlugins {
         !state.is_stopped
     }
 
-    /// Waits until files and kept versions are as the last owner left them, or for `stopping`.
+    /// Begins a term as owner. Waits until the files and the archive match those of the previous
+    /// owner, or until `stopping` is set.
     pub(super) fn begin_turn(&self, catalog: Hint, stopping: &AtomicBool) {
         let mut state = self.state.lock();
         state.turns += 1;
@@ -182,13 +186,13 @@ impl SharedPlugins {
         self.catch_up_unless(|| stopping.load(Ordering::Relaxed));
     }
 
-    /// Has the kept versions sent with the next round.
+    /// Marks the version archive as changed, so that the next round uploads it.
     pub(super) fn touch(&self) {
         self.state.lock().is_touched = true;
     }
 
     pub(super) fn end_turn(&self) {
-        // Only briefly: an owner that was replaced cannot write, and has to follow soon.
+        // Wait only briefly, because a replaced owner cannot write and must become a follower soon.
         self.catch_up(POLL * 2);
         let mut state = self.state.lock();
         state.catalog = None;
@@ -207,7 +211,8 @@ impl SharedPlugins {
     }
 }
 
-/// The threads that share plugins, through all turns of a host. Dropping it stops them.
+/// The threads that share plugin files, whether this host is owner or follower. Dropping this stops
+/// them.
 #[derive(Debug)]
 pub struct PluginSharing {
     shared: Arc<SharedPlugins>,
@@ -215,8 +220,10 @@ pub struct PluginSharing {
 }
 
 impl PluginSharing {
+    /// Starts the threads that synchronise and precompile shared plugins.
+    ///
     /// # Errors
-    /// [`PluginError::Io`] when a thread cannot be had, or the settings contradict each other.
+    /// [`PluginError::Io`] if a thread cannot be started, or if the settings are invalid.
     pub fn start(
         config: &PluginDirectoryConfig,
         sandbox: &Sandbox,
@@ -233,7 +240,7 @@ impl PluginSharing {
             shared: shared.clone(),
             compiler: None,
         };
-        // The end does not wait for this one, which may be waiting for the database.
+        // This thread is not joined on shutdown, because it may be blocked on the database.
         named("oncue-files")
             .spawn(|| exchange.run())
             .map_err(failed)?;
@@ -242,7 +249,7 @@ impl PluginSharing {
         Ok(sharing)
     }
 
-    /// For [`PluginDirectoryConfig::shared`].
+    /// Returns the shared state to set as [`PluginDirectoryConfig::shared`].
     #[must_use]
     pub fn shared(&self) -> Arc<SharedPlugins> {
         self.shared.clone()
@@ -255,7 +262,7 @@ impl Drop for PluginSharing {
         self.shared.cancelled.store(true, Ordering::Relaxed);
         self.shared.changed.notify_all();
         if let Some(compiler) = self.compiler.take() {
-            // A panic there was printed there.
+            // The panic hook has already reported any panic.
             let _ = compiler.join();
         }
     }

@@ -1,5 +1,5 @@
-//! When a host's file differs from the shared one: which of the two is the newer. No clocks are
-//! compared.
+//! Decides whether a host's file or the shared file is newer when they differ, without comparing
+//! clocks.
 
 use std::collections::BTreeSet;
 
@@ -8,33 +8,36 @@ use serde::{Deserialize, Serialize};
 use super::listing::{Entry, plugin_file};
 use crate::plugin::digest::Digest;
 
-/// Both sides, as they were when this host compared them last.
+/// The digests of a file's local and shared copies when this host last compared them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Seen {
     pub(super) local: Option<Digest>,
     pub(super) shared: Option<Digest>,
 }
 
-/// How the host came to know its file, or that it is gone.
+/// The way in which the host discovered a local file's current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// It was watching.
+    /// The host saw the change while it was running.
     Running,
-    /// It saw somebody write the file, perhaps with the same bytes.
+    /// The host saw the file being rewritten, possibly with the same bytes.
     Rewritten,
-    /// At its start. The directory may be a new one, or come from an old image or backup.
+    /// The host found this state at start-up. The directory may be new, or from an old image or
+    /// backup.
     AtStart,
-    /// At its start, in a read-only directory that is not empty: a deployment.
+    /// The host found this state at start-up in a non-empty, read-only directory, which indicates a
+    /// deployment.
     Deployed,
 }
 
-/// What holds for one file, without regard to the others of its plugin.
+/// The result of comparing one local file with the shared copy, ignoring the plugin's other files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Newer,
-    /// An earlier content: stale by itself, but meant if it comes with a newer file.
+    /// The local file is an earlier version. It is shared only if another file of the plugin is
+    /// newer.
     Earlier,
-    /// Another host changed it first.
+    /// Another host changed the file first.
     Conflict,
     Nothing,
 }
@@ -57,8 +60,8 @@ pub(super) fn judge(
     }
 }
 
-/// The files to share. Those of one plugin win or lose together, or a component would run with
-/// the manifest or signature of another version.
+/// Returns the local files that replace the shared ones. A plugin's files win or lose together, so
+/// that a component never runs with another version's manifest or signature.
 pub(super) fn winners(files: &[(String, Verdict)]) -> Vec<String> {
     let plugin = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
     let plugins_with = |wanted: Verdict| -> BTreeSet<Option<String>> {
@@ -73,7 +76,7 @@ pub(super) fn winners(files: &[(String, Verdict)]) -> Vec<String> {
         .collect()
 }
 
-/// Whether the host's side is to replace the shared one.
+/// Returns whether the local state of a file should replace the shared state.
 fn is_newer(local: Option<&Digest>, entry: Option<&Entry>, seen: &Seen, found: Found) -> bool {
     let Some(entry) = entry else {
         return local.is_some();

@@ -1,4 +1,5 @@
-//! The folder of kept versions, with its rollbacks and rollouts, as paths and digests.
+//! Lists and restores the version archive, including its rollbacks and rollouts, as paths and
+//! digests.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,7 +26,8 @@ pub(super) fn is_kept_path(path: &str) -> bool {
         || component(path.strip_suffix(SUFFIX).unwrap_or(path)).is_some()
 }
 
-/// Records come first: the catalog keeps a component before it names it.
+/// Returns the digest of each file in the archive. Records are listed first, because a component is
+/// always archived before a record refers to it.
 pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
     let mut all = BTreeMap::new();
     for part in [RECORDS, ""] {
@@ -46,7 +48,7 @@ pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
     Ok(all)
 }
 
-/// Makes the folder what the owner's is, but for contents that the database has lost.
+/// Makes the local archive match the owner's, except for files that the database has lost.
 pub(super) fn lay_out(
     folder: &Path,
     wanted: &BTreeMap<String, Digest>,

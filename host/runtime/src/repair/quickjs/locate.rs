@@ -23,7 +23,7 @@ const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
 /// more.
 const MAX_HELPER_CALLERS: usize = 8;
 
-/// The runtime's imports and functions.
+/// The imports and functions of the QuickJS runtime module.
 pub(super) struct Runtime<'a> {
     imports: Vec<Import<'a>>,
     functions: Vec<Function>,
@@ -42,16 +42,16 @@ struct Function {
 /// Characteristic instructions in a function's body.
 #[derive(Default)]
 struct Marks {
-    /// It computes `is_reject ? REJECTED : FULFILLED` from its fourth parameter.
+    /// Whether the function computes `is_reject ? REJECTED : FULFILLED` from its fourth parameter.
     selects_promise_state: bool,
     has_xorshift: bool,
     has_double_one: bool,
-    /// The offset of the first field that it accesses through its first parameter.
+    /// The offset of the first field that the function accesses through its first parameter.
     first_field: Option<u64>,
 }
 
 impl<'a> Runtime<'a> {
-    /// Returns `None` for a malformed module.
+    /// Parses the runtime module. Returns `None` if it is malformed.
     pub(super) fn read(module: &'a Binary<'_>) -> Option<Self> {
         let imports = module.imports()?;
         let imported_functions = u32::try_from(imports.iter().filter(is_function).count()).ok()?;

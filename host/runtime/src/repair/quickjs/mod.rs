@@ -1,9 +1,9 @@
 //! Guards the QuickJS runtime that `componentize-qjs --sync` puts into every component.
 //!
-//! That runtime never runs what waits for a promise and never looks at a rejected one, so an
-//! `async` handler would commit without its work. And its random numbers are seeded at build time,
-//! so every instance would draw the same. The templates bring promises and random numbers of their
-//! own; this is for components built without those, and for what slips past them.
+//! That runtime never runs promise continuations and ignores rejected promises, so an `async`
+//! handler would commit without doing its work. It also seeds its random numbers at build time, so
+//! every instance would generate the same sequence. The project templates solve both problems. This
+//! guard covers components built without the templates, and cases that the templates miss.
 //!
 //! The runtime has no hooks, so the guard patches the functions that [`locate`] finds. If one is
 //! not found, the others are still patched and the component is reported as unguarded.
@@ -17,10 +17,10 @@ use super::binary::{Binary, contains};
 
 mod locate;
 
-/// The name that a backtrace shows for the functions that end a handler.
+/// The name that a backtrace shows for the functions that were patched to trap.
 pub(crate) const GUARD: &str = "oncue:dropped-promise";
 
-/// What a handler did that was ended there, as the rest of a sentence about it.
+/// The failure description for a handler that the promise guard terminated.
 pub(crate) const DROPPED_PROMISE: &str = "waited for a promise or rejected one (async, await, \
     then), which QuickJS drops when the handler returns; move the handler into a fresh project of \
     \"oncue new\", whose build runs promises, or write it without them";
@@ -29,7 +29,7 @@ const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host can
     so a message may commit although a promise was dropped or rejected, and Math.random may \
     repeat in every instance; build it with componentize-qjs 0.4.5 or 0.5.0";
 
-/// One of the atoms that every QuickJS engine has in its data.
+/// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";
 
 /// Names that the bindings of componentize-qjs leave in imports and exports. A program that embeds
@@ -109,10 +109,10 @@ fn patch(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
     Some((module.write(), is_complete))
 }
 
-/// What is needed to seed `Math.random` in each instance.
+/// The functions and offsets needed to seed `Math.random` in each instance.
 struct Seeding {
     random: u32,
-    /// Where `JSContext` has its `random_state`, in bytes.
+    /// The byte offset of `random_state` in `JSContext`.
     state_offset: u64,
     stack_pointer: u32,
     source: SeedSource,
@@ -121,7 +121,8 @@ struct Seeding {
 /// An imported function that writes at most 16 bytes to the address that it is given.
 enum SeedSource {
     InsecureSeed(u32),
-    /// Version 0.5 imports no random numbers. QuickJS itself seeds from this clock too.
+    /// The wall clock, for componentize-qjs 0.5, which imports no random numbers. QuickJS itself
+    /// also seeds from this clock.
     WallClock(u32),
 }
 

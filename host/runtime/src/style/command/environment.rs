@@ -1,9 +1,8 @@
-//! What a program is told of its message: environment variables and arguments. For authors
-//! `wit/styles/command.md` lists them.
+//! The environment variables and arguments that describe a message to a command-style program.
+//! `host/docs/handlers/styles/command.md` lists them.
 //!
-//! A variable that the process definition grants wins over one of ours, whatever its name: what
-//! an operator wrote must not be changed by a property that a putter chose. Nothing of the host's
-//! own environment is in it.
+//! A variable that the process definition grants always takes precedence, so that a message
+//! property cannot override an operator's setting. The host's own environment is never passed on.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +12,10 @@ use oncue_manager::contract::task::{Delivered, TaskSpec};
 
 use crate::secrets;
 
-/// What the name of a property becomes a part of.
+/// The prefix of the environment variables that hold message properties.
 const PROPERTY: &str = "ONCUE_PROPERTY_";
 
-/// The variables of one run, each name once, without those that are granted.
+/// Returns the environment variables for one run, except those that the definition grants.
 pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, String)> {
     let mut all = of_message(message);
     all.extend(of_trigger(spec));
@@ -31,13 +30,14 @@ pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, St
     let mut known: BTreeSet<String> = granted.keys().cloned().collect();
     let secrets = spec.attributes.grants.secrets.iter();
     known.extend(secrets.map(|name| secrets::variable(name)));
-    // Of properties whose names become the same the first is told. No variable can hold a NUL: it
-    // would be cut there, and mean something else.
+    // If two properties map to the same name, the first wins. A value with a NUL is left out,
+    // because it would be truncated there.
     all.retain(|(name, value)| !value.contains('\0') && known.insert(name.clone()));
     all
 }
 
-/// The variable for a property: upper case, anything but ASCII letters and digits as `_`.
+/// Returns the variable name for a property: the prefix and the property's name in upper case, with
+/// `_` for every character that is not an ASCII letter or digit.
 fn property(name: &str) -> String {
     let mapped = name.chars().map(|char| match char.to_ascii_uppercase() {
         char if char.is_ascii_alphanumeric() => char,
@@ -46,7 +46,7 @@ fn property(name: &str) -> String {
     PROPERTY.chars().chain(mapped).collect()
 }
 
-/// A variable without its `ONCUE_`, and its value if it has one.
+/// An environment variable's name without the `ONCUE_` prefix, and its value if it is set.
 type Variable = (&'static str, Option<String>);
 
 fn of_message(message: &Delivered) -> Vec<Variable> {
@@ -97,7 +97,7 @@ fn of_trigger(spec: &TaskSpec) -> Vec<Variable> {
     let kind = match trigger.trigger_type {
         TriggerType::Every => "every",
         TriggerType::Depth => "depth",
-        // `none` starts nothing; a queue altered to it since the start was of the usual type.
+        // `none` never starts a task, so the queue was altered since. Report the default.
         TriggerType::First | TriggerType::None => "first",
     };
     vec![
@@ -121,15 +121,15 @@ fn of_trigger(spec: &TaskSpec) -> Vec<Variable> {
     ]
 }
 
-/// The arguments: the plugin's name, then the words of `user-data`.
+/// Returns the program's arguments: the plugin's name, then the words of `user-data`.
 pub(super) fn arguments(spec: &TaskSpec) -> Vec<String> {
     let mut arguments = vec![spec.component.plugin.to_string()];
     arguments.extend(words(&spec.attributes.user_data));
     arguments
 }
 
-/// Words between white space; quotes of either kind keep white space in a word, and nothing else
-/// has a meaning. A quote that is not closed ends with the text. NULs end no word and are left out.
+/// Splits `text` at white space, except inside single or double quotes. There are no escapes. An
+/// unclosed quote extends to the end of the text, and NULs are removed.
 fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let (mut word, mut quote): (Option<String>, Option<char>) = (None, None);

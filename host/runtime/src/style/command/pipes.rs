@@ -1,8 +1,8 @@
-//! Standard input and output of a program: the body of its message, in pieces as it is read, and
-//! what it wrote until it is put.
+//! The standard streams of a command-style program. Standard input reads the message's body in
+//! chunks, so a large body is never in memory at once. Standard output is buffered until it is put.
 //!
-//! A large body is never in memory as a whole for this. Output past what its queue takes ends the
-//! program: half of an output is not one.
+//! A program is terminated if its output exceeds the queue's maximum message length, because
+//! truncated output would be wrong.
 
 use std::io;
 use std::pin::Pin;
@@ -24,25 +24,25 @@ use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, Stream
 use crate::sink::Log;
 use crate::stop::Stop;
 
-/// Bytes of a body that are read ahead.
+/// The number of body bytes that are read from the store at a time.
 const PIECE: u64 = 256 << 10;
 
-/// Bytes that a program may write in one call.
+/// The maximum number of bytes that a program may write in one call.
 const PERMIT: usize = 64 << 10;
 
-/// The end of an output that was not put which the log shows, in bytes.
+/// The number of bytes that are logged from the end of output that was not put.
 const SHOWN: usize = 4 << 10;
 
-/// A message's body as a stream. All streams that a program opens on it are one.
+/// A message's body as an input stream. Clones share the same read position.
 #[derive(Clone)]
 pub(super) struct Body(Arc<Mutex<Reader>>);
 
 struct Reader {
     session: Arc<TaskSession>,
     message: Arc<Delivered>,
-    /// Where the next piece begins.
+    /// The offset in the body of the next chunk to read from the store.
     offset: u64,
-    /// What was read and not yet asked for.
+    /// Bytes that were read from the store but not yet consumed by the program.
     ahead: Bytes,
 }
 
@@ -56,7 +56,7 @@ impl Body {
         })))
     }
 
-    /// The next bytes, at most `most` of them; `None` at the end.
+    /// Returns up to `most` further bytes of the body, or `None` at its end.
     fn next(&self, most: usize) -> Result<Option<Bytes>, Stop> {
         let mut reader = self.0.lock();
         if reader.ahead.is_empty() {
@@ -130,7 +130,7 @@ impl AsyncRead for Body {
     }
 }
 
-/// What a program writes to standard output, kept until it has ended.
+/// A buffer that collects a program's standard output until the program ends.
 #[derive(Clone)]
 pub(super) struct Capture {
     room: Arc<OutputRoom>,
@@ -138,7 +138,7 @@ pub(super) struct Capture {
 }
 
 impl Capture {
-    /// An empty one with that much room.
+    /// Creates an empty buffer with the destination queue and size limit in `room`.
     pub(super) fn new(room: OutputRoom) -> Self {
         Self {
             room: Arc::new(room),
@@ -146,12 +146,12 @@ impl Capture {
         }
     }
 
-    /// All of it; it is empty then.
+    /// Removes and returns all buffered output.
     pub(super) fn take(&self) -> Bytes {
         self.bytes.lock().split().freeze()
     }
 
-    /// Writes the end of what is in it to a log.
+    /// Writes the end of the buffered output to `log`.
     pub(super) fn write_to_log(&self, log: &Log) {
         let bytes = self.bytes.lock();
         if bytes.is_empty() {

@@ -1,4 +1,4 @@
-//! The handler's answer: read under its bounds, then told apart.
+//! Reads an HTTP handler's response within size limits, and converts it to the message's outcome.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -25,32 +25,33 @@ use crate::interfaces::types::MAX_REASON;
 use crate::sink::cut;
 use crate::stop::Stop;
 
-/// Body of one answer, in bytes. The queue that it is put to may take less.
+/// The maximum size of a response body, in bytes. The output queue may have a lower limit.
 const MAX_BODY: u64 = 64 << 20;
 
-/// The beginning of a body that becomes a reason, in bytes.
+/// The number of bytes from the start of an error response's body that are used as the reason.
 const MAX_SHOWN: usize = 512;
 
-/// The longest wait that `retry-after` may ask for, in milliseconds: seven days.
+/// The maximum delay that a `retry-after` header may request, in milliseconds (seven days).
 const MAX_RETRY_AFTER: Millis = 7 * 24 * 3_600_000;
 
-/// The header by which a handler rejects its message.
+/// The response header with which a handler rejects its message.
 const REJECT: &str = "oncue-reject";
 
-/// What came of a call.
+/// The response that an HTTP handler produced.
 pub(super) enum Answered {
-    /// A whole answer: status, headers, and of the body what is wanted of it.
+    /// A complete response: status, headers and body. The body of a failure is truncated.
     Whole(StatusCode, HeaderMap, Bytes),
-    /// None that can be used: why, as the rest of a sentence about the handler.
+    /// There is no usable response. The text says why, and follows the words "the handler".
     Not(String),
 }
 
-/// How far an answer has come, for the sentence about one that stays as it is.
+/// The status of the response being read, or 0 before there is one. Used to describe an unfinished
+/// response.
 #[derive(Default)]
 pub(super) struct Progress(AtomicU16);
 
 impl Progress {
-    /// What a handler that has returned left undone.
+    /// Describes the missing or unfinished response of a handler that has returned.
     pub(super) fn left_open(&self) -> Answered {
         match self.0.load(Ordering::Relaxed) {
             0 => never(),
@@ -67,15 +68,15 @@ fn never() -> Answered {
     Answered::Not(why.to_owned())
 }
 
-/// Whether a status says that the message was handled.
+/// Returns whether the response reports that the message was handled successfully.
 fn is_handled(status: StatusCode, headers: &HeaderMap) -> bool {
     status.is_success() && !headers.contains_key(REJECT)
 }
 
-/// Reads an answer to its end.
+/// Reads the handler's response to its end.
 ///
 /// # Errors
-/// The end of a guest that answers without end.
+/// Terminates the guest if the body exceeds [`MAX_BODY`].
 pub(super) async fn gather(
     receiver: Receiver<Result<Response<HyperOutgoingBody>, ErrorCode>>,
     progress: &Progress,
@@ -100,7 +101,7 @@ pub(super) async fn gather(
                 status.as_u16()
             )));
         };
-        // Trailers say nothing here.
+        // Trailers are ignored.
         let Ok(data) = frame.into_data() else {
             continue;
         };
@@ -116,7 +117,7 @@ pub(super) async fn gather(
     Ok(Answered::Whole(status, headers, kept.into()))
 }
 
-/// What becomes of the message.
+/// Converts the response to the message's outcome, and puts the body of a successful response.
 pub(super) async fn settle(
     guest: &mut Guest,
     message: &Delivered,
@@ -158,12 +159,12 @@ pub(super) async fn settle(
     Ok(Ok(()))
 }
 
-/// A header's value as text.
+/// Decodes a header value to text.
 fn text(value: &[u8]) -> String {
     decode(value).unwrap_or_else(|_| String::from_utf8_lossy(value).into_owned())
 }
 
-/// `answered 503: first bytes of the body`.
+/// Formats the status and the start of the body as a reason, such as `answered 503: busy`.
 fn said(status: StatusCode, body: &[u8]) -> String {
     let mut said = format!("answered {}", status.as_u16());
     let body = String::from_utf8_lossy(&body[..body.len().min(MAX_SHOWN)]);
@@ -175,13 +176,13 @@ fn said(status: StatusCode, body: &[u8]) -> String {
     said
 }
 
-/// Seconds to wait, if they are given as a number. A date is not looked at.
+/// Returns the delay from the `retry-after` header in milliseconds. The date form is ignored.
 fn retry_after(headers: &HeaderMap) -> Option<Millis> {
     let seconds: u64 = headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
     Some(seconds.saturating_mul(1000).min(MAX_RETRY_AFTER))
 }
 
-/// What the answer says of the message that it becomes.
+/// Returns the content type and properties that the response headers set for the output message.
 fn options(headers: &HeaderMap) -> PutOptions {
     let properties = headers.iter().filter_map(|(name, value)| {
         let name = name.as_str().strip_prefix(PROPERTY_PREFIX)?;

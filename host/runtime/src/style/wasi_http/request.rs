@@ -1,5 +1,5 @@
-//! A message as a request: `POST /QUEUE` to the authority `oncue`, its fields as the headers that
-//! `/v1` has for them, its body read from the store as the guest reads it.
+//! Converts a message to the request `POST http://oncue/QUEUE`. The headers are the same as in the
+//! `/v1` API, and the body is read from the store on demand.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use oncue_manager::tasks::TaskSession;
 use parking_lot::Mutex;
 use wasmtime_wasi_http::Error;
 
-/// Bytes of a body that are read from the store at a time.
+/// The number of body bytes that are read from the store at a time.
 const PIECE: u64 = 64 << 10;
 
-/// What stands before a property's name.
+/// The prefix of the HTTP headers that carry message properties.
 pub(super) const PROPERTY_PREFIX: &str = "oncue-property-";
 
-/// Why a body could not be read, if that happened. Cloning shares it.
+/// Holds the error if the message's body could not be read from the store. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct Unread(Arc<Mutex<Option<String>>>);
 
@@ -33,7 +33,7 @@ impl Unread {
     }
 }
 
-/// The request that stands for a message.
+/// Builds the HTTP request for a message, and a slot that receives any error from reading its body.
 pub(super) fn new(
     session: &Arc<TaskSession>,
     message: &Arc<Delivered>,
@@ -45,7 +45,7 @@ pub(super) fn new(
         at: 0,
         unread: unread.clone(),
     };
-    // A queue's name has no character that a path has not.
+    // Queue names contain only characters that are valid in a path.
     let mut request = Request::builder()
         .method(Method::POST)
         .uri(format!("http://oncue/{}", message.queue))
@@ -63,7 +63,7 @@ fn headers(delivered: &Delivered) -> HeaderMap {
     } = &delivered.message;
     let mut map = HeaderMap::new();
     let mut add = |name: HeaderName, text: &str| {
-        // Escaped, any text is a value.
+        // After escaping, any text is a valid header value.
         if let Ok(value) = HeaderValue::try_from(encode(text)) {
             map.append(name, value);
         }
@@ -108,7 +108,7 @@ fn headers(delivered: &Delivered) -> HeaderMap {
     for (name, value) in &header.properties {
         let known = [trace::PARENT, trace::STATE].into_iter();
         if let Some(known) = known.into_iter().find(|known| known == name) {
-            // Where a program that traces looks for it.
+            // Tracing libraries expect these headers under their standard names.
             add(named(known), value);
         }
         let name = format!("{PROPERTY_PREFIX}{}", encode_name(name));
@@ -119,7 +119,7 @@ fn headers(delivered: &Delivered) -> HeaderMap {
     map
 }
 
-/// A message's body, read when the guest asks for it.
+/// A message's body as an HTTP body, read from the store on demand.
 pub(super) struct MessageBody {
     session: Arc<TaskSession>,
     message: Arc<Delivered>,
@@ -157,7 +157,7 @@ impl Body for MessageBody {
         };
         let why = format!("the body of a message cannot be read: {why}");
         *this.unread.0.lock() = Some(why.clone());
-        // Asked again, it has ended.
+        // Further polls report the end of the body.
         this.at = u64::MAX;
         Poll::Ready(Some(Err(Error::InternalError(Some(why)))))
     }

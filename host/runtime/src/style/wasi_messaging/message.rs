@@ -1,8 +1,8 @@
-//! The interface `types`: messages, received or made, and clients.
+//! The `types` interface of `wasi:messaging`: the message and client resources.
 //!
-//! A received message's body and metadata stay with the manager until they are asked for or
-//! changed. What a component writes into messages is kept by the host, and counted: in all no more
-//! than the component's own memory may have.
+//! A received message's body and metadata stay with the manager until the guest reads or changes
+//! them. The host buffers whatever the guest writes into messages, up to the guest's memory limit
+//! in total.
 
 use std::sync::Arc;
 
@@ -14,26 +14,25 @@ use super::metadata::{self, Metadata};
 use super::{Context, Error, Reply};
 use crate::interfaces::Guest;
 
-/// A message that the component has.
+/// A message resource that the guest received or created.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Message {
-    /// What it was received as; none for one that the component made.
+    /// The original message, or `None` if the guest created this one.
     received: Option<Arc<Delivered>>,
-    /// What the component wrote over what was received, or made.
+    /// The content type that the guest set. Like the next two fields, it overrides the original's.
     content_type: Option<String>,
     data: Option<Vec<u8>>,
     metadata: Option<Metadata>,
 }
 
-/// A connection to the one queue manager that there is: its name says nothing.
+/// A client resource. There is only one queue manager, so the name passed to `connect` is ignored.
 #[derive(Debug)]
 pub(super) struct Client {
     connected: bool,
 }
 
 impl Client {
-    /// # Errors
-    /// It was disconnected.
+    /// Returns an error for the guest if the client has been disconnected.
     pub(super) fn check(guest: &Guest, client: &Resource<Self>) -> wasmtime::Result<Checked> {
         Ok(if guest.table.get(client)?.connected {
             Ok(())
@@ -43,7 +42,7 @@ impl Client {
     }
 }
 
-/// Whether a client may be used.
+/// The result of checking that a client is still connected.
 pub(super) type Checked = Result<(), Error>;
 
 impl Message {
@@ -58,7 +57,7 @@ impl Message {
         self.received.as_ref()
     }
 
-    /// Bytes that the host keeps of it beside what the manager has.
+    /// Returns the bytes that the host buffers for the fields that the guest has set.
     pub(super) fn kept_bytes(&self) -> u64 {
         let data = self.data.as_ref().map_or(0, Vec::len);
         let pairs = self.metadata.iter().flatten();
@@ -79,15 +78,15 @@ impl Message {
         self.metadata.clone().unwrap_or_else(theirs)
     }
 
-    /// Metadata to be changed where it is: a copy for each change would cost the host more than
-    /// the component.
+    /// Returns the metadata for modification in place. Copying it for each change would let a cheap
+    /// guest call cause expensive host work.
     fn own_metadata(&mut self) -> &mut Metadata {
         let received = self.received.as_deref();
         let theirs = || received.map(metadata::of).unwrap_or_default();
         self.metadata.get_or_insert_with(theirs)
     }
 
-    /// The body for the component, at most as much as its memory could take.
+    /// Returns the body for the guest. Terminates the guest if the body exceeds its memory limit.
     fn data(&self, guest: &Guest) -> wasmtime::Result<Vec<u8>> {
         match (&self.data, &self.received) {
             (Some(data), _) => Ok(data.clone()),
@@ -96,7 +95,7 @@ impl Message {
         }
     }
 
-    /// The body for a put; that of a received message does not pass through the component.
+    /// Returns the body for a put. A received body is not copied through the guest's memory.
     pub(super) fn body(&self, guest: &Guest) -> wasmtime::Result<Bytes> {
         match (&self.data, &self.received) {
             (Some(data), _) => Ok(Bytes::copy_from_slice(data)),
@@ -105,7 +104,7 @@ impl Message {
         }
     }
 
-    /// The same of a message that is not needed any more.
+    /// Consumes the message and returns its body for a put, avoiding a copy.
     pub(super) fn into_body(mut self, guest: &Guest) -> wasmtime::Result<Bytes> {
         match self.data.take() {
             Some(data) => Ok(Bytes::from(data)),
@@ -114,7 +113,7 @@ impl Message {
     }
 }
 
-/// Takes a message from the component.
+/// Removes a message from the guest's resource table and releases its accounted bytes.
 pub(super) fn take(guest: &mut Guest, message: Resource<Message>) -> wasmtime::Result<Message> {
     let message = guest.table.delete(message)?;
     guest.keep_bytes(message.kept_bytes(), 0)?;

@@ -1,8 +1,8 @@
-//! Metadata: a message's properties by their own names, and what the host knows beside them under
-//! names that begin with `oncue-`, the same as in the HTTP interface.
+//! The metadata of a `wasi:messaging` message: its properties, plus its header fields under the
+//! same `oncue-` names as in the HTTP API.
 //!
-//! Of those, a component may set what ties a message to others and how it is to be delivered; the
-//! rest is for reading and never becomes a property.
+//! A guest may set the correlation id, reply queue, group and priority. All other `oncue-` names
+//! are read-only and never become properties.
 
 use oncue_core::message::Header;
 use oncue_core::names::QueueName;
@@ -11,19 +11,19 @@ use oncue_manager::contract::task::Delivered;
 
 use super::super::sending::queue_name;
 
-/// Names and values, in order.
+/// A message's metadata as an ordered list of names and values.
 pub(super) type Metadata = Vec<(String, String)>;
 
-/// Begins the names that are the host's.
+/// The prefix of the metadata names that are reserved for the host.
 const OURS: &str = "oncue-";
 
-// Those that a component may set.
+// Names that a guest may set.
 const CORRELATION_ID: &str = "oncue-correlation-id";
 const REPLY_TO: &str = "oncue-reply-to";
 const GROUP: &str = "oncue-group";
 const PRIORITY: &str = "oncue-priority";
 
-// Those that are only told.
+// Read-only names.
 const ID: &str = "oncue-id";
 const PUT_TIME: &str = "oncue-put-time";
 const PUT_BY: &str = "oncue-put-by";
@@ -31,15 +31,16 @@ const BACKOUT_COUNT: &str = "oncue-backout-count";
 const ATTEMPTS_LEFT: &str = "oncue-attempts-left";
 const HOP_COUNT: &str = "oncue-hop-count";
 
-/// What a pair takes of the host's memory beside its bytes: many empty ones are not free.
+/// The bytes counted for each metadata pair in addition to its contents, so that empty pairs are
+/// not free.
 const PAIR_BYTES: usize = 64;
 
-/// Bytes that the host keeps of a pair.
+/// Returns the bytes of host memory that are counted for one metadata pair.
 pub(super) fn bytes_of((name, value): &(String, String)) -> usize {
     name.len() + value.len() + PAIR_BYTES
 }
 
-/// All that is known of a received message.
+/// Returns the properties and header fields of a received message as metadata.
 pub(super) fn of(delivered: &Delivered) -> Metadata {
     let Header {
         id,
@@ -78,11 +79,11 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
     properties.iter().cloned().chain(ours).collect()
 }
 
-/// What a message that goes to `queue` says of itself. Where a reply to it is wanted is left out
-/// when it goes there itself: a reply that was made of its request wants none.
+/// Converts metadata to the options for a put to `queue`. A `reply-to` that names `queue` itself is
+/// dropped, because a reply that was built from its request must not ask for another reply.
 ///
 /// # Errors
-/// A value that cannot be.
+/// Fails if the priority or the reply queue's name is invalid.
 pub(super) fn options(
     metadata: Metadata,
     content_type: Option<String>,
@@ -117,7 +118,7 @@ pub(super) fn options(
     Ok(options)
 }
 
-/// The most of a wrong value that is shown, in characters.
+/// The maximum number of characters of an invalid value that an error message shows.
 const MAX_SHOWN: usize = 40;
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! `wasi:messaging/incoming-handler@0.2.0-draft`: called once for each message, which it owns and
-//! may send on; an error backs it out. The same interfaces under the name that another host gave
-//! them, `wasmcloud:messaging@0.3.0`, are the same code.
+//! The style of `wasi:messaging/incoming-handler@0.2.0-draft`. The handler is called once for each
+//! message, owns it and may forward it. An error backs the message out. The same code serves
+//! `wasmcloud:messaging@0.3.0`, which is the same interfaces under another name.
 //!
-//! Linked by hand, since generated bindings have one name. `wit/styles/wasi-messaging.md` says what
-//! becomes of every field; `wit/borrowed` has the interfaces.
+//! The interfaces are linked by hand because generated bindings support only one name.
+//! `host/docs/handlers/styles/wasi-messaging.md` describes each field, and `wit/borrowed` has the
+//! WIT.
 
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ pub(super) const DEF: StyleDef = StyleDef {
     fresh: false,
 };
 
-/// What goes wrong, as these components know it.
+/// The `error` type of `wasi:messaging`.
 #[derive(Clone, Debug, PartialEq, Eq, ComponentType, Lift, Lower)]
 #[component(variant)]
 enum Error {
@@ -118,7 +119,8 @@ fn contract() -> Function {
 }
 
 type Context<'a> = StoreContextMut<'a, Guest>;
-/// What a component's call is answered.
+/// The result of a host function. The inner error goes to the guest, and the outer one terminates
+/// it.
 type Reply<T> = wasmtime::Result<(Result<T, Error>,)>;
 
 fn link(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
@@ -140,7 +142,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
 
 struct IncomingHandler(ComponentExportIndex);
 
-/// What `handle` takes and answers.
+/// The parameters of the guest's `handle` function.
 type HandleParams = (Resource<Message>,);
 type Answered = (Result<(), Error>,);
 

@@ -1,7 +1,7 @@
-//! The interfaces `producer` and `request-reply`: a topic is a queue's name, a message that is sent
-//! is put.
+//! The `producer` and `request-reply` interfaces of `wasi:messaging`. A topic is a queue name, and
+//! sending a message puts it.
 //!
-//! A request has one answer here, so a number of expected replies changes nothing.
+//! A request always gets one reply, so the number of expected replies is ignored.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use super::message::{Client, Message, take};
 use super::{Context, Error, Reply, metadata};
 use crate::interfaces::Guest;
 
-/// How a request is made.
+/// The options resource for a request.
 #[derive(Debug, Default)]
 struct RequestOptions {
-    /// Milliseconds to wait for the answer. None: as long as any request may wait.
+    /// The time to wait for the reply, in milliseconds. `None` means the maximum for a request.
     timeout: Option<u32>,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn link_request_reply(
     )
 }
 
-/// How a call goes on: refused with a value, or at an end with the component.
+/// The failure of a host call: either an error returned to the guest, or one that terminates it.
 enum No {
     Refused(Error),
     Ended(wasmtime::Error),
@@ -105,7 +105,7 @@ impl<E: Into<Error>> From<SendError<E>> for No {
     }
 }
 
-/// An error that the component is given.
+/// Marks an error as one that is returned to the guest.
 struct SendError<E>(E);
 
 fn answer<T>(result: Result<T, No>) -> Reply<T> {
@@ -157,7 +157,7 @@ async fn request(
     let queue = queue_name(&topic).map_err(SendError)?;
     let message = guest.table.get(&message)?;
     let mut options = self::options(message, &queue)?;
-    // Its answer is found by its own id, not by that of a received message that is passed on.
+    // The reply is matched by the request's own id, not by that of a forwarded message.
     options.correlation_id = None;
     let request = PutRequest {
         options,
@@ -171,7 +171,7 @@ async fn request(
     Ok(vec![store.data_mut().table.push(answer)?])
 }
 
-/// Puts the reply to a message where it wants one. Nobody is told of a reply that nobody wants.
+/// Puts a reply to the `reply-to` queue of `asked`. Does nothing if that message has no such queue.
 async fn reply(
     guest: &mut Guest,
     asked: &Resource<Message>,
