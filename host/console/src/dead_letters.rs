@@ -8,7 +8,6 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
-use oncue_core::cause::fingerprint;
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
@@ -23,7 +22,7 @@ use tokio::sync::mpsc;
 use super::form::{Form, back, confirmed};
 use super::format;
 use super::frame::Frame;
-use super::message::{MessageRow, reason_of};
+use super::message::MessageRow;
 use super::page::{PageError, PageResult, page};
 use super::params::{Params, address};
 use super::queues::ago;
@@ -244,30 +243,6 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// Returns whether a message matches the filter.
-fn wants(filter: &DeadLetterFilter, browsed: &Browsed) -> bool {
-    let Some(record) = &browsed.message.dead_letter else {
-        return false;
-    };
-    let id = browsed.message.header.id;
-    (filter.ids.is_empty() || filter.ids.contains(&id))
-        && filter
-            .from
-            .as_ref()
-            .is_none_or(|from| record.queue == *from)
-        && filter
-            .cause
-            .is_none_or(|cause| fingerprint(&record.detail) == cause)
-        && filter
-            .reason
-            .as_ref()
-            .is_none_or(|word| reason_of(record) == word)
-        && filter
-            .detail
-            .as_ref()
-            .is_none_or(|text| record.detail.contains(text))
-}
-
 /// The next dead letters that are meant, and where to go on.
 fn find(
     reader: &DeadLetterReader,
@@ -282,7 +257,7 @@ fn find(
         let part = reader.page(cursor, STEP.min(max - found.len()))?;
         looked_at += part.messages.len();
         cursor = part.next;
-        found.extend(part.messages.into_iter().filter(|row| wants(filter, row)));
+        found.extend(part.messages.into_iter().filter(|row| filter.wants(row)));
         if cursor.is_none() {
             break;
         }
@@ -407,7 +382,7 @@ async fn write(
         let (reader, from) = (reader.clone(), cursor);
         let part = off_the_loop(move || reader.page(from, STEP)).await??;
         looked_at += part.messages.len();
-        for row in part.messages.iter().filter(|row| wants(&filter, row)) {
+        for row in part.messages.iter().filter(|row| filter.wants(row)) {
             let place = MessageContext {
                 queue: &asked.queue,
                 state: Some(row.state),

@@ -77,7 +77,7 @@ impl Why {
 }
 
 /// The one word for why a message is a dead letter: of a backout, how the last attempt ended.
-pub(super) fn reason_of(record: &DeadLetter) -> &'static str {
+fn reason_of(record: &DeadLetter) -> &'static str {
     let (reason, outcome) = record.reason.words();
     outcome.unwrap_or(reason)
 }

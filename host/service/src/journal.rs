@@ -33,7 +33,8 @@ impl Record {
             Some(code) if is_callers_fault(code) => {
                 service.0.failed_changes.check(name.unwrap_or_default())
             }
-            // A fault of the host is always recorded, because part of the change may have been made.
+            // A fault of the host is always recorded, because part of the change may have been
+            // made.
             _ => Some(0),
         };
         if let Some(unwritten) = unwritten {

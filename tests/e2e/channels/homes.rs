@@ -81,6 +81,27 @@ fn a_client_works_at_any_manager_within_its_own_rights() {
 }
 
 #[test]
+fn the_console_puts_at_the_home_as_the_api_does() {
+    let (paris, mut berlin) = pair();
+    let page = String::from_utf8(paris.get("/queues/orders/put").body).unwrap();
+    let csrf = page.split("name=\"csrf\" value=\"").nth(1).unwrap();
+    let csrf = csrf.split('"').next().unwrap();
+    let form = format!("body=one&reply-to=oncue.replies&csrf={csrf}");
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    let put = || {
+        paris
+            .request("POST", "/queues/orders/put", &headers, form.as_bytes())
+            .unwrap()
+    };
+    put();
+    let stored = berlin.browse("orders").remove(0);
+    assert_eq!(stored["reply-to"], "oncue.replies@paris");
+    // A transmission queue would accept the message.
+    berlin.kill();
+    assert!(put().status >= 500);
+}
+
+#[test]
 fn a_consumer_elsewhere_is_told_whose_queue_wants_the_reply() {
     let (paris, berlin) = pair();
     for (site, reply_to, told) in [

@@ -45,7 +45,9 @@ pub struct DeadLetterFilter {
 }
 
 impl DeadLetterFilter {
-    fn wants(&self, browsed: &Browsed) -> bool {
+    /// Returns whether a message is a dead letter that matches the filter.
+    #[must_use]
+    pub fn wants(&self, browsed: &Browsed) -> bool {
         let Some(record) = &browsed.message.dead_letter else {
             return false;
         };

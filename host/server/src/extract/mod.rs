@@ -17,4 +17,4 @@ pub(crate) use path::{BackupPath, CheckPath, DigestPath, MachinePath, TokenPath}
 pub use path::{
     ChannelPath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath, TaskPath,
 };
-pub(crate) use query::Query;
+pub(crate) use query::{NoQuery, Query};

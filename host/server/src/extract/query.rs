@@ -39,6 +39,18 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
     }
 }
 
+/// A query without parameters. Any parameter is refused.
+pub(crate) struct NoQuery;
+
+impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        Query::from_request_parts(parts, state).await?.nothing()?;
+        Ok(Self)
+    }
+}
+
 impl Query {
     /// Reads the parameters of those names. `read` is called for each one given and says what is
     /// wrong with it.

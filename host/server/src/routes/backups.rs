@@ -8,7 +8,7 @@ use oncue_service::{Operation, Session};
 use oncue_store::backup::Summary;
 use utoipa_axum::routes;
 
-use crate::extract::{BackupPath, Query};
+use crate::extract::{BackupPath, NoQuery, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -38,8 +38,7 @@ fn describe(summary: Summary, idle: u64) -> Backup {
     get, path = "/v1/backups", tag = "host",
     responses((status = 200, description = "The backups", body = Backups), Common)
 )]
-async fn list_backups(session: Session, query: Query) -> RouteResult<Json<Backups>> {
-    query.nothing()?;
+async fn list_backups(session: Session, _: NoQuery) -> RouteResult<Json<Backups>> {
     let held = session.backups().list().await?.into_iter();
     let backups = held
         .map(|(summary, idle)| describe(summary, idle))
@@ -55,8 +54,7 @@ async fn list_backups(session: Session, query: Query) -> RouteResult<Json<Backup
         (status = 201, description = "The backup", body = Backup), Common, Conflict, Unprocessable
     )
 )]
-async fn begin_backup(session: Session, query: Query) -> RouteResult<(StatusCode, Json<Backup>)> {
-    query.nothing()?;
+async fn begin_backup(session: Session, _: NoQuery) -> RouteResult<(StatusCode, Json<Backup>)> {
     let summary = session.backups().begin().await?;
     Ok((StatusCode::CREATED, Json(describe(summary, 0))))
 }
@@ -96,9 +94,8 @@ async fn read_backup(
 async fn end_backup(
     session: Session,
     BackupPath(id): BackupPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.backups().end(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

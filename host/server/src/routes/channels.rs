@@ -11,7 +11,7 @@ use serde_json::Value;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{ChannelPath, Fields, NoBody, Query, SenderPath};
+use crate::extract::{ChannelPath, Fields, NoBody, NoQuery, Query, SenderPath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -45,8 +45,7 @@ fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
     get, path = "/v1/channels", tag = "channels",
     responses((status = 200, description = "Both, by name", body = ChannelsSchema), Common)
 )]
-async fn list_channels(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.channels().list().await?)
 }
 
@@ -84,9 +83,8 @@ async fn define_channel(
 async fn show_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.channels().show(name).await?)
 }
 
@@ -120,9 +118,8 @@ async fn alter_channel(
 async fn delete_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.channels().delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -136,9 +133,8 @@ async fn delete_channel(
 async fn stop_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.channels().stop(&name).await?)
 }
 
@@ -151,9 +147,8 @@ async fn stop_channel(
 async fn start_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.channels().start(&name).await?)
 }
 
@@ -207,9 +202,8 @@ async fn reset_channel(
 async fn ping_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.channels().ping(&name).await?)
 }
 
@@ -225,8 +219,7 @@ async fn ping_channel(
 async fn release_sender(
     session: Session,
     SenderPath(name): SenderPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.channels().release_sender(&name).await?)
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use crate::extract::Query;
+use crate::extract::NoQuery;
 use crate::openapi::{Absent, Common};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -32,8 +32,7 @@ pub(crate) struct Findings {
     get, path = "/v1/doctor", tag = "host",
     responses((status = 200, description = "What was found", body = Findings), Common, Absent)
 )]
-async fn ask_doctor(session: Session, query: Query) -> RouteResult<Json<Findings>> {
-    query.nothing()?;
+async fn ask_doctor(session: Session, _: NoQuery) -> RouteResult<Json<Findings>> {
     Ok(findings(session.host().diagnose().await?))
 }
 

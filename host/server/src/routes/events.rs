@@ -11,7 +11,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use utoipa_axum::routes;
 
-use crate::extract::Query;
+use crate::extract::NoQuery;
 use crate::openapi::Common;
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -36,8 +36,7 @@ pub(super) fn routes() -> Routes {
         Common
     )
 )]
-async fn watch_events(session: Session, query: Query) -> RouteResult<Response> {
-    query.nothing()?;
+async fn watch_events(session: Session, _: NoQuery) -> RouteResult<Response> {
     let (events, waiter) = session.host().events()?;
     let (sender, receiver) = mpsc::channel(WAITING_EVENTS);
 

@@ -8,7 +8,7 @@ use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
 use super::host::Health;
-use crate::extract::{CheckPath, Query};
+use crate::extract::{CheckPath, NoQuery};
 use crate::openapi::{Absent, Common};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -43,9 +43,8 @@ async fn startupz() -> Json<Health> {
 async fn health_check(
     session: Session,
     CheckPath(check): CheckPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Health>> {
-    query.nothing()?;
     session.health().check(check).await?;
     Ok(Json(OK))
 }

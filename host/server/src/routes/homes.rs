@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{Fields, Query, QueuePath};
+use crate::extract::{Fields, NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -49,9 +49,8 @@ pub(super) struct OrderSchema {
 async fn show_home(
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.queues().home(&queue).await?)
 }
 

@@ -13,7 +13,7 @@ use utoipa::openapi::{OpenApi, Paths};
 use utoipa_axum::routes;
 
 use crate::app::App;
-use crate::extract::Query;
+use crate::extract::{NoQuery, Query};
 use crate::openapi::Common;
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -73,8 +73,7 @@ async fn openapi_json(query: Query, Written(written): Written) -> RouteResult<Re
     post, path = "/v1/pause", tag = "host",
     responses((status = 200, description = "Paused", body = StatusSchema), Common)
 )]
-async fn pause_host(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn pause_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(true).await?)
 }
 
@@ -83,8 +82,7 @@ async fn pause_host(session: Session, query: Query) -> RouteResult<Json<Value>> 
     post, path = "/v1/resume", tag = "host",
     responses((status = 200, description = "Resumed", body = StatusSchema), Common)
 )]
-async fn resume_host(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn resume_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(false).await?)
 }
 
@@ -93,9 +91,7 @@ async fn resume_host(session: Session, query: Query) -> RouteResult<Json<Value>>
     get, path = "/v1/status", tag = "host",
     responses((status = 200, description = "The host in numbers", body = StatusSchema), Common)
 )]
-async fn show_status(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
-
+async fn show_status(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().status().await?)
 }
 
@@ -104,8 +100,7 @@ async fn show_status(session: Session, query: Query) -> RouteResult<Json<Value>>
     get, path = "/v1/ledger", tag = "host",
     responses((status = 200, description = "The ledger", body = LedgerSchema), Common)
 )]
-async fn show_ledger(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn show_ledger(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().ledger().await?)
 }
 
@@ -114,8 +109,7 @@ async fn show_ledger(session: Session, query: Query) -> RouteResult<Json<Value>>
     get, path = "/v1/alarms", tag = "host",
     responses((status = 200, description = "Alarms raised now", body = AlarmsSchema), Common)
 )]
-async fn show_alarms(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn show_alarms(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().alarms().await?)
 }
 

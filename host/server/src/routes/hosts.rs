@@ -6,7 +6,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::Query;
+use crate::extract::NoQuery;
 use crate::openapi::Common;
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -20,7 +20,6 @@ pub(super) fn routes() -> Routes {
     get, path = "/v1/hosts", tag = "host",
     responses((status = 200, description = "The hosts", body = HostsView), Common)
 )]
-async fn list_hosts(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn list_hosts(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().hosts(true).await?)
 }

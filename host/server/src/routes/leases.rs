@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::content;
-use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
+use crate::extract::{Fields, NoBody, NoQuery, Query, QueuePath, TokenPath, refuse_headers};
 use crate::json_answer::{JsonAnswer, MAX_JSON_BODIES, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
@@ -225,10 +225,9 @@ fn caller(headers: &HeaderMap) -> Option<TraceContext> {
 async fn ack_lease(
     session: Session,
     TokenPath(token): TokenPath,
-    query: Query,
+    _: NoQuery,
     headers: HeaderMap,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.leases().ack(token, caller(&headers)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -7,7 +7,7 @@ use oncue_manager::api::Relative;
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use crate::extract::{IdPath, Query};
+use crate::extract::{IdPath, NoQuery};
 use crate::openapi::{Absent, Common};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -28,9 +28,8 @@ pub(super) fn routes() -> Routes {
 async fn find_message(
     session: Session,
     IdPath(id): IdPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<MessageJson>> {
-    query.nothing()?;
     let (queue, found, preview) = session.messages().find(id).await?;
     Ok(Json(listed(&queue, &found, preview)))
 }
@@ -69,9 +68,8 @@ fn relative_json(relative: Relative) -> RelativeJson {
 async fn show_lineage(
     session: Session,
     IdPath(id): IdPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<LineageJson>> {
-    query.nothing()?;
     let lineage = session.messages().lineage(id).await?;
     Ok(Json(LineageJson {
         messages: lineage.messages.into_iter().map(relative_json).collect(),

@@ -18,7 +18,7 @@ use utoipa_axum::routes;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
+use crate::extract::{IdPath, NoQuery, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -329,10 +329,9 @@ async fn show_message(
     session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
-    query: Query,
+    _: NoQuery,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
-    query.nothing()?;
     let mut browsed = session.messages().show(&queue, id).await?;
     crate::homes::name_reply_for(&session, &headers, &mut browsed.message.header);
     let place = MessageContext {
@@ -357,9 +356,8 @@ async fn remove_message(
     session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.messages().remove(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -377,9 +375,8 @@ async fn release_message(
     session: Session,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.messages().release(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

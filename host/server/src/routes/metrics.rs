@@ -12,7 +12,7 @@ use crate::content::accepts;
 use crate::error::Problem;
 use crate::exposition::machine::Machine;
 use crate::exposition::{Family, Format, HostPage, Membership, QueuesPage};
-use crate::extract::Query;
+use crate::extract::{NoQuery, Query};
 use crate::openapi::Common;
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -45,8 +45,7 @@ pub(super) fn routes() -> Routes {
         Common
     )
 )]
-async fn metrics(session: Session, query: Query, headers: HeaderMap) -> RouteResult<Response> {
-    query.nothing()?;
+async fn metrics(session: Session, _: NoQuery, headers: HeaderMap) -> RouteResult<Response> {
     let page = session
         .host()
         .metrics(|view, channels, alarms, member| HostPage {

@@ -11,7 +11,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{PluginPath, Query};
+use crate::extract::{NoQuery, PluginPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -98,9 +98,8 @@ async fn show_plugin(
 async fn roll_back_plugin(
     session: Session,
     PluginPath(plugin): PluginPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<RolledBack>> {
-    query.nothing()?;
     let digest = session.plugins().roll_back(&plugin, None).await?;
     Ok(Json(RolledBack { digest }))
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{Fields, ProcessPath, Query};
+use crate::extract::{Fields, NoQuery, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -94,9 +94,8 @@ async fn define_process(
 async fn show_process(
     session: Session,
     ProcessPath(process): ProcessPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.processes().show(process).await?)
 }
 
@@ -137,9 +136,8 @@ async fn alter_process(
 async fn delete_process(
     session: Session,
     ProcessPath(process): ProcessPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<StatusCode> {
-    query.nothing()?;
     session.processes().delete(&process).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -154,9 +152,8 @@ async fn delete_process(
 async fn pause_process(
     session: Session,
     ProcessPath(process): ProcessPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.processes().pause(&process, true).await?)
 }
 
@@ -169,8 +166,7 @@ async fn pause_process(
 async fn resume_process(
     session: Session,
     ProcessPath(process): ProcessPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.processes().pause(&process, false).await?)
 }

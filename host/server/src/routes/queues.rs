@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{Fields, NoBody, Query, QueuePath};
+use crate::extract::{Fields, NoBody, NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -183,9 +183,8 @@ async fn define_queue(
 async fn show_queue(
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.queues().show(&queue).await?)
 }
 

@@ -10,7 +10,7 @@ use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView};
 use oncue_service::{Operation, Session, off_the_loop};
 use utoipa_axum::routes;
 
-use crate::extract::{Query, QueuePath};
+use crate::extract::{NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -110,9 +110,8 @@ async fn list_schedules(session: Session, query: Query) -> RouteResult<Json<Sche
 async fn run_schedule(
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<ManualRun>> {
-    query.nothing()?;
     let id = session.queues().run_schedule(&queue).await?.to_string();
     Ok(Json(ManualRun { id }))
 }

@@ -7,7 +7,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{Query, TargetPath};
+use crate::extract::{NoQuery, TargetPath};
 use crate::openapi::{Absent, Common};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -24,8 +24,7 @@ pub(super) fn routes() -> Routes {
     get, path = "/v1/targets", tag = "triggering",
     responses((status = 200, description = "The targets", body = TargetsView), Common)
 )]
-async fn list_targets(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    query.nothing()?;
+async fn list_targets(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().targets().await?)
 }
 
@@ -38,9 +37,8 @@ async fn list_targets(session: Session, query: Query) -> RouteResult<Json<Value>
 async fn probe_target(
     session: Session,
     TargetPath(target): TargetPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(
         &session
             .host()
@@ -58,9 +56,8 @@ async fn probe_target(
 async fn close_target(
     session: Session,
     TargetPath(target): TargetPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(
         &session
             .host()

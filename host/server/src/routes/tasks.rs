@@ -9,7 +9,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{Query, TaskPath};
+use crate::extract::{NoQuery, Query, TaskPath};
 use crate::openapi::{Absent, Common, Conflict};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
@@ -74,9 +74,8 @@ async fn list_tasks(session: Session, query: Query) -> RouteResult<Json<Value>> 
 async fn show_task(
     session: Session,
     TaskPath(task): TaskPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.tasks().show(task).await?)
 }
 

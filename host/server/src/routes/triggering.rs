@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::extract::{Fields, Query, QueuePath};
+use crate::extract::{Fields, NoQuery, Query, QueuePath};
 use crate::homes;
 use crate::openapi::{Absent, Common, Conflict, WithBody};
 use crate::reply::{RouteResult, json};
@@ -52,10 +52,9 @@ async fn explain_queue(
     State(app): State<App>,
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
     parts: Parts,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     let (is_forwarded, with_cause) = (
         homes::is_forwarded(&parts.headers),
         homes::wants_cause(&parts.headers),
@@ -106,9 +105,8 @@ async fn trigger_queue(
 async fn pause_queue(
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.queues().pause(&queue, true).await?)
 }
 
@@ -121,8 +119,7 @@ async fn pause_queue(
 async fn resume_queue(
     session: Session,
     QueuePath(queue): QueuePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
     json(&session.queues().pause(&queue, false).await?)
 }

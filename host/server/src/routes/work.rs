@@ -10,7 +10,7 @@ use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
 use crate::app::App;
-use crate::extract::{DigestPath, Query};
+use crate::extract::{DigestPath, NoQuery, Query};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -87,8 +87,7 @@ async fn read_component(
 async fn read_signatures(
     session: Session,
     DigestPath(digest): DigestPath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Vec<String>>> {
-    query.nothing()?;
     Ok(Json(session.workers().signatures(digest).await?))
 }

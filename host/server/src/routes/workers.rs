@@ -6,7 +6,7 @@ use oncue_manager::contract::worker::WorkersView;
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use crate::extract::{MachinePath, NoBody, Query};
+use crate::extract::{MachinePath, NoBody, NoQuery, Query};
 use crate::openapi::{Absent, Common, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -23,8 +23,7 @@ pub(super) fn routes() -> Routes {
     get, path = "/v1/workers", tag = "host",
     responses((status = 200, description = "The machines", body = WorkersView), Common)
 )]
-async fn list_workers(session: Session, query: Query) -> RouteResult<Json<WorkersView>> {
-    query.nothing()?;
+async fn list_workers(session: Session, _: NoQuery) -> RouteResult<Json<WorkersView>> {
     Ok(Json(session.workers().list().await?))
 }
 
@@ -55,9 +54,8 @@ async fn drain_machine(
 async fn undo_drain(
     session: Session,
     MachinePath(machine): MachinePath,
-    query: Query,
+    _: NoQuery,
 ) -> RouteResult<Json<Drain>> {
-    query.nothing()?;
     set_drain(&session, machine, false).await
 }
 

@@ -261,6 +261,28 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_options_of_a_put_survive_their_way_to_the_home() {
+        let text = || Some(" ä%&= ".to_owned());
+        let options = PutOptions {
+            correlation_id: text(),
+            reply_to: QueueName::new("a@b").ok(),
+            group: text(),
+            group_sequence: Some(3),
+            priority: Some(7),
+            persistent: Some(false),
+            content_type: Some("text/plain".to_owned()),
+            properties: ["Z", "a b", "Z"]
+                .map(|name| (name.to_owned(), "ä+&=".to_owned()))
+                .into(),
+            delay: Some(1_500),
+            expiry: Some(NEVER),
+            idempotency_key: text(),
+        };
+        let read = from_headers(&to_headers(&options)).expect("options");
+        assert_eq!(format!("{read:?}"), format!("{options:?}"));
+    }
+
     fn headers(lines: &[(&str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();
         for (name, value) in lines {

@@ -114,7 +114,7 @@ const PAGES: [&str; 13] = [
     "/hosts",
 ];
 
-const ACTIONS: [&str; 18] = [
+const ACTIONS: [&str; 21] = [
     "/define",
     "/define/preview",
     "/tokens/define",
@@ -122,17 +122,20 @@ const ACTIONS: [&str; 18] = [
     "/tokens/revoke",
     "/queues/q/trigger",
     "/queues/q/pause",
+    "/queues/q/resume",
     "/queues/q/enable",
     "/queues/q/clear",
     "/queues/q/put",
     "/queues/q/messages/000000010000000000000001/release",
     "/queues/q/messages/000000010000000000000001/remove",
     "/host/pause",
+    "/host/resume",
     "/dead-letters/redrive",
     "/dead-letters/discard",
     "/plugins/p/promote",
     "/plugins/p/rollback",
     "/processes/p/pause",
+    "/processes/p/resume",
 ];
 
 #[tokio::test]

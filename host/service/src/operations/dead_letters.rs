@@ -63,8 +63,8 @@ impl DeadLetters<'_> {
         self.perform(BrowseDeadLetters, OnHost, work).await
     }
 
-    /// Moves dead letters back to the queues they came from. It first waits for new plugin files, and
-    /// moves nothing if `client` closes during that wait.
+    /// Moves dead letters back to the queues they came from. It first waits for new plugin files,
+    /// and moves nothing if `client` closes during that wait.
     pub async fn redrive(
         self,
         queue: &QueueName,

@@ -51,7 +51,8 @@ impl Definitions<'_> {
         self.perform(AlterQueue, OnQueue(queue), work).await
     }
 
-    /// Replaces all of the operator's values for a queue, if that makes exactly the `agreed` changes.
+    /// Replaces all of the operator's values for a queue, if that makes exactly the `agreed`
+    /// changes.
     pub async fn replace_queue(
         self,
         queue: &QueueName,

@@ -155,12 +155,11 @@ impl Host<'_> {
     }
 
     /// Reads the host's metrics. `encode` runs on a thread that may block.
-    pub async fn metrics<T: Send + 'static>(
-        self,
-        encode: impl FnOnce(MetricsView, Option<ChannelsView>, Vec<AlarmCount>, Option<&Member>) -> T
-        + Send
-        + 'static,
-    ) -> Result<T> {
+    pub async fn metrics<T: Send + 'static, F>(self, encode: F) -> Result<T>
+    where
+        F: FnOnce(MetricsView, Option<ChannelsView>, Vec<AlarmCount>, Option<&Member>) -> T,
+        F: Send + 'static,
+    {
         self.authorize(Metrics, OnHost)?;
         let mut view = self.handle().metrics().await?;
         self.blocking(move |handle| {

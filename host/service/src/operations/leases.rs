@@ -39,8 +39,8 @@ impl Drop for Got {
 }
 
 impl Leases<'_> {
-    /// Gets messages, waiting as long as the request says. `max_bytes` bounds their bodies together.
-    /// `caller` is the caller's position in its own trace.
+    /// Gets messages, waiting as long as the request says. `max_bytes` bounds their bodies
+    /// together. `caller` is the caller's position in its own trace.
     pub async fn get(
         self,
         mut request: GetRequest,

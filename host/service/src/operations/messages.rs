@@ -142,8 +142,8 @@ impl Messages<'_> {
         self.perform(BrowseMessages, OnQueue(queue), work).await
     }
 
-    /// Searches all queues that the caller may browse. `encode` gets the page and each match's queue,
-    /// and runs on the reading thread.
+    /// Searches all queues that the caller may browse. `encode` gets the page and each match's
+    /// queue, and runs on the reading thread.
     pub async fn search<T: Send + 'static>(
         self,
         search: Search,
@@ -157,7 +157,8 @@ impl Messages<'_> {
         self.perform(SearchMessages, OnHost, work).await
     }
 
-    /// Finds a message on any queue that the caller may browse. Returns it with a preview of its body.
+    /// Finds a message on any queue that the caller may browse. Returns it with a preview of its
+    /// body.
     pub async fn find(self, id: MessageId) -> Result<(QueueName, Browsed, Option<String>)> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| {

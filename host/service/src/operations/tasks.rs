@@ -51,8 +51,8 @@ impl Tasks<'_> {
         Ok((failure, withheld))
     }
 
-    /// Returns a task's recording. A part of it would not replay, so the caller needs the rights to all
-    /// of it.
+    /// Returns a task's recording. A part of it would not replay, so the caller needs the rights to
+    /// all of it.
     pub async fn recording(self, task: TaskId, message: Option<MessageId>) -> Result<Recording> {
         let work = async {
             self.require_everywhere(Right::Observe)?;

@@ -41,7 +41,8 @@ impl Workers<'_> {
         self.perform(operation, OnObject(machine), work).await
     }
 
-    /// Takes a worker's encoded results and returns its encoded work. Waits briefly if there is none.
+    /// Takes a worker's encoded results and returns its encoded work. Waits briefly if there is
+    /// none.
     pub async fn exchange(self, request: &Bytes) -> Result<Bytes> {
         let work = async {
             self.service.0.serving_workers.call_once(|| {
@@ -93,7 +94,8 @@ impl Workers<'_> {
         self.perform(ReadSignatures, OnHost, work).await
     }
 
-    /// Finds a version that the caller may run. A missing one and a forbidden one give the same error.
+    /// Finds a version that the caller may run. A missing one and a forbidden one give the same
+    /// error.
     async fn version(self, digest: String) -> Result<(ComponentVersion, Supplies)> {
         let unknown = |detail| ApiError::new(Code::UnknownPlugin, detail);
         let version = self
