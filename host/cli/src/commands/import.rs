@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use oncue_api_types::client::Imported;
 use oncue_core::quantity::format_bytes;
 use oncue_core::text::{read_text, utf8_start};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input::{STDIN, unreadable};
 use oncue_terminal::render::time::number_of;
-use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::batch_limit::BatchLimit;
@@ -24,28 +24,14 @@ const BATCH_LINES: usize = 250;
 /// Bytes of one request, unless its only line has more.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// The counts of an answer beside `imported`, and why those were skipped.
-const SKIPPED: [(&str, &str); 3] = [
-    ("present", "the original is still on the host"),
-    ("repeated", "imported before; a new --label imports again"),
-    (
-        "expired",
-        "expired; remove \"expires\" from a line to keep it",
-    ),
-];
-
 struct Importer<'a> {
     context: &'a Context,
     args: &'a ImportArgs,
     /// Dead letters to send, with the numbers of their lines.
     batch: Vec<(u64, Value)>,
     bytes: usize,
-    totals: Value,
+    totals: Imported,
     batch_limit: BatchLimit,
-}
-
-fn count(answer: &Value, name: &str) -> u64 {
-    at(answer, name).as_u64().unwrap_or_default()
 }
 
 pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
@@ -54,11 +40,16 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         args,
         batch: Vec::new(),
         bytes: 0,
-        totals: json!({}),
+        totals: Imported::default(),
         batch_limit: BatchLimit::default(),
     };
     let ended = importer.read();
-    let imported = count(&importer.totals, "imported");
+    let Imported {
+        imported,
+        present,
+        repeated,
+        expired,
+    } = importer.totals;
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
         if imported > 0 {
@@ -68,13 +59,19 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         }
         return Err(failure);
     }
-    done(
-        context,
-        &importer.totals,
-        &format!("queue \"{}\": {said}", args.holder.queue),
-    )?;
-    for (name, why) in SKIPPED {
-        let skipped = count(&importer.totals, name);
+    let json = json!({
+        "imported": imported, "present": present, "repeated": repeated, "expired": expired,
+    });
+    let queue = &args.holder.queue;
+    done(context, &json, &format!("queue \"{queue}\": {said}"))?;
+    for (skipped, why) in [
+        (present, "the original is still on the host"),
+        (repeated, "imported before; a new --label imports again"),
+        (
+            expired,
+            "expired; remove \"expires\" from a line to keep it",
+        ),
+    ] {
         if skipped > 0 {
             context.screen.say(&format!("{skipped} skipped: {why}"));
         }
@@ -176,22 +173,16 @@ impl Importer<'_> {
         let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
             .json(&json!({ "messages": letters, "label": label }))
             .when_unknown("repeat the command, which doubles nothing");
-        let answer = self
-            .context
-            .client
-            .ask(request)
-            .map_err(|failure| by_lines(failure, lines))?;
-        for name in ["imported"]
-            .into_iter()
-            .chain(SKIPPED.map(|(name, _)| name))
-        {
-            self.totals[name] = count(&self.totals, name)
-                .saturating_add(count(&answer, name))
-                .into();
-        }
+        let part = self.context.client.read::<Imported>(request);
+        let part = part.map_err(|failure| by_lines(failure, lines))?;
+        let totals = &mut self.totals;
+        totals.imported = totals.imported.saturating_add(part.imported);
+        totals.present = totals.present.saturating_add(part.present);
+        totals.repeated = totals.repeated.saturating_add(part.repeated);
+        totals.expired = totals.expired.saturating_add(part.expired);
         self.context
             .screen
-            .progress(|| format!("imported {} ...", self.totals["imported"]));
+            .progress(|| format!("imported {} ...", self.totals.imported));
         Ok(())
     }
 }

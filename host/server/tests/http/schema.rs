@@ -1,7 +1,10 @@
-//! Holds answers to the OpenAPI document: status, content type, and the shape of JSON.
+//! Holds answers to the OpenAPI document: status, content type, and the shape of JSON. The
+//! CLI's types must read that JSON too.
 
 use axum::http::Method;
+use serde::Deserialize as _;
 use serde_json::Value;
+use utoipa::ToSchema as _;
 
 use crate::harness::Answered;
 
@@ -98,7 +101,9 @@ impl Document {
                 .0
                 .pointer(pointer)
                 .ok_or_else(|| format!("{at}: no {name}"))?;
-            return self.check_value(target, value, at, depth - 1);
+            self.check_value(target, value, at, depth - 1)?;
+            let name = name.rsplit('/').next().unwrap_or_default();
+            return check_client_type(name, value).map_err(|fault| format!("{at}: {fault}"));
         }
         if let Some(choices) = schema["oneOf"].as_array() {
             let faults: Vec<String> = choices
@@ -150,6 +155,26 @@ impl Document {
         }
         Ok(())
     }
+}
+
+/// Checks that the CLI's type for a schema reads the value. Types inside these are read with them.
+fn check_client_type(schema: &str, value: &Value) -> serde_json::Result<()> {
+    macro_rules! read {
+        ($($name:ident)*) => {$(
+            if schema == oncue_api_types::$name::name() {
+                return oncue_api_types::client::$name::deserialize(value).map(drop);
+            }
+        )*};
+    }
+    read! {
+        AlarmsView Backup Backups Changes ChannelView ChannelsView Cleared DeadLettersView
+        Discarded Drain Explanation Extended Handover HomeView HostsView Imported LedgerView
+        LineageJson ManualRun MessageJson PageJson PingView PluginView PluginsPage ProcessView
+        ProcessesPage Promoted PutAnswerJson QueueView QueuesPage Redriven Resent ResetView Retried
+        RolledBack SchedulesPage SenderView StatusView TargetView TargetsView TaskRecord
+        UnitAnswerJson WorkersView
+    }
+    Ok(())
 }
 
 fn check_type(wanted: &Value, value: &Value) -> Result<(), String> {

@@ -98,11 +98,6 @@ pub fn shown(name: &str, value: &Value) -> String {
     }
 }
 
-/// The cell of the field at a path.
-pub fn cell(value: &Value, path: &str) -> Cell {
-    Cell::new(shown(path, at(value, path)))
-}
-
 /// The items of a list: the value itself, or the first list inside it.
 pub fn items(value: &Value) -> &[Value] {
     let list = match value {

@@ -3,14 +3,15 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use oncue_api_types::client::{
+    AlarmView, AlarmsView, HostsView, PluginView, PluginsPage, QueueView, QueuesPage, StatusView,
+};
 use oncue_daemon::config::Config;
 use oncue_daemon::doctor::{Line, Of};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::{format_duration, format_number};
-use oncue_terminal::render::values::{at, items, plain};
-use serde_json::Value;
 
-use crate::client::Request;
+use crate::client::{Request, decode};
 use crate::commands::{Context, workers};
 
 /// How long an answer is waited for: whether a host runs is one question of many.
@@ -23,34 +24,32 @@ const NO_OWNER: &str =
     "Check the database and \"oncue hosts\"; work goes on once a host reaches it.";
 
 /// A host of a shared store that knows no owner. It would hold every other question.
-fn without_owner(view: &Value) -> Option<Line> {
-    let summary = at(view, "summary")
-        .as_str()
-        .filter(|_| at(view, "owner").is_null())?;
-    Some(of_host(Line::fail("host", summary, NO_OWNER)))
+fn without_owner(view: &HostsView) -> Option<Line> {
+    let is_ownerless = view.shared && view.owner.is_none();
+    is_ownerless.then(|| of_host(Line::fail("host", view.summary.as_str(), NO_OWNER)))
 }
 
 /// Looks at the host, and says whether one runs.
 pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
     let client = context.client.waiting(WAIT_MAX);
-    let view = client.ask(Request::get(&["hosts"])).ok();
+    let view = client.read::<HostsView>(Request::get(&["hosts"])).ok();
     if let Some(line) = view.as_ref().and_then(without_owner) {
         return (vec![line], true);
     }
-    let status = client.ask(Request::get(&["status"]));
+    let status = client.read::<StatusView>(Request::get(&["status"]));
     match status {
         Ok(status) => {
             let mut lines = vec![judge_status(&status, context.client.base())];
-            let queues = context.client.list("queues", &[], None);
-            lines.push(dead_letters(&status, queues.as_ref().map_or(&[], items)));
-            if let Ok(plugins) = context.client.list("plugins", &[], None) {
-                lines.push(judge_plugins(items(&plugins)));
+            let list = |name| context.client.list(name, &[], None);
+            let queues = list("queues").and_then(|json| decode::<QueuesPage>(&json));
+            let queues = queues.map(|page| page.queues);
+            lines.push(dead_letters(&status, queues.as_deref().unwrap_or_default()));
+            if let Ok(page) = list("plugins").and_then(|json| decode::<PluginsPage>(&json)) {
+                lines.push(judge_plugins(&page.plugins));
             }
-            if let Ok(queues) = &queues {
-                lines.push(judge_queues(items(queues)));
-            }
-            if let Ok(alarms) = client.ask(Request::get(&["alarms"])) {
-                lines.push(judge_alarms(items(at(&alarms, "alarms"))));
+            lines.extend(queues.as_deref().map(judge_queues));
+            if let Ok(view) = client.read::<AlarmsView>(Request::get(&["alarms"])) {
+                lines.push(judge_alarms(&view.alarms));
             }
             let machines = client.read(Request::get(&["workers"])).unwrap_or_default();
             let troubles = workers::troubles(&machines).into_iter().take(NAMED);
@@ -97,19 +96,11 @@ fn address(listen: &str) -> Line {
     }
 }
 
-fn judge_status(status: &Value, base: &str) -> Line {
+fn judge_status(status: &StatusView, base: &str) -> Line {
     const NAME: &str = "host";
-    let up = at(status, "now")
-        .as_u64()
-        .zip(at(status, "started").as_u64())
-        .map(|(now, started)| format_duration(now.saturating_sub(started)));
-    let fact = format!(
-        "oncue {} at {base}, {}, up {}",
-        plain(at(status, "version")),
-        plain(at(status, "phase")),
-        up.unwrap_or_default()
-    );
-    let store = plain(at(status, "store"));
+    let up = format_duration(status.now.saturating_sub(status.started));
+    let (version, phase, store) = (&status.version, &status.phase, &status.store);
+    let fact = format!("oncue {version} at {base}, {phase}, up {up}");
     if store != "ok" {
         let cure = match store.as_str() {
             "full" => "Make room on the data directory's disk: it takes puts again by itself.",
@@ -118,18 +109,18 @@ fn judge_status(status: &Value, base: &str) -> Line {
         };
         return Line::fail(NAME, format!("{fact}; the store is {store}"), cure);
     }
-    if at(status, "paused").as_bool() == Some(true) {
+    if status.paused {
         let cure = "No task starts while the host is paused: \"oncue resume\".";
         return Line::warn(NAME, format!("{fact}, paused"), cure);
     }
     Line::ok(NAME, fact)
 }
 
-fn judge_alarms(alarms: &[Value]) -> Line {
+fn judge_alarms(alarms: &[AlarmView]) -> Line {
     const NAME: &str = "alarms";
-    let name = |alarm: &Value| match at(alarm, "queue").as_str() {
-        Some(queue) => format!("{} ({queue})", plain(at(alarm, "alarm"))),
-        None => plain(at(alarm, "alarm")),
+    let name = |alarm: &AlarmView| match &alarm.queue {
+        Some(queue) => format!("{} ({queue})", alarm.alarm),
+        None => alarm.alarm.clone(),
     };
     match alarms.iter().map(name).collect::<Vec<_>>().as_slice() {
         [] => Line::ok(NAME, "none"),
@@ -137,12 +128,12 @@ fn judge_alarms(alarms: &[Value]) -> Line {
     }
 }
 
-fn dead_letters(status: &Value, queues: &[Value]) -> Line {
+fn dead_letters(status: &StatusView, queues: &[QueueView]) -> Line {
     const NAME: &str = "dead letters";
     // The status omits backout queues, and the queues' counts omit deleted queues.
-    let of_queue = |queue| at(queue, "failures.dead-letters").as_u64();
+    let of_queue = |queue: &QueueView| queue.failures.as_ref().map(|it| it.dead_letters);
     let by_origin: u64 = queues.iter().filter_map(of_queue).sum();
-    match by_origin.max(at(status, "dead-letters").as_u64().unwrap_or_default()) {
+    match by_origin.max(status.dead_letters) {
         0 => Line::ok(NAME, "none"),
         count => Line::warn(
             NAME,
@@ -152,12 +143,12 @@ fn dead_letters(status: &Value, queues: &[Value]) -> Line {
     }
 }
 
-fn judge_plugins(plugins: &[Value]) -> Line {
+fn judge_plugins(plugins: &[PluginView]) -> Line {
     const NAME: &str = "plugins";
     let bad = plugins
         .iter()
-        .filter(|plugin| at(plugin, "state").as_str() == Some("quarantined"));
-    let bad: Vec<String> = bad.map(|plugin| plain(at(plugin, "name"))).collect();
+        .filter(|plugin| plugin.state == "quarantined");
+    let bad: Vec<String> = bad.map(|plugin| plugin.name.clone()).collect();
     if bad.is_empty() {
         return Line::ok(NAME, plugins.len().to_string());
     }
@@ -174,7 +165,7 @@ fn judge_plugins(plugins: &[Value]) -> Line {
 }
 
 /// Queues that a person must look at: with a message set aside, or a start that fails.
-fn judge_queues(queues: &[Value]) -> Line {
+fn judge_queues(queues: &[QueueView]) -> Line {
     const NAME: &str = "queues";
     const BAD: &[&str] = &[
         "parked-message",
@@ -184,16 +175,11 @@ fn judge_queues(queues: &[Value]) -> Line {
         "start-failed",
         "no-worker",
     ];
-    let bad = queues
-        .iter()
-        .filter(|queue| BAD.contains(&at(queue, "reason").as_str().unwrap_or_default()));
-    let bad: Vec<String> = bad
-        .filter(|queue| at(queue, "depth").as_u64().unwrap_or_default() > 0)
-        .map(|queue| {
-            let (name, reason) = (plain(at(queue, "name")), plain(at(queue, "reason")));
-            format!("{name} ({reason})")
-        })
-        .collect();
+    let held = |queue: &QueueView| {
+        let reason = queue.reason.as_deref().filter(|it| BAD.contains(it))?;
+        (queue.depth > 0).then(|| format!("{} ({reason})", queue.name))
+    };
+    let bad: Vec<String> = queues.iter().filter_map(held).collect();
     if bad.is_empty() {
         return Line::ok(NAME, queues.len().to_string());
     }
@@ -213,6 +199,10 @@ fn some(names: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use crate::client::sample;
+
+    use serde_json::Value;
+
     use serde_json::json;
 
     use oncue_daemon::doctor::FindingState;
@@ -226,20 +216,20 @@ mod tests {
                                      "paused": false, "started": 0, "now": 5_000 });
             let fields = status.as_object_mut().expect("an object");
             fields.extend(change.as_object().expect("an object").clone());
-            judge_status(&status, "http://h").state
+            judge_status(&sample(status), "http://h").state
         };
         assert_eq!(status(json!({})), FindingState::Ok);
         assert_eq!(status(json!({ "paused": true })), FindingState::Warn);
         assert_eq!(status(json!({ "store": "full" })), FindingState::Fail);
         assert_eq!(
-            dead_letters(&json!({ "dead-letters": 3 }), &[]).state,
+            dead_letters(&sample(json!({ "dead-letters": 3 })), &[]).state,
             FindingState::Warn
         );
-        let backed_out = [json!({ "failures": { "dead-letters": 2 } })];
-        assert_eq!(dead_letters(&json!({}), &backed_out).fact, "2");
-        let alarm = [json!({ "alarm": "queue-failing", "queue": "q" })];
+        let backed_out = [sample(json!({ "failures": { "dead-letters": 2 } }))];
+        assert_eq!(dead_letters(&sample(json!({})), &backed_out).fact, "2");
+        let alarm = [sample(json!({ "alarm": "queue-failing", "queue": "q" }))];
         assert_eq!(judge_alarms(&alarm).fact, "queue-failing (q)");
-        let plugins = [json!({ "name": "a", "state": "quarantined" })];
+        let plugins = [sample(json!({ "name": "a", "state": "quarantined" }))];
         assert!(
             judge_plugins(&plugins)
                 .fact
@@ -250,9 +240,8 @@ mod tests {
 
     #[test]
     fn only_queues_with_messages_are_held_by_an_error() {
-        let queue = |depth: u64, reason: &str| {
-            json!({ "name": "q", "depth": depth,
-                                                       "reason": reason })
+        let queue = |depth: u64, reason: &str| -> QueueView {
+            sample(json!({ "name": "q", "depth": depth, "reason": reason }))
         };
         assert_eq!(
             judge_queues(&[queue(0, "no-process")]).state,
