@@ -8,6 +8,7 @@
 mod define;
 
 mod attributes;
+mod audit;
 mod backups;
 mod channels;
 mod dead_letters;
@@ -19,6 +20,7 @@ mod lineage;
 mod messages;
 mod plugins;
 mod queues;
+mod requests;
 mod schedules;
 mod status;
 mod targets;
@@ -26,6 +28,7 @@ mod tasks;
 mod workers;
 
 pub use attributes::*;
+pub use audit::*;
 pub use backups::*;
 pub use channels::*;
 pub use dead_letters::*;
@@ -37,6 +40,7 @@ pub use lineage::*;
 pub use messages::*;
 pub use plugins::*;
 pub use queues::*;
+pub use requests::*;
 pub use schedules::*;
 pub use status::*;
 pub use targets::*;
@@ -49,6 +53,7 @@ pub use workers::*;
 /// plain strings, so a value that only a newer host knows is read like any other.
 pub mod client {
     pub use crate::attributes::*;
+    pub use crate::audit::client::*;
     pub use crate::backups::client::*;
     pub use crate::channels::client::*;
     pub use crate::dead_letters::client::*;

@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use oncue_api_types::MessageJson;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_manager::contract::failures::LastFailure;
@@ -17,7 +18,7 @@ use crate::error::Problem;
 use crate::parsing::IN_PLACE;
 use crate::reply::RouteResult;
 use crate::response_memory::{self, Counted, UNCOUNTED};
-use crate::wire::message::{MessageContext, MessageJson, to_json};
+use crate::wire::message::{MessageContext, to_json};
 
 /// Bytes of bodies in one answer, before base64 and escapes. What does not fit is left out and
 /// marked.

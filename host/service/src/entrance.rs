@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use oncue_access::audit::{Audit, DONE, Entry};
+use oncue_access::audit::{Audit, DONE, new_entry};
 use oncue_access::identity::{Identity, LOCAL};
 use oncue_access::quota::share_of;
 use oncue_access::throttle::IdentityThrottle;
@@ -70,7 +70,7 @@ impl AuditedEntrance {
 
     fn note(&self, action: &str, object: &str) {
         if let Some(audit) = &self.audit {
-            audit.note(&Entry::new(action, object, DONE).by(Some(&self.who.name), self.address));
+            audit.note(&new_entry(action, object, DONE).by(Some(&self.who.name), self.address));
         }
     }
 }

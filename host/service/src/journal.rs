@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use oncue_access::audit::{DONE, Entry};
+use oncue_access::audit::{DONE, Entry, new_entry};
 use oncue_core::code::{Class, Code};
 use parking_lot::Mutex;
 
@@ -17,7 +17,7 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(action: &str, object: &str, failure: Option<Code>) -> Self {
-        let entry = Entry::new(action, object, failure.map_or(DONE, Code::as_str));
+        let entry = new_entry(action, object, failure.map_or(DONE, Code::as_str));
         Self { entry, failure }
     }
 

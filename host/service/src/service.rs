@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Once};
 
 use oncue_access::Access;
-use oncue_access::audit::{Audit, DONE, Entry};
+use oncue_access::audit::{Audit, DONE, new_entry};
 use oncue_access::identity::PLUGINS_DIRECTORY;
 use oncue_access::throttle::IdentityThrottle;
 use oncue_core::time::Timestamp;
@@ -157,7 +157,7 @@ impl Service {
                     digest,
                     ..
                 }) => {
-                    let mut entry = Entry::new(&format!("plugin-{state}"), &name, DONE);
+                    let mut entry = new_entry(&format!("plugin-{state}"), &name, DONE);
                     entry.digest = digest;
                     audit.note(&entry.by(Some(PLUGINS_DIRECTORY), None));
                 }

@@ -120,7 +120,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("postgres", &["core", "store"]),
     ("manager", &["core", "api-types", "store"]),
     ("runtime", &["core", "manager", "store"]),
-    ("access", &["core", "manager"]),
+    ("access", &["core", "api-types", "manager"]),
     ("net", &["core", "manager", "access"]),
     (
         "service",

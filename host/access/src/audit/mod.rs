@@ -11,15 +11,13 @@ mod retention;
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+pub use oncue_api_types::AuditEntry as Entry;
 use oncue_manager::{Clock as _, SystemClock};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
@@ -41,75 +39,14 @@ pub const MAX_OBJECT: usize = 300;
 /// The result of what was done.
 pub const DONE: &str = "done";
 
-/// One line.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = AuditEntry)]
-pub struct Entry {
-    /// When, in milliseconds since the Unix epoch.
-    pub time: u64,
-    /// Whose token it was; `local` where no token is asked for, `plugins-directory` for changes by
-    /// files, `host` for the host itself, nothing when the request named nobody.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub identity: Option<String>,
-    /// Where the request came from.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
-    /// What was asked for, such as `queue-alter`; the method and path where the route has no name.
-    pub action: String,
-    /// On what.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub object: String,
-    /// Which message of it, where one was meant.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// How many messages were removed or moved.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub messages: Option<u64>,
-    /// The copy that a resend put, as `QUEUE/ID`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub copy: Option<String>,
-    /// Of a plugin the version that serves since then, if one does.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub digest: Option<String>,
-    /// `done`, or the code of the refusal.
-    pub result: String,
-    /// The status of the answer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<u16>,
-    /// The request's id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub request_id: Option<String>,
-    /// The number of refused or failed requests before this one that the rate limit left out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unwritten: Option<u64>,
-}
-
-impl Entry {
-    /// An entry of now.
-    pub fn new(action: &str, object: &str, result: &str) -> Self {
-        Self {
-            time: SystemClock.now().0,
-            identity: None,
-            address: None,
-            action: action.to_owned(),
-            object: object.chars().take(MAX_OBJECT).collect(),
-            message: None,
-            messages: None,
-            copy: None,
-            digest: None,
-            result: result.to_owned(),
-            status: None,
-            request_id: None,
-            unwritten: None,
-        }
-    }
-
-    /// Who did it, from where.
-    pub fn by(mut self, identity: Option<&str>, address: Option<IpAddr>) -> Self {
-        self.identity = identity.map(str::to_owned);
-        self.address = address.map(|address| address.to_canonical().to_string());
-        self
+/// Returns an entry with the current time.
+pub fn new_entry(action: &str, object: &str, result: &str) -> Entry {
+    Entry {
+        time: SystemClock.now().0,
+        action: action.to_owned(),
+        object: object.chars().take(MAX_OBJECT).collect(),
+        result: result.to_owned(),
+        ..Entry::default()
     }
 }
 
@@ -154,7 +91,7 @@ impl Audit {
 
     /// Notes that the host did something itself.
     pub fn note_host(&self, action: &str, object: &str) {
-        self.note(&Entry::new(action, object, DONE).by(Some(crate::identity::HOST), None));
+        self.note(&new_entry(action, object, DONE).by(Some(crate::identity::HOST), None));
     }
 
     /// Writes an entry. One that cannot be written is warned of, and what was asked for goes on.

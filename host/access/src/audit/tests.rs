@@ -6,7 +6,7 @@ use super::*;
 fn entry(number: u64) -> Entry {
     Entry {
         time: number,
-        ..Entry::new("queue-alter", &format!("q-{number}"), "done")
+        ..new_entry("queue-alter", &format!("q-{number}"), "done")
     }
 }
 
@@ -152,7 +152,7 @@ fn only_wanted_entries_are_read() {
     let folder = tempfile::tempdir().expect("a directory");
     let audit = Audit::with(folder.path().join("a"), 200).expect("opened");
     let by = |who: &str, action: &str, object: &str, result: &str| {
-        audit.note(&Entry::new(action, object, result).by(Some(who), None));
+        audit.note(&new_entry(action, object, result).by(Some(who), None));
     };
     by("ops", "queue-alter", "orders", "done");
     by("ops", "queue-clear", "Orders.eu", "not-permitted");
@@ -225,7 +225,7 @@ fn a_flood_from_one_caller_displaces_only_its_own_entries() {
     let folder = tempfile::tempdir().expect("a directory");
     let audit = Audit::with(folder.path().join("a"), 2_000).expect("opened");
     let by = |who, object: &str, result| {
-        audit.note(&Entry::new("queue-clear", object, result).by(who, None));
+        audit.note(&new_entry("queue-clear", object, result).by(who, None));
     };
     by(Some("ops"), "by-ops", DONE);
     by(None, "anonymous", "not-authorized");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::escape::{encode, encode_name, encode_url_part};
 use percent_encoding::percent_decode;
+use serde::Serialize;
 use serde_json::Value;
 use ureq::http;
 
@@ -109,8 +110,8 @@ impl Request {
     }
 
     /// Sets a JSON body.
-    pub(crate) fn json(mut self, json: &Value) -> Self {
-        let body = serde_json::to_vec(json).expect("a JSON value can be written");
+    pub(crate) fn json(mut self, json: &impl Serialize) -> Self {
+        let body = serde_json::to_vec(json).expect("a request body is plain data");
         self.headers
             .push(("content-type".to_owned(), "application/json".to_owned()));
         self.body = Some(body);

@@ -3,11 +3,11 @@
 mod export;
 mod holders;
 
+use oncue_api_types::FilterRequest;
 use oncue_api_types::client::{
     DeadLetterJson, DeadLettersView, Discarded, MessageJson, PageJson, Redriven,
 };
 use oncue_core::cause::words_first;
-use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::api::MAX_REDRIVE;
 use oncue_terminal::cells;
@@ -16,7 +16,7 @@ use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{duration_cell, format_number};
 use oncue_terminal::render::values::{at, items};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};
 use super::{Context, bulk, message, messages};
@@ -216,26 +216,15 @@ fn each(
 }
 
 /// Which are meant, as the host reads it.
-fn body(meant: &MeantArgs) -> Value {
-    filter(&meant.id, &meant.filter)
-}
-
-/// A filter as the host reads it.
-fn filter(ids: &[MessageId], filter: &FilterArgs) -> Value {
-    let mut fields = Map::new();
-    if !ids.is_empty() {
-        let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-        fields.insert("ids".to_owned(), ids.into());
+fn body(MeantArgs { id, filter, .. }: &MeantArgs) -> FilterRequest {
+    FilterRequest {
+        ids: (!id.is_empty()).then(|| id.iter().map(ToString::to_string).collect()),
+        from: filter.from.as_ref().map(ToString::to_string),
+        reason: filter.reason.clone(),
+        detail: filter.detail.clone(),
+        max: filter.max,
+        ..FilterRequest::default()
     }
-    let mut add = |name: &str, value: Option<Value>| {
-        fields.extend(value.map(|value| (name.to_owned(), value)));
-    };
-    let from = filter.from.as_ref().map(ToString::to_string);
-    add("from", from.map(Value::from));
-    add("reason", filter.reason.clone().map(Value::from));
-    add("detail", filter.detail.clone().map(Value::from));
-    add("max", filter.max.map(Value::from));
-    Value::Object(fields)
 }
 
 /// Nothing is done to all dead letters by leaving something out.
@@ -260,7 +249,7 @@ fn settle_all(
     holders: &[String],
     meant: &MeantArgs,
     count: &str,
-    mut send: impl FnMut(&str, Value) -> Result<Value, Failure>,
+    mut send: impl FnMut(&str, FilterRequest) -> Result<Value, Failure>,
 ) -> Result<(), Failure> {
     let mut total = Value::Null;
     holders::each(context, holders, |queue| {
@@ -269,7 +258,7 @@ fn settle_all(
             let settled = at(&total, count).as_u64().unwrap_or_default();
             match u64::from(max).saturating_sub(settled) {
                 0 => return Ok(()),
-                left => filter["max"] = left.into(),
+                left => filter.max = u32::try_from(left).ok(),
             }
         }
         holders::add(&mut total, send(queue, filter)?);
@@ -286,13 +275,8 @@ fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
     make_sure(args.all, meant)?;
     let holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
     settle_all(context, &holders, meant, "redriven", |queue, mut filter| {
-        // An older host refuses fields that it does not know.
-        if args.include.include_expired {
-            filter["include-expired"] = true.into();
-        }
-        if args.include.include_resent {
-            filter["include-resent"] = true.into();
-        }
+        filter.include_expired = args.include.include_expired.then_some(true);
+        filter.include_resent = args.include.include_resent.then_some(true);
         redrive_by(context, queue, &filter)
     })
 }
@@ -316,7 +300,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
     )
 }
 
-fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<Value, Failure> {
+fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<Value, Failure> {
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     let result: Redriven = decode(&answer)?;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use oncue_api_types::MoveRequest;
 use oncue_api_types::client::HomeView;
 use oncue_core::code::Code;
 use oncue_terminal::exit::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::home::MoveQueueArgs;
@@ -39,11 +40,12 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }
-    let mut order = json!({ "to": to, "leave-state": args.leave_state, "force": args.force });
-    // A host of an older release refuses a field that it does not know.
-    if args.reuse_state {
-        order["reuse-state"] = true.into();
-    }
+    let order = MoveRequest {
+        to: to.to_owned(),
+        leave_state: Some(args.leave_state),
+        reuse_state: args.reuse_state.then_some(true),
+        force: Some(args.force),
+    };
     let request = Request::post(&["queues", name, "move"])
         .json(&order)
         .wait(CHECK_TIME);

@@ -1,10 +1,10 @@
 //! `lease`: settle messages that were got with `get --keep`.
 
 use oncue_api_types::client::Extended;
+use oncue_api_types::{ExtendRequest, NackRequest};
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::time::format_timestamp;
-use serde_json::{Map, Value};
 
 use super::{Context, done};
 use crate::args::messages::{ExtendArgs, LeaseCommand, NackArgs, TokenArgs};
@@ -34,15 +34,10 @@ fn ack(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
 }
 
 fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
-    let mut fields = Map::new();
-    fields.extend(
-        args.reason
-            .as_ref()
-            .map(|reason| ("reason".to_owned(), reason.clone().into())),
-    );
-    let delay = args.delay.map(format_millis);
-    fields.extend(delay.map(|delay| ("delay".to_owned(), Value::from(delay))));
-    let fields = Value::Object(fields);
+    let fields = NackRequest {
+        reason: args.reason.clone(),
+        delay: args.delay.map(format_millis),
+    };
     for token in &args.tokens.token {
         let request = Request::post(&["leases", token, "nack"]).json(&fields);
         let answer = context.client.ask(request)?;
@@ -56,7 +51,9 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
 }
 
 fn extend(context: &Context, args: &ExtendArgs) -> Result<(), Failure> {
-    let fields = serde_json::json!({ "lease": format_millis(args.lease) });
+    let fields = ExtendRequest {
+        lease: Some(format_millis(args.lease)),
+    };
     for token in &args.tokens.token {
         let request = Request::post(&["leases", token, "extend"]).json(&fields);
         let answer = context.client.ask(request)?;

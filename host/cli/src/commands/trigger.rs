@@ -1,5 +1,6 @@
 //! `trigger`, `pause` and `resume`.
 
+use oncue_api_types::TriggerRequest;
 use oncue_api_types::client::QueueView;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::values::plain;
@@ -16,7 +17,7 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
     let request = Request::post(&["queues", name, "trigger"]);
     let answer = context
         .client
-        .ask(request.json(&serde_json::json!({ "on": is_on })))?;
+        .ask(request.json(&TriggerRequest { on: is_on }))?;
     let note = only_here(&answer)?;
     let word = if is_on { "on" } else { "off" };
     done(

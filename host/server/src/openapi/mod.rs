@@ -7,6 +7,7 @@ mod parameters;
 use std::collections::BTreeMap;
 
 use axum::http::Method;
+use oncue_api_types::{ProcessAttributesJson, QueueAttributesJson};
 use oncue_service::Need;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
@@ -19,7 +20,6 @@ use utoipa::{IntoResponses, Modify, OpenApi as _, ToSchema as _};
 use crate::endpoints::Endpoints;
 use crate::error::{FaultJson, PROBLEM_JSON, ProblemJson};
 use crate::wire::header::REQUEST_ID;
-use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -41,7 +41,7 @@ use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
             is on a loopback address and asks nobody.",
         license(name = "Apache-2.0", identifier = "Apache-2.0")
     ),
-    components(schemas(ProblemJson, FaultJson, QueueAttributesSchema, ProcessAttributesSchema)),
+    components(schemas(ProblemJson, FaultJson, QueueAttributesJson, ProcessAttributesJson)),
     tags(
         (name = "queues", description = "Define, show, alter and delete queues"),
         (name = "messages", description = "Put, browse, show and remove messages"),

@@ -2,12 +2,10 @@
 
 use axum::Json;
 use oncue_access::audit;
-use oncue_access::audit::{AuditQuery, Entry, MAX_ENTRIES};
+use oncue_access::audit::{AuditQuery, MAX_ENTRIES};
+use oncue_api_types::AuditPage;
 use oncue_core::code::Code;
 use oncue_service::{Operation, Session};
-use serde::Serialize;
-use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
@@ -26,23 +24,6 @@ const PARAMETERS: [&str; 8] = [
 
 pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::ReadAudit, routes!(read_audit))
-}
-
-/// Entries of the audit log, the oldest first.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct AuditPage {
-    /// They.
-    #[schema(value_type = Vec<Entry>)]
-    entries: Vec<Value>,
-    /// The cursor of what comes after them.
-    next: String,
-    /// The cursor, for `before`, of what comes before them; left out where there is nothing, and
-    /// where the log was read forwards.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    previous: Option<String>,
-    /// Whether there are more already.
-    more: bool,
 }
 
 /// Who changed what, and who was refused: the last entries, or with `since` the first ones since a

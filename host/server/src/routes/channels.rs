@@ -3,6 +3,9 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
+use oncue_api_types::{
+    ChannelAttributesJson, ChannelView, ChannelsView, PingView, ResetView, SenderView,
+};
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelPatch, Fault, Raw};
 use oncue_manager::contract::channel::ResetChoice;
@@ -16,10 +19,6 @@ use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
 use crate::wire::fields::text;
-use crate::wire::schema::ChannelAttributesSchema;
-use crate::wire::schema::channels::{
-    ChannelSchema, ChannelsSchema, PingSchema, ResetSchema, SenderSchema,
-};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -43,7 +42,7 @@ fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
 /// The channels of this queue manager, and the managers that send to it; up to 1 000 of each.
 #[utoipa::path(
     get, path = "/v1/channels", tag = "channels",
-    responses((status = 200, description = "Both, by name", body = ChannelsSchema), Common)
+    responses((status = 200, description = "Both, by name", body = ChannelsView), Common)
 )]
 async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.channels().list().await?)
@@ -53,10 +52,10 @@ async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>>
 #[utoipa::path(
     put, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    request_body(content = Option<ChannelAttributesSchema>, description = "A new one needs `url`"),
+    request_body(content = Option<ChannelAttributesJson>, description = "A new one needs `url`"),
     responses(
-        (status = 200, description = "The channel was there", body = ChannelSchema),
-        (status = 201, description = "The channel was made", body = ChannelSchema,
+        (status = 200, description = "The channel was there", body = ChannelView),
+        (status = 201, description = "The channel was made", body = ChannelView,
             headers(("location" = String, description = "The channel's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -78,7 +77,7 @@ async fn define_channel(
 #[utoipa::path(
     get, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    responses((status = 200, description = "The channel", body = ChannelSchema), Common, Absent)
+    responses((status = 200, description = "The channel", body = ChannelView), Common, Absent)
 )]
 async fn show_channel(
     session: Session,
@@ -92,9 +91,9 @@ async fn show_channel(
 #[utoipa::path(
     patch, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    request_body(content = Option<ChannelAttributesSchema>, description = "Empty changes nothing"),
+    request_body(content = Option<ChannelAttributesJson>, description = "Empty changes nothing"),
     responses(
-        (status = 200, description = "The channel now", body = ChannelSchema),
+        (status = 200, description = "The channel now", body = ChannelView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]
@@ -128,7 +127,7 @@ async fn delete_channel(
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/stop", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    responses((status = 200, description = "The channel now", body = ChannelSchema), Common, Absent)
+    responses((status = 200, description = "The channel now", body = ChannelView), Common, Absent)
 )]
 async fn stop_channel(
     session: Session,
@@ -142,7 +141,7 @@ async fn stop_channel(
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/start", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    responses((status = 200, description = "The channel now", body = ChannelSchema), Common, Absent)
+    responses((status = 200, description = "The channel now", body = ChannelView), Common, Absent)
 )]
 async fn start_channel(
     session: Session,
@@ -163,7 +162,7 @@ async fn start_channel(
                            `set-aside` moves them to the dead-letter queue")
     ),
     responses(
-        (status = 200, description = "It goes on", body = ResetSchema),
+        (status = 200, description = "It goes on", body = ResetView),
         Common, Absent, Conflict, WithBody
     )
 )]
@@ -195,7 +194,7 @@ async fn reset_channel(
     post, path = "/v1/channels/{channel}/ping", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
     responses(
-        (status = 200, description = "It has answered", body = PingSchema),
+        (status = 200, description = "It has answered", body = PingView),
         Common, Absent, Conflict
     )
 )]
@@ -212,7 +211,7 @@ async fn ping_channel(
     post, path = "/v1/senders/{sender}/release", tag = "channels",
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
-        (status = 200, description = "Its next batch binds the name again", body = SenderSchema),
+        (status = 200, description = "Its next batch binds the name again", body = SenderView),
         Common, Absent, Conflict
     )
 )]

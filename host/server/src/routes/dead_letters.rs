@@ -1,14 +1,13 @@
 //! Dead letters: what there is, back to where it came from, away for good.
 
 use axum::{Extension, Json};
-use oncue_api_types::{Discarded, Redriven};
+use oncue_api_types::{DeadLettersView, Discarded, FilterRequest, Redriven};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
 use oncue_manager::api::{DeadLetterFilter, MAX_REDRIVE};
 use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::bulk::Client;
@@ -18,7 +17,6 @@ use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, shown, text};
 use crate::wire::put;
-use crate::wire::schema::DeadLettersSchema;
 
 /// Most messages of one filter's list.
 const MAX_IDS: usize = 10_000;
@@ -36,7 +34,7 @@ pub(super) fn routes() -> Routes {
     get, path = "/v1/dead-letters", tag = "messages",
     params(("queue" = Option<String>, Query,
         description = "A dead-letter or backout queue; `oncue.dead-letter` if left out")),
-    responses((status = 200, description = "The groups", body = DeadLettersSchema), Common, Absent)
+    responses((status = 200, description = "The groups", body = DeadLettersView), Common, Absent)
 )]
 async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut queue = QueueName::dead_letter();
@@ -47,31 +45,6 @@ async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<V
     json(&session.dead_letters().summary(queue).await?)
 }
 
-/// Which dead letters are meant; all of them without a condition.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[schema(as = DeadLetterFilter)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(super) struct FilterSchema {
-    /// Only these messages, 1 to 10 000.
-    #[schema(min_items = 1)]
-    ids: Option<Vec<String>>,
-    /// Only those that came from this queue.
-    from: Option<String>,
-    /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
-    reason: Option<String>,
-    /// Only those whose detail contains this text. Needs the right `browse` on the queue.
-    #[schema(min_length = 1)]
-    detail: Option<String>,
-    /// At most so many, 1 to 100 000.
-    #[schema(minimum = 1, maximum = 100_000)]
-    max: Option<u32>,
-    /// A redrive also takes those that are marked as `expired`. They no longer expire.
-    include_expired: Option<bool>,
-    /// A redrive also takes those that are marked as `resent`, which delivers them a second time.
-    include_resent: Option<bool>,
-}
-
 /// Puts dead letters back on the queues they came from, with their attempts at zero.
 ///
 /// Waits first, for 5 minutes at most, until new files of those queues' plugins serve or are
@@ -80,7 +53,7 @@ pub(super) struct FilterSchema {
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
-    request_body(content = Option<FilterSchema>, description = "May be empty"),
+    request_body(content = Option<FilterRequest>, description = "May be empty"),
     responses(
         (status = 200, description = "Done", body = Redriven),
         Common, Absent, Conflict, Unprocessable, WithBody
@@ -114,7 +87,7 @@ async fn redrive_messages(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/discard", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
-    request_body(content = Option<FilterSchema>, description = "May be empty: all dead letters"),
+    request_body(content = Option<FilterRequest>, description = "May be empty: all dead letters"),
     responses(
         (status = 200, description = "Done", body = Discarded),
         Common, Absent, Conflict, Unprocessable, WithBody

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use oncue_api_types::Changes;
+use oncue_api_types::{Changes, ChannelAttributesJson, ProcessAttributesJson, QueueAttributesJson};
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw};
@@ -19,9 +19,6 @@ use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::{MAX_PATH, cut, shown};
-use crate::wire::schema::{
-    ChannelAttributesSchema, ProcessAttributesSchema, QueueAttributesSchema,
-};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -36,11 +33,11 @@ pub(super) fn routes() -> Routes {
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(super) struct DefinitionsSchema {
     /// Process definitions.
-    process: Option<BTreeMap<String, ProcessAttributesSchema>>,
+    process: Option<BTreeMap<String, ProcessAttributesJson>>,
     /// Queues.
-    queue: Option<BTreeMap<String, QueueAttributesSchema>>,
+    queue: Option<BTreeMap<String, QueueAttributesJson>>,
     /// Channels. They need the right `admin`.
-    channel: Option<BTreeMap<String, ChannelAttributesSchema>>,
+    channel: Option<BTreeMap<String, ChannelAttributesJson>>,
 }
 
 /// Gives each definition that is named exactly these values of the operator's: others of theirs

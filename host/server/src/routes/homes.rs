@@ -1,14 +1,13 @@
 //! A queue's home, and its move to another.
 
 use axum::Json;
-use oncue_api_types::HomeView;
+use oncue_api_types::{HomeView, MoveRequest};
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::names::ManagerName;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
@@ -22,22 +21,6 @@ pub(super) fn routes() -> Routes {
     Routes::default()
         .api(Operation::ShowHome, routes!(show_home))
         .api(Operation::MoveQueue, routes!(move_queue))
-}
-
-/// Where a queue is to live.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[schema(as = MoveOrder)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(super) struct OrderSchema {
-    /// The new home. The old home's own name cancels a move.
-    to: String,
-    /// Agrees that the state of the queue's plugin stays behind.
-    leave_state: Option<bool>,
-    /// Agrees that the plugin goes on with the state that it has at the new home.
-    reuse_state: Option<bool>,
-    /// Changes this manager alone, at once, and ends its side of any move. Order is not kept.
-    force: Option<bool>,
 }
 
 /// Where a queue lives, and how far its move is.
@@ -58,7 +41,7 @@ async fn show_home(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/move", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    request_body = OrderSchema,
+    request_body = MoveRequest,
     responses(
         (status = 200, description = "The move goes on by itself", body = HomeView),
         Common, Absent, Conflict, WithBody

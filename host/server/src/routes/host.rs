@@ -5,6 +5,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
+use oncue_api_types::{AlarmsView, LedgerView, StatusView};
 use oncue_service::{Operation, Session};
 use serde::Serialize;
 use serde_json::Value;
@@ -18,7 +19,6 @@ use crate::openapi::Common;
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, text};
-use crate::wire::schema::{AlarmsSchema, LedgerSchema, StatusSchema};
 
 /// The document's path, which the document names too.
 const DOCUMENT_PATH: &str = "/openapi.json";
@@ -71,7 +71,7 @@ async fn openapi_json(query: Query, Written(written): Written) -> RouteResult<Re
 /// Pauses the host: no task starts; running ones end at their next boundary. Puts and gets go on.
 #[utoipa::path(
     post, path = "/v1/pause", tag = "host",
-    responses((status = 200, description = "Paused", body = StatusSchema), Common)
+    responses((status = 200, description = "Paused", body = StatusView), Common)
 )]
 async fn pause_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(true).await?)
@@ -80,7 +80,7 @@ async fn pause_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// Lets the host start tasks again.
 #[utoipa::path(
     post, path = "/v1/resume", tag = "host",
-    responses((status = 200, description = "Resumed", body = StatusSchema), Common)
+    responses((status = 200, description = "Resumed", body = StatusView), Common)
 )]
 async fn resume_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(false).await?)
@@ -89,7 +89,7 @@ async fn resume_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// The host in numbers.
 #[utoipa::path(
     get, path = "/v1/status", tag = "host",
-    responses((status = 200, description = "The host in numbers", body = StatusSchema), Common)
+    responses((status = 200, description = "The host in numbers", body = StatusView), Common)
 )]
 async fn show_status(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().status().await?)
@@ -98,7 +98,7 @@ async fn show_status(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// What the host may run, and what it runs.
 #[utoipa::path(
     get, path = "/v1/ledger", tag = "host",
-    responses((status = 200, description = "The ledger", body = LedgerSchema), Common)
+    responses((status = 200, description = "The ledger", body = LedgerView), Common)
 )]
 async fn show_ledger(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().ledger().await?)
@@ -107,7 +107,7 @@ async fn show_ledger(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// What a person should know of, the newest first.
 #[utoipa::path(
     get, path = "/v1/alarms", tag = "host",
-    responses((status = 200, description = "Alarms raised now", body = AlarmsSchema), Common)
+    responses((status = 200, description = "Alarms raised now", body = AlarmsView), Common)
 )]
 async fn show_alarms(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().alarms().await?)

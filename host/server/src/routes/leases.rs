@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use oncue_access::identity::Right;
-use oncue_api_types::Extended;
+use oncue_api_types::{ExtendRequest, Extended, MessageJson, NackRequest};
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
@@ -25,7 +25,7 @@ use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::{integer, millis, shown, text};
-use crate::wire::message::{MessageContext, MessageJson};
+use crate::wire::message::MessageContext;
 
 const GET_PARAMETERS: [&str; 5] = ["wait", "max", "lease", "id", "correlation-id"];
 
@@ -232,18 +232,6 @@ async fn ack_lease(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Why a message is given back, and when it may be got again.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[schema(as = Nack)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(super) struct NackSchema {
-    /// Why; its first 4 KiB are kept in the dead-letter record.
-    reason: Option<String>,
-    /// A time such as `5s`; the queue's retry delay if left out.
-    delay: Option<String>,
-}
-
 /// Gives a leased message back: a failed attempt. At the backout threshold it moves to the backout
 /// queue. The fields may stand in the query instead.
 #[utoipa::path(
@@ -253,7 +241,7 @@ pub(super) struct NackSchema {
         ("traceparent" = Option<String>, Header,
             description = "The caller's place in a trace: linked from the message's trace")
     ),
-    request_body(content = Option<NackSchema>, description = "May be empty"),
+    request_body(content = Option<NackRequest>, description = "May be empty"),
     responses((status = 204, description = "Given back"), Common, Absent, Conflict, WithBody)
 )]
 async fn nack_lease(
@@ -282,21 +270,11 @@ async fn nack_lease(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// For how much longer a lease is to hold.
-#[derive(ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Extend)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(super) struct ExtendSchema {
-    /// A time from now, `100ms` to `12h`; `30s` if left out.
-    lease: Option<String>,
-}
-
 /// Makes a lease hold for longer, counted from now. The field may stand in the query instead.
 #[utoipa::path(
     post, path = "/v1/leases/{token}/extend", tag = "leases",
     params(("token" = String, Path, description = "The lease")),
-    request_body(content = Option<ExtendSchema>, description = "May be empty"),
+    request_body(content = Option<ExtendRequest>, description = "May be empty"),
     responses(
         (status = 200, description = "Extended", body = Extended),
         Common, Absent, Conflict, WithBody

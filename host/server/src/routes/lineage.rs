@@ -1,7 +1,7 @@
 //! A message by its id alone: where it is, and its way from queue to queue.
 
 use axum::Json;
-use oncue_api_types::{EventJson, LineageJson, RelativeJson};
+use oncue_api_types::{EventJson, LineageJson, MessageJson, RelativeJson};
 use oncue_core::lineage::Event;
 use oncue_manager::api::Relative;
 use oncue_service::{Operation, Session};
@@ -11,7 +11,7 @@ use crate::extract::{IdPath, NoQuery};
 use crate::openapi::{Absent, Common};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
-use crate::wire::message::{MessageJson, listed, state_words};
+use crate::wire::message::{listed, state_words};
 
 pub(super) fn routes() -> Routes {
     Routes::default()

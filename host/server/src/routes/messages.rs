@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-pub(crate) use oncue_api_types::PageJson;
+use oncue_api_types::{MessageJson, PageJson, PutAnswerJson};
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::names::QueueName;
@@ -24,8 +24,7 @@ use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, is_type};
 use crate::wire::fields::{boolean, integer, text};
-use crate::wire::message::{MessageContext, MessageJson, listed};
-use crate::wire::unit::PutAnswerJson;
+use crate::wire::message::{MessageContext, listed};
 use crate::wire::{header as names, put};
 use crate::{content, parsing};
 

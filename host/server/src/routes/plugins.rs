@@ -1,7 +1,7 @@
 //! Plugins: list, show, promote, roll back.
 
 use axum::Json;
-use oncue_api_types::{Promoted, RolledBack};
+use oncue_api_types::{PluginView, PluginsPage, Promoted, RolledBack};
 use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_millis;
@@ -16,8 +16,7 @@ use crate::openapi::{Absent, Common, Conflict, Unprocessable};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
 use crate::wire::fields::{millis, text};
-use crate::wire::page::{Paging, PluginsPage, cut};
-use crate::wire::schema::PluginSchema;
+use crate::wire::page::{Paging, cut};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -70,7 +69,7 @@ async fn list_plugins(session: Session, query: Query) -> RouteResult<Json<Value>
         ("wait" = Option<String>, Query,
             description = "Wait so long, at most `1h`, until new files serve or are refused")
     ),
-    responses((status = 200, description = "The plugin", body = PluginSchema), Common, Absent)
+    responses((status = 200, description = "The plugin", body = PluginView), Common, Absent)
 )]
 async fn show_plugin(
     session: Session,

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
+use oncue_api_types::{ProcessAttributesJson, ProcessView, ProcessesPage};
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessPatch, Raw};
 use oncue_core::names::ProcessName;
@@ -15,8 +16,7 @@ use crate::extract::{Fields, NoQuery, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
-use crate::wire::page::{Paging, ProcessesPage, cut};
-use crate::wire::schema::{ProcessAttributesSchema, ProcessSchema};
+use crate::wire::page::{Paging, cut};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -62,10 +62,10 @@ async fn list_processes(session: Session, query: Query) -> RouteResult<Json<Valu
 #[utoipa::path(
     put, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
-    request_body(content = Option<ProcessAttributesSchema>, description = "May be empty"),
+    request_body(content = Option<ProcessAttributesJson>, description = "May be empty"),
     responses(
-        (status = 200, description = "The definition was there", body = ProcessSchema),
-        (status = 201, description = "The definition was made", body = ProcessSchema,
+        (status = 200, description = "The definition was there", body = ProcessView),
+        (status = 201, description = "The definition was made", body = ProcessView,
             headers(("location" = String, description = "The definition's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -89,7 +89,7 @@ async fn define_process(
 #[utoipa::path(
     get, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
-    responses((status = 200, description = "The definition", body = ProcessSchema), Common, Absent)
+    responses((status = 200, description = "The definition", body = ProcessView), Common, Absent)
 )]
 async fn show_process(
     session: Session,
@@ -105,10 +105,10 @@ async fn show_process(
     patch, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
     request_body(
-        content = Option<ProcessAttributesSchema>, description = "Empty changes nothing"
+        content = Option<ProcessAttributesJson>, description = "Empty changes nothing"
     ),
     responses(
-        (status = 200, description = "The definition as it is now", body = ProcessSchema),
+        (status = 200, description = "The definition as it is now", body = ProcessView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]
@@ -147,7 +147,7 @@ async fn delete_process(
 #[utoipa::path(
     post, path = "/v1/processes/{process}/pause", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
-    responses((status = 200, description = "Paused", body = ProcessSchema), Common, Absent)
+    responses((status = 200, description = "Paused", body = ProcessView), Common, Absent)
 )]
 async fn pause_process(
     session: Session,
@@ -161,7 +161,7 @@ async fn pause_process(
 #[utoipa::path(
     post, path = "/v1/processes/{process}/resume", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
-    responses((status = 200, description = "Resumed", body = ProcessSchema), Common, Absent)
+    responses((status = 200, description = "Resumed", body = ProcessView), Common, Absent)
 )]
 async fn resume_process(
     session: Session,

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use oncue_api_types::Cleared;
+use oncue_api_types::{Cleared, QueueAttributesJson, QueueView, QueuesPage};
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::{QueuePatch, Raw};
@@ -19,8 +19,7 @@ use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, text, word};
-use crate::wire::page::{Paging, QueuesPage};
-use crate::wire::schema::{QueueAttributesSchema, QueueSchema};
+use crate::wire::page::Paging;
 
 /// The words of the parameter `order`.
 const ASCENDING: &str = "ascending";
@@ -153,10 +152,10 @@ async fn list_queues(session: Session, query: Query) -> RouteResult<Json<Value>>
 #[utoipa::path(
     put, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    request_body(content = Option<QueueAttributesSchema>, description = "May be empty"),
+    request_body(content = Option<QueueAttributesJson>, description = "May be empty"),
     responses(
-        (status = 200, description = "The queue was there", body = QueueSchema),
-        (status = 201, description = "The queue was made", body = QueueSchema,
+        (status = 200, description = "The queue was there", body = QueueView),
+        (status = 201, description = "The queue was made", body = QueueView,
             headers(("location" = String, description = "The queue's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -178,7 +177,7 @@ async fn define_queue(
 #[utoipa::path(
     get, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "The queue", body = QueueSchema), Common, Absent)
+    responses((status = 200, description = "The queue", body = QueueView), Common, Absent)
 )]
 async fn show_queue(
     session: Session,
@@ -193,9 +192,9 @@ async fn show_queue(
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    request_body(content = Option<QueueAttributesSchema>, description = "Empty changes nothing"),
+    request_body(content = Option<QueueAttributesJson>, description = "Empty changes nothing"),
     responses(
-        (status = 200, description = "The queue as it is now", body = QueueSchema),
+        (status = 200, description = "The queue as it is now", body = QueueView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]

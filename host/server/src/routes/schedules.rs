@@ -1,8 +1,7 @@
 //! Schedules, with their next runs.
 
 use axum::Json;
-use oncue_api_types::ManualRun;
-pub(crate) use oncue_api_types::{QueueSchedule, ScheduledRun, SchedulesPage};
+use oncue_api_types::{ManualRun, QueueSchedule, ScheduledRun, SchedulesPage};
 use oncue_core::names::QueueName;
 use oncue_core::schedule::{Schedule, on_clocks_of};
 use oncue_core::time::Timestamp;

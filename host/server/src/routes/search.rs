@@ -2,13 +2,14 @@
 
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
+use oncue_api_types::PageJson;
 use oncue_core::names::QueueName;
 use oncue_core::search::SearchText;
 use oncue_manager::api::{MAX_PAGE, Search, SearchPage};
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use super::messages::{DEFAULT_PAGE, PageJson};
+use super::messages::DEFAULT_PAGE;
 use crate::extract::Query;
 use crate::openapi::Common;
 use crate::reply::RouteResult;

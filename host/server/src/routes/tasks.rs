@@ -1,6 +1,7 @@
 //! Task records.
 
 use axum::Json;
+use oncue_api_types::TaskRecord;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
@@ -17,7 +18,6 @@ use crate::wire::case::CaseJson;
 use crate::wire::fields::{boolean, integer, text, word};
 use crate::wire::put::queue_name;
 use crate::wire::recording::RecordingSchema;
-use crate::wire::schema::TaskSchema;
 
 /// Records of one answer when nothing else is asked for.
 const DEFAULT_MAX: usize = 100;
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes {
         ("before" = Option<u64>, Query, description = "Only older than this task"),
         ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
     ),
-    responses((status = 200, description = "Tasks, newest first", body = [TaskSchema]), Common)
+    responses((status = 200, description = "Tasks, newest first", body = [TaskRecord]), Common)
 )]
 async fn list_tasks(session: Session, query: Query) -> RouteResult<Json<Value>> {
     let mut filter = TaskFilter {
@@ -69,7 +69,7 @@ async fn list_tasks(session: Session, query: Query) -> RouteResult<Json<Value>> 
 #[utoipa::path(
     get, path = "/v1/tasks/{task}", tag = "tasks",
     params(("task" = u64, Path, description = "The task")),
-    responses((status = 200, description = "The task", body = TaskSchema), Common, Absent)
+    responses((status = 200, description = "The task", body = TaskRecord), Common, Absent)
 )]
 async fn show_task(
     session: Session,

@@ -3,11 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
+use oncue_api_types::{Explanation, QueueView, TriggerRequest};
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_service::{Operation, Session};
 use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::app::App;
@@ -18,7 +18,6 @@ use crate::openapi::{Absent, Common, Conflict, WithBody};
 use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
 use crate::wire::fields::boolean;
-use crate::wire::schema::{ExplanationSchema, QueueSchema};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -28,23 +27,13 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ResumeQueue, routes!(resume_queue))
 }
 
-/// Whether the trigger is on.
-#[derive(ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = TriggerControl)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(super) struct TriggerSchema {
-    /// True turns it on, false off.
-    on: bool,
-}
-
 /// Why a queue does or does not start a task now. For another manager's queue it explains the
 /// transmission queue, to those who see that.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/explain", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
     responses(
-        (status = 200, description = "Every condition and the verdict", body = ExplanationSchema),
+        (status = 200, description = "Every condition and the verdict", body = Explanation),
         Common, Absent
     )
 )]
@@ -73,9 +62,9 @@ async fn explain_queue(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/trigger", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
-    request_body = TriggerSchema,
+    request_body = TriggerRequest,
     responses(
-        (status = 200, description = "The queue as it is now", body = QueueSchema),
+        (status = 200, description = "The queue as it is now", body = QueueView),
         Common, Absent, Conflict, WithBody
     )
 )]
@@ -100,7 +89,7 @@ async fn trigger_queue(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/pause", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "Paused", body = QueueSchema), Common, Absent)
+    responses((status = 200, description = "Paused", body = QueueView), Common, Absent)
 )]
 async fn pause_queue(
     session: Session,
@@ -114,7 +103,7 @@ async fn pause_queue(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/resume", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "Resumed", body = QueueSchema), Common, Absent)
+    responses((status = 200, description = "Resumed", body = QueueView), Common, Absent)
 )]
 async fn resume_queue(
     session: Session,

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
+use oncue_api_types::{PutAnswerJson, UnitAnswerJson};
 use oncue_core::code::Code;
 use oncue_manager::api::Repeatable;
 use oncue_service::{Operation, Session};
@@ -12,7 +13,7 @@ use crate::extract::{Fields, Query, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
-use crate::wire::unit::{self, PutAnswerJson, UnitAnswerJson, UnitSchema};
+use crate::wire::unit::{self, UnitSchema};
 
 pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::PutUnit, routes!(put_unit))

@@ -1,8 +1,7 @@
 //! A message as an answer shows it: as headers around its body, or as JSON.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-pub(crate) use oncue_api_types::MessageJson;
-use oncue_api_types::{DeadLetterJson, LeaseJson};
+use oncue_api_types::{DeadLetterJson, LeaseJson, MessageJson};
 use oncue_core::message::{Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;

@@ -1,7 +1,6 @@
 //! The wire: fields of messages as headers and as JSON, both ways.
 //!
-//! Nothing here knows a route or a status. Core's types stay off the wire; a rename there cannot
-//! change what clients see.
+//! Nothing here knows a route or a status. The types of responses are in `oncue-api-types`.
 
 pub(crate) mod case;
 pub(crate) mod cloud_event;
@@ -17,7 +16,6 @@ mod property_headers;
 pub(crate) mod put;
 pub(crate) mod recording;
 pub(crate) mod resend;
-pub(crate) mod schema;
 pub(crate) mod text;
 pub(crate) mod unit;
 

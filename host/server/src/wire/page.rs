@@ -1,6 +1,5 @@
 //! Lists page by page: `max` and `cursor` in the query, `next` in the answer.
 
-pub(crate) use oncue_api_types::{PluginsPage, ProcessesPage, QueuesPage};
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::Raw;

@@ -4,7 +4,6 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use oncue_api_types::Property;
-pub(crate) use oncue_api_types::{PutAnswerJson, UnitAnswerJson};
 use oncue_core::definition::{Fault, Raw};
 use oncue_manager::contract::port::PutRequest;
 use sha2::{Digest as _, Sha256};

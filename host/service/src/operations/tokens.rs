@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use oncue_access::audit::{DONE, Entry};
+use oncue_access::audit::{DONE, new_entry};
 use oncue_access::identity::{Identity, Role};
 use oncue_access::tokens::{self, NewToken, Token, TokensError};
 use oncue_core::code::Code;
@@ -106,7 +106,7 @@ impl Tokens<'_> {
 
     fn note(self, action: &str, name: Option<&str>, result: &str) {
         if let Some(audit) = &self.config().audit {
-            audit.note(&Entry::new(action, "", result).by(name, self.address));
+            audit.note(&new_entry(action, "", result).by(name, self.address));
         }
     }
 
