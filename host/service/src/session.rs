@@ -34,7 +34,7 @@ pub struct Session {
 
 /// What an operation acts on.
 #[derive(Clone, Copy)]
-#[expect(
+#[allow(
     clippy::enum_variant_names,
     reason = "the operations import the variants unqualified"
 )]
