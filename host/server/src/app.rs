@@ -47,6 +47,7 @@ impl App {
                 reads: options.max_requests,
                 changes: options.max_changes,
                 waiting: options.max_waiting,
+                queues: options.shared_queues,
                 body_limit: options.body_limit,
                 body_memory: options.body_memory,
                 body_wait: options.body_wait,

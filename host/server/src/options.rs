@@ -35,6 +35,8 @@ pub struct ServerOptions {
     /// Connections that changes, gets and streams may occupy. A few more are open, for health
     /// probes and reads; further ones wait in the system's backlog until room is made.
     pub max_connections: usize,
+    /// Queues, of which each token that defines by a grant may have its share.
+    pub shared_queues: usize,
     /// Further connections that only wait to receive a 503, or to be closed without a reset.
     pub max_closing: usize,
     /// How long a connection may be silent while a new one waits for its place.
@@ -83,6 +85,7 @@ impl ServerOptions {
             max_changes: connections,
             max_waiting: connections - connections / 3,
             max_connections: connections,
+            shared_queues: 100_000,
             max_closing: MAX_CLOSING,
             crowded_idle_time: Duration::from_millis(500),
             // Longer than the 60 s of nginx and AWS load balancers, so that they close first.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use oncue_access::quota::{Holder, Pool, Share};
 use oncue_manager::contract::worker::MAX_WORKERS;
+use tokio::sync::Mutex;
 
 use crate::blocking::off_the_loop;
 use crate::error::Result;
@@ -23,6 +24,8 @@ pub struct Bounds {
     pub changes: usize,
     /// Gets that wait, and event streams.
     pub waiting: usize,
+    /// Queues, of which each token that defines by a grant may have its share.
+    pub queues: usize,
     /// Bytes of one body.
     pub body_limit: usize,
     /// Bytes of all bodies in memory. Responses may hold as much again.
@@ -48,6 +51,8 @@ pub struct Limits {
     threads: Arc<Pool>,
     /// The sizes of the pools.
     pub bounds: Bounds,
+    /// Held from the check of a share of the queues until the new queues exist.
+    pub(crate) defining: Mutex<()>,
 }
 
 impl Limits {
@@ -65,6 +70,7 @@ impl Limits {
             answers: Pool::new(bounds.body_memory, "bytes for answers", body_limit),
             threads: Pool::new(cores.clamp(2, 4), "threads for large bodies", None),
             bounds,
+            defining: Mutex::new(()),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use bytes::Bytes;
-use oncue_access::identity::Role;
+use oncue_access::identity::{Grants, Role};
 use oncue_server::{Api, ServerOptions};
 use serde_json::json;
 use tower::Service;
@@ -138,4 +138,53 @@ async fn waiting_gets_of_one_token_hold_up_no_other_get() {
         .is(204);
     guarded.call(&admin, "POST", PUT).await.is(201);
     guarded.call(&greedy, "POST", waits).await.is(200);
+}
+
+#[tokio::test]
+async fn a_token_that_defines_all_the_queues_it_can_leaves_room_for_others() {
+    let team = |name, queues| {
+        let define = crate::guarded::patterns(&[queues]);
+        (
+            name,
+            Role::Application,
+            Grants {
+                define,
+                ..Grants::default()
+            },
+        )
+    };
+    let bounds = ServerOptions {
+        shared_queues: 20,
+        ..ServerOptions::default()
+    };
+    let (guarded, admin, made) =
+        Guarded::bounded(&[team("x", "x.*"), team("y", "y.*")], bounds).await;
+    let mut defined = 0;
+    while guarded
+        .call(&made[0], "PUT", &format!("/v1/queues/x.{defined}"))
+        .await
+        .status
+        == 201
+    {
+        defined += 1;
+        assert!(defined <= 15, "three quarters at most");
+    }
+    assert!(defined >= 10, "{defined}");
+    let refused = guarded.call(&made[0], "PUT", "/v1/queues/x.more").await;
+    refused.problem(403, "too-many-definitions");
+    let set = json!({"queue": {"x.more": {}}});
+    let refused = guarded.json(&made[0], "POST", "/v1/definitions", set).await;
+    refused.problem(403, "too-many-definitions");
+    guarded
+        .call(&made[0], "PUT", "/v1/queues/x.0")
+        .await
+        .is(200);
+    guarded
+        .call(&made[1], "PUT", "/v1/queues/y.0")
+        .await
+        .is(201);
+    guarded
+        .call(&admin, "PUT", "/v1/queues/x.more")
+        .await
+        .is(201);
 }

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use oncue_access::audit::Entry;
 use oncue_access::identity::Right;
+use oncue_access::quota::share_of;
+use oncue_core::code::Code;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use oncue_manager::contract::status::QueueView;
+use tokio::sync::MutexGuard;
 
 use super::facet::facet;
 use crate::error::{Result, internal};
@@ -37,6 +40,7 @@ impl Definitions<'_> {
     ) -> Result<(QueueView, bool)> {
         let work = async {
             self.check_patch(queue, &patch)?;
+            let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
             self.handle().define_queue(queue.clone(), patch).await
         };
         self.perform(DefineQueue, OnQueue(queue), work).await
@@ -61,6 +65,7 @@ impl Definitions<'_> {
     ) -> Result<Vec<DefinitionChange>> {
         let work = async {
             self.check_changes(&agreed)?;
+            let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
             let set = DefinitionSet {
                 queues: vec![(queue.clone(), values)],
                 ..DefinitionSet::default()
@@ -110,6 +115,8 @@ impl Definitions<'_> {
         let work = async {
             // The manager makes only the changes that were checked, so nothing slips in between.
             let agreed = self.preview(set.clone()).await?;
+            let queues = set.queues.iter().map(|(queue, _)| queue.clone()).collect();
+            let _reserved = self.reserve(queues).await?;
             self.handle().apply_definitions(set, agreed).await
         };
         let changes = self.perform(ApplyDefinitions, OnHost, work).await?;
@@ -121,6 +128,36 @@ impl Definitions<'_> {
             record.write(&self.service, Some(&self.identity().name), None);
         }
         Ok(changes)
+    }
+
+    /// Refuses new queues beyond the caller's share, and keeps other callers with a share from
+    /// creating any until the result is dropped. No creator is stored, so a queue counts for every
+    /// token whose grant covers it. Administrators and operators have no limit.
+    async fn reserve(&self, mut new: BTreeSet<QueueName>) -> Result<Option<MutexGuard<'_, ()>>> {
+        let (identity, limits) = (self.identity(), self.limits());
+        if identity.role.gives(Right::Define) {
+            return Ok(None);
+        }
+        let guard = limits.defining.lock().await;
+        let (mut own, mut left) = (0, limits.bounds.queues);
+        for flow in self.handle().flows() {
+            new.remove(&flow.queue);
+            if identity.may_on(Right::Define, &flow.queue) {
+                own += 1;
+            } else {
+                left = left.saturating_sub(1);
+            }
+        }
+        let share = share_of(left);
+        if new.is_empty() || own + new.len() <= share {
+            return Ok(Some(guard));
+        }
+        let detail = format!(
+            "token \"{}\" may define {own} existing queues, and its share is {share}; delete some, \
+             or ask an operator to define more",
+            identity.name
+        );
+        Err(ApiError::new(Code::TooManyDefinitions, detail))
     }
 
     fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {
