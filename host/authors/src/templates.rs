@@ -250,6 +250,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/message.go", "go/oncue/message.go"),
             text!("oncue/queues.go", "go/oncue/queues.go"),
             text!("oncue/state/state.go", "go/oncue/state/state.go"),
+            text!("oncue/timers.go", "go/oncue/timers.go"),
             text!(
                 "oncue/transport/transport.go",
                 "go/oncue/transport/transport.go"

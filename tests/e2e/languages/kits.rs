@@ -4,10 +4,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::project::{Project, build_from, copy_into, new_project, require};
+use super::project::{Project, build_from, copy_into, new_project, require, search_path};
 use crate::web::Web;
 
 struct Kit {
@@ -54,8 +55,8 @@ impl Kit {
         write("input.json", input.to_string());
         write("expected.json", expected.to_string());
         let grants = format!("put = ['kit.out']\nhttp = ['{}']", self.web.origin());
-        // A handler that leaks a goroutine takes all of its deadline.
-        let limits = if case == "leak" {
+        // A handler that leaves work unfinished takes all of its deadline.
+        let limits = if case.starts_with("leak") {
             "deadline = '3s'"
         } else {
             ""
@@ -169,12 +170,44 @@ fn the_go_kit_does_a_handlers_usual_work() {
     kit.puts("zone", "Asia/Kolkata", "05:30");
     kit.fails("add", "[]", "rejected: the body is not the expected JSON");
     assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
-    kit.puts("goroutine", "audit", "audit");
-    kit.puts("worker", "audit", "audit");
+    for case in [
+        "goroutine",
+        "worker",
+        "after-func",
+        "stopped-timer",
+        "delayed",
+        "batch",
+    ] {
+        kit.puts(case, "audit", "audit");
+    }
+    kit.fails("leak-timer", "", "time.AfterFunc has not yet called main.");
+    kit.fails("leak-worker", "", "a goroutine of main is not idle");
     kit.fails("leak", "", "a goroutine has not ended");
     // Go simulates the network inside the guest, so nothing is contacted.
     let server = kit.web.origin().replace("http://", "");
     kit.fails("dial", &server, "has no sockets");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_go_program_that_opens_a_udp_socket_is_not_built() {
+    require(&["go"]);
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), "udp", "go");
+    let source = r#"package main; import "net"; func main() { net.ListenPacket("udp", "") }"#;
+    fs::write(folder.join("main.go"), source).expect("written");
+    let mut build = Command::new("sh");
+    build.arg("build.sh").current_dir(&folder);
+    let refused = build.env("PATH", search_path()).output().expect("sh runs");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && error.contains("opens a UDP socket"),
+        "{error}"
+    );
+    assert!(!folder.join("udp.wasm").exists());
+
+    let allowed = build.env("ONCUE_ALLOW_UDP", "1").output().expect("sh runs");
+    assert!(folder.join("udp.wasm").exists(), "{allowed:?}");
 }
 
 #[test]

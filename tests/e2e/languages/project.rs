@@ -117,7 +117,7 @@ fn root() -> &'static Path {
 }
 
 /// `PATH` with the guests' tools first, then the command itself.
-fn search_path() -> String {
+pub fn search_path() -> String {
     let bin = root().join("target/guest-tools/bin");
     let own = Path::new(env!("CARGO_BIN_EXE_oncue")).parent();
     let own = own.expect("it lies in a folder").display();

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// Goroutines run only during a call from the host. One that is left when the handler returns would
-// be dropped with the instance, or would go on inside the next message's unit of work.
+// Goroutines and timers run only during a call from the host. Work that is left when the handler
+// returns would be dropped with the instance, or would go on inside the next message's unit of work.
 
 const (
-	// The bounds of the pause between two checks for unfinished goroutines.
+	// The bounds of the pause between two checks for unfinished work.
 	firstPause, longestPause = 100 * time.Microsecond, 100 * time.Millisecond
 	// The time before the deadline that is kept for reporting the failure.
 	deadlineMargin = 50 * time.Millisecond
@@ -19,54 +19,126 @@ const (
 	startupYields = 10
 )
 
-// The goroutines that outlived main, by id, with the state in which each idles.
-var background = map[string]string{}
+const periodicHint = "if main starts periodic work that no message depends on, call " +
+	"oncue.AllowPeriodicWork in main"
+
+var (
+	// The goroutines that outlived main, by id, with the source lines at which each idles. The
+	// lines are empty for a goroutine that was still starting, which may then idle anywhere.
+	background = map[string]string{}
+	// The number of timers of each kind that main left and that messages do not wait for.
+	backgroundTimers   = map[pendingTimer]int{}
+	allowsPeriodicWork bool
+)
+
+// AllowPeriodicWork declares that no message depends on the timers, tickers and sleeping goroutines
+// that main leaves behind, such as the janitor of a cache. Messages then commit without waiting for
+// them. Call it from main.
+//
+// Do not use it for a goroutine that buffers the work of messages and flushes it later. The
+// instance may be dropped before the flush, and that work would be lost.
+func AllowPeriodicWork() { allowsPeriodicWork = true }
 
 type goroutine struct{ id, state, stack string }
 
-// noteBackground records the goroutines that main and the packages' init functions left.
+// lines returns the file and line of each frame of the goroutine's stack.
+func (g goroutine) lines() string {
+	var lines strings.Builder
+	for line := range strings.SplitSeq(g.stack, "\n") {
+		if strings.HasPrefix(line, "\t") {
+			line, _, _ = strings.Cut(line, " +0x")
+			lines.WriteString(line)
+		}
+	}
+	return lines.String()
+}
+
+// noteBackground records the goroutines and timers that main and the packages' init functions left.
 func noteBackground() {
+	findTimerHeap()
 	for yields := 0; yields < startupYields && runtime.NumGoroutine() > 1; yields++ {
 		runtime.Gosched()
 	}
+	timers := pendingTimers()
 	for _, other := range otherGoroutines() {
-		background[other.id] = other.state
+		mayAwaitTime := other.state == "sleep" || len(timers) > 0
+		if other.state == "runnable" || mayAwaitTime && !allowsPeriodicWork {
+			background[other.id] = ""
+		} else {
+			background[other.id] = other.lines()
+		}
+	}
+	if allowsPeriodicWork {
+		for _, timer := range timers {
+			backgroundTimers[timer]++
+		}
 	}
 }
 
-// awaitGoroutines waits until the handler's goroutines have ended and those of main are idle.
-func awaitGoroutines() error {
+// awaitUnfinishedWork waits until the handler's goroutines have ended, those of main are idle, and
+// no timer is pending.
+func awaitUnfinishedWork() error {
 	var busy goroutine
-	listed := 0
+	isBusy, listed := false, 0
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		if runtime.NumGoroutine() > 1 {
 			runtime.Gosched()
 		}
+		// A timer that fires during the listing starts work that the list may lack.
+		timer, hasTimer := firstUnfinishedTimer()
 		// A list costs much fuel, so none is made while the handler's goroutines stay as many.
-		if _, isBackground := background[busy.id]; isBackground || runtime.NumGoroutine() != listed {
-			var found bool
-			if busy, found = firstUnfinished(); !found {
-				return nil
-			}
+		_, isBackground := background[busy.id]
+		if !isBusy || isBackground || runtime.NumGoroutine() != listed {
+			busy, isBusy = firstUnfinishedGoroutine()
 			listed = runtime.NumGoroutine()
 		}
-		if time.Duration(timeLeft())*time.Millisecond <= pause+deadlineMargin {
-			return fmt.Errorf("a goroutine has not ended by the deadline; wait for it or stop it "+
-				"before the handler returns, or start it in main: goroutine %s", busy.stack)
+		if !hasTimer {
+			timer, hasTimer = firstUnfinishedTimer()
+		}
+		isLate := func() bool {
+			return time.Duration(timeLeft())*time.Millisecond <= pause+deadlineMargin
+		}
+		switch {
+		case !isBusy && !hasTimer:
+			return nil
+		case isBusy && isLate():
+			return unfinishedGoroutine(busy)
+		case !isBusy && isLate():
+			return fmt.Errorf("%s at the deadline; stop the timer or cancel its context before "+
+				"the handler returns, or, %s", timer, periodicHint)
 		}
 		time.Sleep(pause)
 	}
 }
 
-func firstUnfinished() (goroutine, bool) {
+func unfinishedGoroutine(busy goroutine) error {
+	if _, isBackground := background[busy.id]; isBackground {
+		return fmt.Errorf("a goroutine of main is not idle at the deadline; let it finish its work "+
+			"before the handler returns, or, %s: goroutine %s", periodicHint, busy.stack)
+	}
+	return fmt.Errorf("a goroutine has not ended by the deadline; wait for it or stop it "+
+		"before the handler returns, or start it in main: goroutine %s", busy.stack)
+}
+
+func firstUnfinishedGoroutine() (goroutine, bool) {
 	for _, other := range otherGoroutines() {
-		idleState, isBackground := background[other.id]
-		sleepsAtWork := other.state == "sleep" && idleState != "sleep"
-		if !isBackground || other.state == "runnable" || sleepsAtWork {
+		idleLines, isBackground := background[other.id]
+		isIdle := other.lines() == idleLines || idleLines == "" && other.state != "sleep"
+		if !isBackground || other.state == "runnable" || !isIdle {
 			return other, true
 		}
 	}
 	return goroutine{}, false
+}
+
+func firstUnfinishedTimer() (pendingTimer, bool) {
+	seen := map[pendingTimer]int{}
+	for _, timer := range pendingTimers() {
+		if seen[timer]++; seen[timer] > backgroundTimers[timer] {
+			return timer, true
+		}
+	}
+	return "", false
 }
 
 // otherGoroutines lists all goroutines but the caller's. The runtime offers them only as text, in

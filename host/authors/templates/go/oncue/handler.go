@@ -22,8 +22,9 @@ var handler func(*Message) error
 // Handle names the function that handles each message. Call it once, from main, which runs before
 // an instance's first message.
 //
-// A message commits only when the goroutines that its handler started have ended. One that is still
-// there at the deadline fails the message, so start long-lived goroutines in main.
+// A message commits only when the goroutines that its handler started have ended, those of main are
+// idle again, and no timer is pending. Work that is unfinished at the deadline fails the message, so
+// start long-lived goroutines in main. See also [AllowPeriodicWork].
 func Handle(handle func(*Message) error) {
 	if handler != nil {
 		panic("a plugin has one handler; call oncue.Handle once")
@@ -104,7 +105,7 @@ func onMessage(handle uint32) (address uint32) {
 	}
 	err := handler(&Message{handle})
 	if err == nil {
-		err = awaitGoroutines()
+		err = awaitUnfinishedWork()
 	}
 	messageDrop(handle)
 
