@@ -9,7 +9,7 @@ use serde_json::json;
 use super::matrix::{CARGO_ADD, NPM_INSTALL, PIP_INSTALL, build};
 use super::project::{Project, large_plugin, require};
 use crate::host::Dirs;
-use crate::replay::Desk;
+use crate::replay::{Desk, says};
 use crate::web::Web;
 
 const CACHE: &str = "plugins-cache";
@@ -31,7 +31,7 @@ fn copy_cache(from: &Path, to: &Path) {
     }
 }
 
-fn check(lang: &str, add_dependency: &str) {
+fn check(lang: &str, add_dependency: &str) -> Desk {
     let (project, home, web) = (build(lang, add_dependency), Dirs::new(), Web::start());
     project.drop_into(&home);
     copy_cache(&project.folder, &home.data());
@@ -62,6 +62,28 @@ fn check(lang: &str, add_dependency: &str) {
         desk.replay(&["changed.json"], "other-end");
     }
     assert_eq!(web.requests().len(), 1, "only the host has asked");
+    desk
+}
+
+/// Checks that a change is a fix only if it also succeeds with other seeds of Python's generator.
+fn check_seeded_generator(desk: &Desk) {
+    let letter = desk.fails("matrix", "lottery");
+    let recording = desk.recording(&letter);
+    let detail = recording["detail"].as_str().expect("a reason");
+    let (_, rest) = detail.split_once("drew <").expect("the number");
+    let (drawn, _) = rest.split_once('>').expect("the number");
+    for (winner, verdict, note) in [
+        (drawn, "inconclusive", "with other random numbers"),
+        ("any", "cured", "5 other random seeds"),
+    ] {
+        desk.write(
+            "fix.toml",
+            format!("[process.config]\nwinner = \"{winner}\"\n"),
+        );
+        let report = desk.replay(&[&letter, "--manifest", "fix.toml"], verdict);
+        assert_eq!(report["replayed"]["outcome"], "committed");
+        says(&report["notes"], note);
+    }
 }
 
 #[test]
@@ -82,5 +104,5 @@ fn a_failure_by_chance_clock_and_http_replays_in_javascript() {
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_failure_by_chance_clock_and_http_replays_in_python() {
     require(&["python3", "componentize-py"]);
-    check("python", PIP_INSTALL);
+    check_seeded_generator(&check("python", PIP_INSTALL));
 }

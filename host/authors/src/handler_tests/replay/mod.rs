@@ -2,6 +2,7 @@
 //! the ends.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oncue_core::definition::{Patch as _, ProcessAttributes};
@@ -15,12 +16,20 @@ use oncue_terminal::render::Screen;
 use serde::Deserialize;
 
 use self::report::Report;
+use self::seeds::Attempt;
 use super::bench::Bench;
 use super::plugin;
 use crate::args::replay::{ReplayArgs, Verdict};
 use crate::project::Project;
 
 mod report;
+mod seeds;
+
+/// The time after which no further random seeds are tried.
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Attributes that only limit a call. Changing them cannot change which random numbers it gets.
+const LIMITS: [&str; 4] = ["deadline", "fuel", "memory", "table-elements"];
 
 /// Reads a recording.
 ///
@@ -72,7 +81,7 @@ pub fn run(
         tried.process = by_manifest;
     }
     add_state(&mut tried, &args.state)?;
-    let replayed = replay(tried, bench.tasks.clone()).map_err(|error| {
+    let replayed = replay(tried.clone(), bench.tasks.clone()).map_err(|error| {
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
@@ -87,10 +96,14 @@ pub fn run(
         )
     })?;
     let mut report = Report::new(recorded, plugin, replayed, is_changed);
-    if report.verdict == Verdict::Cured && succeeds_unchanged(screen, &bench, recorded, on_host) {
-        report.verdict = Verdict::Inconclusive;
-        let note = "the failed version succeeds too when it is replayed as recorded";
-        report.notes.push(note.to_owned());
+    if report.verdict == Verdict::Cured {
+        match confirm_fix(screen, &bench, recorded, &tried, on_host) {
+            Ok(note) => report.notes.extend(note),
+            Err(doubt) => {
+                report.verdict = Verdict::Inconclusive;
+                report.notes.push(doubt);
+            }
+        }
     }
     if !changes.is_empty() {
         let changes = changes.join(", ");
@@ -117,40 +130,80 @@ pub fn run(
     }
 }
 
-/// Returns whether the failed version succeeds without any change, in which case a success of
-/// another version proves nothing. Tries it only if it is on this machine and the failure may
-/// depend on something that is not recorded: the machine's speed, or what the recording notes.
-fn succeeds_unchanged(
+/// Checks that the success of `tried` is due to the change, and not to the machine's speed, a gap
+/// in the recording or other random numbers. Returns a note about the evidence, if any was needed.
+///
+/// # Errors
+/// The reason why the success proves nothing.
+fn confirm_fix(
     screen: &Screen,
     bench: &Bench,
     recorded: &Recording,
+    tried: &Recording,
     on_host: &[PathBuf],
-) -> bool {
-    if recorded.outcome != Outcome::PastDeadline && recorded.notes.is_empty() {
-        return false;
-    }
-    let succeeds = |bench: &Bench| {
-        replay(recorded.clone(), bench.tasks.clone()).is_ok_and(|replayed| {
-            matches!(
-                replayed.end,
-                ReplayEnd::Ended {
-                    outcome: Outcome::Committed,
-                    ..
-                }
-            )
-        })
+) -> Result<Option<String>, String> {
+    let is_same_code = tried.component.digest == recorded.component.digest;
+    let changes = changed_attributes(&recorded.process, &tried.process);
+    let draws_the_same = is_same_code && changes.iter().all(|name| LIMITS.contains(name));
+    let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
+    let may_not_repeat = recorded.outcome == Outcome::PastDeadline || !recorded.notes.is_empty();
+    let loaded = (!is_same_code && (may_be_lucky || may_not_repeat))
+        .then(|| load_failed_version(screen, recorded, on_host))
+        .flatten();
+    let failed = loaded.as_ref().or(is_same_code.then_some(bench));
+    let ends_in = |bench: &Bench, recording: Recording, expected: Outcome| {
+        let end = replay(recording, bench.tasks.clone()).map(|replayed| replayed.end);
+        matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
     };
-    let digest = &recorded.component.digest;
-    if bench.plugin.version.digest == *digest {
-        return succeeds(bench);
+    if may_not_repeat && failed.is_some_and(|it| ends_in(it, recorded.clone(), Outcome::Committed))
+    {
+        return Err("the failed version succeeds too when it is replayed as recorded".to_owned());
     }
-    let is_failed_version = |file: &&PathBuf| {
-        std::fs::read(file).is_ok_and(|bytes| Digest::of(&bytes).as_str() == digest)
-    };
-    let failed = on_host.iter().find(is_failed_version);
-    failed
-        .and_then(|file| load_component(screen, recorded, file, None).ok())
-        .is_some_and(|bench| succeeds(&bench))
+    if !may_be_lucky {
+        return Ok(None);
+    }
+    let started = Instant::now();
+    let confirmed = seeds::confirm(
+        |seed| {
+            screen.progress(|| format!("replaying with other random numbers: seed {seed}"));
+            attempt(bench, seeds::reseeded(tried, seed))
+        },
+        failed.map(|it| move |seed| ends_in(it, seeds::reseeded(recorded, seed), recorded.outcome)),
+        || started.elapsed() > SEEDS_TIMEOUT,
+    );
+    screen.end_progress();
+    let count = confirmed.map_err(|doubt| doubt.to_string())?;
+    Ok(Some(format!(
+        "this version also succeeds with {count} other random seeds"
+    )))
+}
+
+fn attempt(bench: &Bench, recording: Recording) -> Attempt {
+    match replay(recording, bench.tasks.clone()).map(|replayed| replayed.end) {
+        Ok(ReplayEnd::Ended {
+            outcome: Outcome::Committed,
+            ..
+        }) => Attempt::Succeeded,
+        Ok(ReplayEnd::Ended {
+            outcome, detail, ..
+        }) => Attempt::Failed(format!("{}: {detail}", outcome.as_str())),
+        Ok(ReplayEnd::Diverged(reason)) => Attempt::Failed(format!("diverged: {reason}")),
+        Err(error) => Attempt::Failed(error.0),
+    }
+}
+
+/// Loads the version that failed, if a host on this machine or the current folder has it.
+fn load_failed_version(
+    screen: &Screen,
+    recorded: &Recording,
+    on_host: &[PathBuf],
+) -> Option<Bench> {
+    let here = PathBuf::from(format!("{}.wasm", recorded.component.plugin));
+    let file = on_host.iter().chain([&here]).find(|file| {
+        std::fs::read(file)
+            .is_ok_and(|bytes| Digest::of(&bytes).as_str() == recorded.component.digest)
+    })?;
+    load_component(screen, recorded, file, None).ok()
 }
 
 /// Adds answers for keys that the failed version did not get as far as reading.

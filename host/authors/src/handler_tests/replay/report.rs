@@ -21,9 +21,6 @@ const SHOWN_BODY: usize = 80;
 /// Puts and message ids that are printed.
 const SHOWN_ITEMS: usize = 10;
 
-const SEEDED_GENERATOR: &str = "the host sees only the seed of a generator inside the handler, \
-    such as Python's random; if this version draws from one more often, it gets other numbers";
-
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Report {
@@ -90,9 +87,6 @@ impl Report {
         let mut notes = caveats(recorded, is_changed);
         if matches!(verdict, Verdict::Inconclusive | Verdict::OtherEnd) {
             notes.extend(altered.iter().map(ToString::to_string));
-        }
-        if verdict == Verdict::Cured && !recorded.random.0.is_empty() {
-            notes.push(SEEDED_GENERATOR.to_owned());
         }
         let puts = replayed.puts.into_iter().map(|(queue, body)| Put {
             queue,

@@ -1,0 +1,174 @@
+//! Confirms a successful replay by repeating it with other random seeds.
+//!
+//! A generator inside the handler, such as Python's `random` or Go's `math/rand`, takes only its
+//! seed from the host. A version that draws one extra number therefore gets other numbers without
+//! the host noticing, and may succeed by luck. Such a version fails as often as the failed version
+//! does, and the repeated replays detect that.
+
+use std::fmt;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use oncue_manager::contract::recording::{Blob, Recording};
+
+/// The most seeds that are tried. Without the failed version, the fix must succeed with them all.
+const MAX_SEEDS: u32 = 1_000;
+
+/// The seeds that suffice if the failed version fails with each of them. A version that fixes
+/// nothing passes this test with a probability of at most 4⁻⁵.
+const CONSECUTIVE_FAILURES: u32 = 5;
+
+/// The failures of the failed version that suffice if it succeeds with some seeds. A version that
+/// fixes nothing passes this test with a probability of at most 2⁻¹².
+const SCATTERED_FAILURES: u32 = 12;
+
+/// The fewest random bytes in a reseeded recording. An instance that was reused drew its seed
+/// before the recording began, and draws it again in a replay.
+const MIN_RANDOM_BYTES: usize = 4 << 10;
+
+/// The largest shift of the wall clock, in nanoseconds.
+const MAX_CLOCK_SHIFT: u64 = 1_000_000;
+
+/// The result of replaying the new version with one seed.
+pub(super) enum Attempt {
+    Succeeded,
+    /// The replay failed or diverged, for the given reason.
+    Failed(String),
+}
+
+/// The reason why a success could not be confirmed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// The new version does not succeed with another seed.
+    FailsWithOtherSeed(String),
+    /// The failed version fails too rarely to be told apart from the new version.
+    RareFailure { seeds: u32, failures: u32 },
+    /// The failed version is not available, and time ran out before all seeds were tried.
+    TooFewSeeds { seeds: u32 },
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailsWithOtherSeed(reason) => write!(
+                formatter,
+                "with other random numbers, this version does not succeed ({reason})"
+            ),
+            Self::RareFailure { seeds, failures } => write!(
+                formatter,
+                "the failure depends on random numbers and is too rare to confirm a fix: the \
+                 failed version failed with only {failures} of {seeds} other seeds"
+            ),
+            Self::TooFewSeeds { seeds } => write!(
+                formatter,
+                "the handler may use random numbers, and there was time for only {seeds} of \
+                 {MAX_SEEDS} other seeds; fewer are needed if the failed version is in this \
+                 folder as PLUGIN.wasm"
+            ),
+        }
+    }
+}
+
+/// Returns whether the handler may have seeded a generator, from random bytes or from the clock.
+/// A recording with notes may be incomplete, so it counts too.
+pub(super) fn may_be_seeded(recording: &Recording) -> bool {
+    !(recording.random.0.is_empty()
+        && recording.clocks.wall.is_empty()
+        && recording.notes.is_empty())
+}
+
+/// Returns a copy of the recording with other random bytes. Its wall clock is shifted by less than
+/// a millisecond, which changes seeds that are taken from the clock.
+pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
+    let number = |index: usize| {
+        let mut hasher = DefaultHasher::new();
+        (recording.time.0, seed, index).hash(&mut hasher);
+        hasher.finish()
+    };
+    let length = recording.random.0.len().max(MIN_RANDOM_BYTES);
+    let bytes = (1..).flat_map(|index| number(index).to_le_bytes());
+    let mut copy = recording.clone();
+    copy.random = Blob(bytes.take(length).collect());
+    let shift = number(0) % MAX_CLOCK_SHIFT;
+    for reading in &mut copy.clocks.wall {
+        *reading = reading.saturating_add(shift);
+    }
+    copy
+}
+
+/// Replays both versions with one seed after another, until luck is ruled out. Returns the number
+/// of seeds with which the new version succeeded.
+///
+/// `old_version_fails` is `None` if the failed version is not available.
+pub(super) fn confirm(
+    new_version: impl Fn(u32) -> Attempt,
+    old_version_fails: Option<impl Fn(u32) -> bool>,
+    is_out_of_time: impl Fn() -> bool,
+) -> Result<u32, Doubt> {
+    let (mut seeds, mut failures) = (0, 0);
+    // A failure at the deadline is slow to repeat, so consecutive failures have no time limit.
+    while seeds < MAX_SEEDS && (failures == seeds || !is_out_of_time()) {
+        seeds += 1;
+        if let Attempt::Failed(reason) = new_version(seeds) {
+            return Err(Doubt::FailsWithOtherSeed(reason));
+        }
+        failures += u32::from(old_version_fails.as_ref().is_some_and(|fails| fails(seeds)));
+        let needed = match failures == seeds {
+            true => CONSECUTIVE_FAILURES,
+            false => SCATTERED_FAILURES,
+        };
+        if failures >= needed {
+            return Ok(seeds);
+        }
+    }
+    match old_version_fails {
+        Some(_) => Err(Doubt::RareFailure { seeds, failures }),
+        None if seeds == MAX_SEEDS => Ok(seeds),
+        None => Err(Doubt::TooFewSeeds { seeds }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ABSENT: Option<fn(u32) -> bool> = None;
+
+    fn fixed(_seed: u32) -> Attempt {
+        Attempt::Succeeded
+    }
+
+    fn fails_every(period: u32) -> Option<impl Fn(u32) -> bool> {
+        Some(move |seed: u32| seed.is_multiple_of(period))
+    }
+
+    #[test]
+    fn a_fix_is_confirmed_once_the_failed_version_has_failed_often_enough() {
+        assert_eq!(confirm(fixed, fails_every(1), || true), Ok(5));
+        assert_eq!(confirm(fixed, fails_every(64), || false), Ok(768));
+        assert_eq!(confirm(fixed, ABSENT, || false), Ok(MAX_SEEDS));
+    }
+
+    #[test]
+    fn a_version_that_only_draws_other_numbers_is_not_confirmed() {
+        let shifted = |seed: u32| match seed % 64 {
+            63 => Attempt::Failed("unlucky".to_owned()),
+            _ => Attempt::Succeeded,
+        };
+        let doubt = Err(Doubt::FailsWithOtherSeed("unlucky".to_owned()));
+        assert_eq!(confirm(shifted, fails_every(64), || false), doubt);
+        assert_eq!(confirm(shifted, ABSENT, || false), doubt);
+    }
+
+    #[test]
+    fn too_little_evidence_confirms_nothing() {
+        let (seeds, failures) = (MAX_SEEDS, 2);
+        assert_eq!(
+            confirm(fixed, fails_every(500), || false),
+            Err(Doubt::RareFailure { seeds, failures })
+        );
+        assert_eq!(
+            confirm(fixed, ABSENT, || true),
+            Err(Doubt::TooFewSeeds { seeds: 1 })
+        );
+    }
+}
