@@ -1,5 +1,6 @@
-//! The tools of plugin authors that need no host: `oncue new`, `run`, `test`, `wit`, and `plugin
-//! componentize` and `pack`. `oncue dev` and `plugin check` assemble a host, so they are the CLI's.
+//! The commands for plugin authors that need no host: `oncue new`, `run`, `test`, `replay` and
+//! `wit`, and `oncue plugin componentize` and `pack`. The commands `oncue dev` and `oncue plugin
+//! check` set up a host, so they are in the CLI crate.
 
 pub mod args;
 pub mod commands;

@@ -1,7 +1,8 @@
-//! `oncue-project.toml`: what a handler's project is called, how it is built, and what comes of it.
+//! Parses `oncue-project.toml`, which gives a handler project's name, build command and output
+//! files.
 //!
-//! Read with every fault at once. It runs nothing and knows no language: the build is a command of
-//! the project's own.
+//! All problems in the file are reported together. This module runs nothing and knows no
+//! programming language, because each project supplies its own build command.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,19 +13,19 @@ use oncue_core::names::PluginName;
 use oncue_core::text::read_text;
 use oncue_terminal::exit::{Exit, Failure};
 
-/// The file in a project's folder.
+/// The name of the settings file in a handler project's folder.
 pub const PROJECT_FILE: &str = "oncue-project.toml";
 
-/// Longest project file, in bytes.
+/// The maximum size of a project file, in bytes.
 const MAX_FILE: u64 = 64 << 10;
 
-/// Paths that a project may name to be watched.
+/// The maximum number of paths in a project's `watch` or `ignore` list.
 const MAX_WATCHED: usize = 256;
 
-/// The table of the file.
+/// The name of the TOML table that holds the project's settings.
 const TABLE: &str = "project";
 
-/// What the table may hold.
+/// The keys that the `[project]` table may contain.
 const KNOWN: &[&str] = &[
     "name",
     "build",
@@ -35,33 +36,34 @@ const KNOWN: &[&str] = &[
     "ignore",
 ];
 
-/// A handler's project.
+/// A handler project, as described by its `oncue-project.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Project {
     pub folder: PathBuf,
-    /// What it is called.
+    /// The project's name.
     pub name: String,
-    /// The plugin that it makes: the manifest's name, else the component's.
+    /// The name of the plugin: the file stem of the manifest, or of the component if there is none.
     pub plugin: PluginName,
-    /// The command that builds it; without one the component is made by somebody else.
+    /// The shell command that builds the component. `None` if the component is built externally.
     pub build: Option<String>,
-    /// What the build makes.
+    /// The path of the component that the build produces.
     pub component: PathBuf,
-    /// The plugin's manifest.
+    /// The path of the plugin's manifest.
     pub manifest: Option<PathBuf>,
-    /// The folder of golden cases.
+    /// The folder of golden test cases.
     pub cases: Option<PathBuf>,
-    /// What is watched beside the folder's source code; all of the folder when it is empty.
+    /// Paths to watch for changes in addition to the source code. If the list is empty, the whole
+    /// project folder is watched.
     pub watch: Vec<PathBuf>,
     /// Files and folders that are not watched, such as those that the build writes.
     pub ignore: Vec<PathBuf>,
 }
 
 impl Project {
-    /// The project of a folder.
+    /// Reads the `oncue-project.toml` in `folder`.
     ///
     /// # Errors
-    /// Not found without the file; usage with every fault of it.
+    /// Fails if the file is missing or invalid. The error lists every problem in the file.
     pub fn read(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join(PROJECT_FILE);
         let shown = path.display();
@@ -89,7 +91,7 @@ impl Project {
     }
 }
 
-/// The table's values as they are read, with the faults so far.
+/// Reads values from the `[project]` table and collects the problems that it finds.
 struct Reader<'a> {
     table: &'a [(String, Raw)],
     faults: Vec<String>,
@@ -138,11 +140,11 @@ impl Reader<'_> {
     fn unknown(&mut self) {
         for (name, _) in self.table {
             if !KNOWN.contains(&name.as_str()) {
-                let cure = nearest(name, KNOWN.iter().copied()).map_or_else(
+                let hint = nearest(name, KNOWN.iter().copied()).map_or_else(
                     || format!("use {}", KNOWN.join(", ")),
                     |meant| format!("did you mean \"{meant}\"?"),
                 );
-                let fault = format!("\"{TABLE}.{name}\" is not known here; {cure}");
+                let fault = format!("\"{TABLE}.{name}\" is not known here; {hint}");
                 self.faults.push(fault);
             }
         }

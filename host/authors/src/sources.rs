@@ -1,4 +1,4 @@
-//! Which files in a project's folder are its author's, and which are left by builds and editors.
+//! Distinguishes a project's source files from the files that builds and editors leave behind.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -8,40 +8,40 @@ use oncue_terminal::render::Screen;
 
 use crate::project::{PROJECT_FILE, Project};
 
-/// Folders of build tools, at any depth.
-const OF_TOOLS: &[&str] = &["target", "node_modules", "__pycache__", "venv"];
+/// The names of folders that build tools create. They are ignored at any depth.
+const TOOL_FOLDERS: &[&str] = &["target", "node_modules", "__pycache__", "venv"];
 
-/// Where the templates build, at the top of a project.
+/// The top-level folder into which the templates' build scripts write.
 const OUT: &str = "out";
 
-/// Endings of editors' temporary files.
+/// The suffixes of editors' temporary files.
 const TEMPORARY: &[&str] = &["~", "#", ".swp", ".swo", ".swx", ".tmp"];
 
-/// Extensions of source code.
+/// The file extensions of source code, separated by spaces.
 const CODE: &str = "c cc cjs cpp go h hpp js mjs mod mts py rs sh toml ts wat wit zig";
 
-/// Files and folders that one search looks at.
+/// The maximum number of directory entries to examine when looking for a changed source file.
 const MAX_ENTRIES: usize = 20_000;
 
-/// Whether a file is source code, by its name.
+/// Returns whether the file's extension is that of source code.
 pub fn is_code(file: &Path) -> bool {
     let extension = file.extension().unwrap_or_default();
     CODE.split(' ').any(|known| extension == known)
 }
 
 impl Project {
-    /// Whether a file or folder is none of the build's inputs.
+    /// Returns whether changes to this file or folder are ignored because it is not a build input.
     pub fn ignores(&self, path: &Path, is_folder: bool) -> bool {
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
         let by_name = if is_folder {
-            name.starts_with('.') || OF_TOOLS.contains(&name) || path == self.folder.join(OUT)
+            name.starts_with('.') || TOOL_FOLDERS.contains(&name) || path == self.folder.join(OUT)
         } else {
             TEMPORARY.iter().any(|ending| name.ends_with(ending))
         };
         by_name || self.ignore.iter().chain(&self.cases).any(|it| it == path)
     }
 
-    /// Says so when the component lacks a change of its sources.
+    /// Prints a warning if a source file is newer than the built component.
     pub(crate) fn warn_if_stale(&self, screen: &Screen) {
         if let (Some(build), Some(source)) = (&self.build, self.newer_source()) {
             screen.say(&format!(
@@ -52,7 +52,7 @@ impl Project {
         }
     }
 
-    /// A source file that was changed after the component was built, if there is one.
+    /// Returns a source file that was modified after the component was built, if there is one.
     fn newer_source(&self) -> Option<PathBuf> {
         let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
         let built = modified(&self.component);

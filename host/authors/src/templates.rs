@@ -1,40 +1,41 @@
-//! The templates of `oncue new`: one small project for each language, in the binary.
+//! The templates of `oncue new`: one small project for each language, embedded in the binary.
 //!
-//! A new language is a folder under `host/authors/templates/` and an entry in [`TEMPLATES`];
-//! nothing else knows which languages there are. Writing a project is up to `commands::new`, what
-//! the interfaces of `wit/` are to `wit`. Only languages whose templates are built and run by the
-//! tests are listed. A template's `Cargo.toml` lies there under another name: cargo takes every
-//! file of that name in a repository for a package.
+//! To add a language, add a folder under `host/authors/templates/` and an entry in [`TEMPLATES`].
+//! No other code lists the languages. Add only languages whose templates the tests build and run.
+//! `commands::new` writes a template to disk, and `wit` adds the WIT packages.
+//!
+//! A template's `Cargo.toml` is stored under another name, because cargo treats every file of that
+//! name in a repository as a package.
 
-/// A file of a project.
+/// One file of a project template.
 pub(crate) struct File {
-    /// Where it goes in the project, with forward slashes and placeholders.
+    /// The file's path within the project. It uses forward slashes and may contain placeholders.
     pub(crate) path: &'static str,
-    /// What goes there.
+    /// The file's contents.
     pub(crate) content: Content,
 }
 
-/// What a file holds.
+/// The contents of a template file.
 pub(crate) enum Content {
-    /// Text with placeholders: `{{name}}`, `{{crate_name}}`, `{{build}}`.
+    /// Text in which `{{name}}`, `{{crate_name}}` and `{{build}}` are replaced.
     Text(&'static str),
-    /// Bytes, written as they are.
+    /// Binary data, which is written unchanged.
     Bytes(&'static [u8]),
 }
 
-/// The project of one language.
+/// The project template for one programming language.
 pub(crate) struct Template {
-    /// The word of `--lang`.
+    /// The value of `--lang` that selects this template.
     pub(crate) lang: &'static str,
-    /// Other words for it.
+    /// Aliases that `--lang` also accepts for this template.
     pub(crate) also: &'static [&'static str],
-    /// What it is and what its author needs, in a line.
+    /// A one-line description of the language and the tools that it requires, shown in the help.
     pub(crate) about: &'static str,
-    /// Its files, those of [`SHARED`] apart.
+    /// The template's files, in addition to those in [`SHARED`].
     pub(crate) files: &'static [File],
 }
 
-/// A file of text: where it goes, and where it is under `host/authors/templates/`.
+/// Embeds a text file, given its path in the project and its path under `host/authors/templates/`.
 macro_rules! text {
     ($path:literal, $from:literal) => {
         File {
@@ -44,7 +45,7 @@ macro_rules! text {
     };
 }
 
-/// The same for a file that is no text.
+/// Embeds a binary file, given its path in the project and under `host/authors/templates/`.
 macro_rules! bytes {
     ($path:literal, $from:literal) => {
         File {
@@ -54,7 +55,7 @@ macro_rules! bytes {
     };
 }
 
-/// What every project has: the golden cases, whose job is the same in every language.
+/// The files that every new project gets: `.gitignore` and the golden test cases.
 pub(crate) const SHARED: &[File] = &[
     text!(".gitignore", "shared/gitignore"),
     text!("cases/greets/input.json", "shared/cases/greets/input.json"),
@@ -77,10 +78,10 @@ pub(crate) const SHARED: &[File] = &[
     ),
 ];
 
-/// The manifest of every language but Go, whose project may be a plain program too.
+/// The manifest template for every language except Go, whose project can also be a plain program.
 const MANIFEST: File = text!("{{name}}.toml", "shared/manifest.toml");
 
-/// A project for QuickJS: its own files, and those that run a handler there.
+/// Appends the runtime and build files that JavaScript and TypeScript share to a list of files.
 macro_rules! with_quickjs {
     ($($file:expr),* $(,)?) => {
         &[
@@ -107,7 +108,7 @@ macro_rules! with_quickjs {
     };
 }
 
-/// Every language, in the order in which they are listed.
+/// The templates of all supported languages, in the order in which the help lists them.
 pub(crate) const TEMPLATES: &[Template] = &[
     Template {
         lang: "rust",
@@ -267,7 +268,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
     },
 ];
 
-/// The template of a language, by any of its words.
+/// Returns the template for a language, given its name or an alias.
 pub(crate) fn find(lang: &str) -> Option<&'static Template> {
     TEMPLATES
         .iter()

@@ -1,9 +1,8 @@
-//! The WIT packages that handlers are built against, inside of the binary: an author needs no
-//! registry and no network. `oncue wit` and `oncue new` write them, `oncue plugin componentize`
-//! reads them.
+//! The WIT packages that handlers are built against. They are embedded in the binary, so that an
+//! author needs no registry and no network. `oncue wit` and `oncue new` write them to disk, and
+//! `oncue plugin componentize` reads them.
 //!
-//! It writes these files and touches no other: a world of the author's own beside them stays.
-//! Neighbour: `commands::wit` shows what was written.
+//! Other files in the target folder, such as an author's own world, are left untouched.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -66,12 +65,11 @@ pub(crate) const FILES: &[(&str, &str)] = files![
     ],
 ];
 
-/// Writes every file under a folder, which is made if it is not there. A file of the same name is
-/// replaced when its text differs, all others are left alone. Answers the paths of all files,
-/// relative to the folder.
+/// Writes all of [`FILES`] under `directory`, creating it if needed, and returns their relative
+/// paths. An existing file is replaced only if its text differs.
 ///
 /// # Errors
-/// When a folder or a file cannot be written; those before it are.
+/// Fails at the first folder or file that cannot be written. Files written before it remain.
 pub(crate) fn write(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut written = Vec::with_capacity(FILES.len());
     for (path, text) in FILES {
@@ -88,19 +86,19 @@ pub(crate) fn write(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 fn write_file(to: &Path, text: &str) -> io::Result<()> {
     let folder = to.parent().unwrap_or_else(|| Path::new("."));
     fs::create_dir_all(folder)?;
-    // The same text again would make build tools build again.
+    // Rewriting an unchanged file would make build tools rebuild the project.
     if fs::read(to).is_ok_and(|present| present == text.as_bytes()) {
         return Ok(());
     }
     replace(to, text.as_bytes())
 }
 
-/// Writes a file whole or not at all. One that is there keeps its permissions.
+/// Writes a file atomically. An existing file keeps its permissions.
 ///
 /// # Errors
-/// Those of the system; there is no trace of the attempt then.
+/// Returns the I/O error. The target is then unchanged, and no temporary file remains.
 pub(crate) fn replace(to: &Path, bytes: &[u8]) -> io::Result<()> {
-    // Through a link: what it points to is replaced, and the link stays.
+    // If the path is a symbolic link, replace its target and keep the link.
     let to = fs::canonicalize(to).unwrap_or_else(|_| to.to_path_buf());
     let folder = to
         .parent()
@@ -108,13 +106,14 @@ pub(crate) fn replace(to: &Path, bytes: &[u8]) -> io::Result<()> {
         .unwrap_or_else(|| Path::new("."));
     let mut builder = tempfile::Builder::new();
     builder.prefix(".oncue-");
-    // What a new file usually gets; the system takes the user's mask off.
+    // This is the default mode of a new file. The system applies the user's umask to it.
     let usual = <fs::Permissions as std::os::unix::fs::PermissionsExt>::from_mode(0o666);
     builder.permissions(usual);
     let mut file = builder.tempfile_in(folder)?;
     file.write_all(bytes)?;
     if let Ok(metadata) = fs::metadata(&to) {
-        // A plugin that root packs stays readable for the host. Only root may give a file away.
+        // Keep the owner, so that the host can still read a plugin that root packs. Only root may
+        // change a file's owner.
         if rustix::process::geteuid().is_root() {
             fchown(file.as_file(), Some(metadata.uid()), Some(metadata.gid()))?;
         }

@@ -1,10 +1,10 @@
-//! Arguments of commands for those who write handlers. No host is asked by any of them.
+//! Arguments of the commands that write components and WIT files. These commands need no host.
 
 use std::path::PathBuf;
 
 use clap::Args;
 
-/// After the help of `wit`.
+/// The examples shown after the help of `oncue wit`.
 pub const WIT: &str = "\
 Example:
   oncue wit                     write them to ./wit
@@ -12,7 +12,7 @@ Example:
 
 Files of the same name are replaced; all others in the folder stay.";
 
-/// After the help of `plugin componentize`.
+/// The examples shown after the help of `oncue plugin componentize`.
 pub const COMPONENTIZE: &str = "\
 Examples:
   oncue plugin componentize core.wasm -O orders.wasm
@@ -23,7 +23,7 @@ A module that was built with bindings (C, Zig, Go, TinyGo with wit-bindgen) carr
 One that does not (AssemblyScript, written by hand) is told it: --world, of this host's own \
 packages or of those in --wit. A program (with a main function) needs neither.";
 
-/// After the help of `plugin pack`.
+/// The examples shown after the help of `oncue plugin pack`.
 pub const PACK: &str = "\
 Examples:
   oncue plugin pack orders.wasm                         with orders.toml, into orders.wasm
@@ -36,7 +36,7 @@ embedded one.";
 #[derive(Args, Debug)]
 #[command(after_long_help = WIT)]
 pub struct WitArgs {
-    /// The folder to write them to
+    /// The folder to write the WIT packages and guides to
     #[arg(value_name = "DIR", default_value = "wit")]
     pub directory: PathBuf,
 }
@@ -45,13 +45,13 @@ pub struct WitArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = COMPONENTIZE)]
 pub struct ComponentizeArgs {
-    /// The core module: .wasm, or its text, .wat
+    /// The core module, as a .wasm or .wat file
     #[arg(value_name = "CORE")]
     pub module: PathBuf,
     /// Where to write the component [default: CORE's name with .component.wasm]
     #[arg(short = 'O', long = "out", value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// The folder of WIT packages that has the world [default: this host's own]
+    /// The folder of WIT packages that defines the world [default: oncue's built-in packages]
     #[arg(long, value_name = "DIR", requires = "world")]
     pub wit: Option<PathBuf>,
     /// The world that the module is written for, such as message-handler
@@ -63,13 +63,13 @@ pub struct ComponentizeArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = PACK)]
 pub struct PackArgs {
-    /// The component
+    /// The component to embed the manifest in
     #[arg(value_name = "COMPONENT")]
     pub component: PathBuf,
     /// The manifest to embed [default: NAME.toml beside NAME.wasm]
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Where to write the packed plugin [default: over the component]
+    /// Where to write the packed plugin [default: overwrite the component]
     #[arg(short = 'O', long = "out", value_name = "FILE")]
     pub out: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Arguments of `run` and `test`: plugins at work with no host.
+//! Arguments of `oncue run` and `oncue test`, which run a plugin without a host.
 
 use std::path::PathBuf;
 
@@ -42,49 +42,49 @@ pub struct RunArgs {
     /// The component (NAME.wasm), or a manifest that names it
     #[arg(value_name = "PLUGIN")]
     pub plugin: PathBuf,
-    /// A message's body, from this file, or from stdin with -; may be repeated
+    /// Read a message body from this file, or from stdin with -; may be repeated
     #[arg(long, short, value_name = "FILE")]
     pub message: Vec<PathBuf>,
-    /// A message's body, as it stands here; may be repeated. With no message at all, one without
-    /// a body is handled
+    /// Use this text as a message body; may be repeated. If no message is given, the handler gets
+    /// one with an empty body
     #[arg(long, short, value_name = "TEXT", allow_hyphen_values = true)]
     pub text: Vec<String>,
-    /// Fields of every message.
+    /// The header fields that every message gets.
     #[command(flatten)]
     pub fields: FieldArgs,
-    /// The queue that triggers [default: the first that the plugin serves]
+    /// The queue to put the messages on [default: the first queue that the plugin serves]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub queue: Option<QueueName>,
-    /// first, every, depth or depth=NUMBER [default: the manifest's]
+    /// The trigger type: first, every, depth or depth=NUMBER [default: the manifest's]
     #[arg(long, value_name = "TYPE", value_parser = trigger)]
     pub trigger: Option<Trigger>,
-    /// A key of the plugin's state before the run; may be repeated
+    /// Set a key of the plugin's state before the run; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     pub state: Vec<(String, String)>,
-    /// A value of the plugin's own configuration; may be repeated
+    /// Set a value of the plugin's configuration; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub set: Vec<(String, String)>,
-    /// The answer to the next request to that queue; may be repeated
+    /// Reply with this text to the handler's next request to that queue; may be repeated
     #[arg(long, value_name = "QUEUE=TEXT", value_parser = reply)]
     pub reply: Vec<(QueueName, String)>,
-    /// The manifest [default: NAME.toml beside the component, if it is there]
+    /// The manifest [default: NAME.toml beside the component, if it exists]
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Keep this run as a golden case in that folder
+    /// Save this run as a golden test case in this folder
     #[arg(long, value_name = "DIR")]
     pub save: Option<PathBuf>,
 }
 
-/// How the queue triggers.
+/// The value of `--trigger`, which sets when the queue starts its handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trigger {
-    /// The type's word.
+    /// The name of the trigger type: `first`, `every` or `depth`.
     pub word: String,
-    /// Of `depth`.
+    /// The number of messages that starts the handler, if the type is `depth=NUMBER`.
     pub depth: Option<u64>,
 }
 
-/// Reads a trigger type.
+/// Parses the value of `--trigger`.
 fn trigger(text: &str) -> Result<Trigger, String> {
     let (word, depth) = match text.split_once('=') {
         Some((word, depth)) => (word, Some(depth)),
@@ -104,7 +104,7 @@ fn trigger(text: &str) -> Result<Trigger, String> {
     })
 }
 
-/// Reads `QUEUE=TEXT`.
+/// Parses a `--reply` value of the form `QUEUE=TEXT`.
 fn reply(text: &str) -> Result<(QueueName, String), String> {
     let (queue, text) = pair(text)?;
     Ok((queue_name(&queue)?, text))
@@ -118,16 +118,16 @@ pub struct TestArgs {
     /// oncue-project.toml
     #[arg(value_name = "PLUGIN")]
     pub plugin: PathBuf,
-    /// A case, or a folder of cases [default: the project's]
+    /// A test case, or a folder of test cases [default: the project's]
     #[arg(long, value_name = "DIR")]
     pub case: Option<PathBuf>,
     /// The manifest [default: the project's, or NAME.toml beside the component]
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Write what comes as what is expected from now on
+    /// Save the actual results as the expected ones
     #[arg(long)]
     pub bless: bool,
-    /// The faults to try each case under
+    /// The faults to inject into each case
     #[arg(
         long,
         value_name = "LIST",
@@ -135,30 +135,30 @@ pub struct TestArgs {
         default_value = "all"
     )]
     pub faults: Vec<FaultChoice>,
-    /// Write a report that CI systems read
+    /// Write a JUnit XML report to this file
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
 }
 
-/// A fault, or a word for several.
+/// A value of `--faults`, which selects one kind of injected fault, all of them or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FaultChoice {
-    /// Every fault
+    /// Inject every kind of fault
     All,
-    /// No fault: the cases as they are
+    /// Inject no faults
     None,
-    /// The same message is handled again after its unit of work was undone
+    /// Roll back the unit of work at its commit and deliver the message again
     Redelivery,
-    /// Each put in turn is refused because its queue is full
+    /// Refuse each put in turn, as if its queue were full
     RefusedPut,
-    /// The handler is ended at each of its calls in turn
+    /// Stop the handler at each of its host calls in turn
     CutOff,
-    /// The fuel is swept down to the least that passes
+    /// Lower the fuel limit to find the minimum with which the case passes
     Fuel,
 }
 
 impl TestArgs {
-    /// The faults that are wanted, in the order in which they are tried.
+    /// Returns the kinds of fault that `--faults` selects, in the order in which they are injected.
     pub fn faults(&self) -> Vec<FaultKind> {
         let chosen = |kind: &FaultKind| {
             self.faults.iter().any(|choice| match choice {

@@ -1,4 +1,4 @@
-//! The arguments of the authors' commands, with their help.
+//! The command-line arguments and help texts of the commands for handler authors.
 
 pub mod components;
 pub mod handler_tests;

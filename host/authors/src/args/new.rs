@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::templates::TEMPLATES;
 
-/// After the long help of `new`: every language there is a template for.
+/// Returns the text shown after the help of `oncue new`: the supported languages and examples.
 pub fn after_help() -> String {
     let mut text = "Languages:\n".to_owned();
     for template in TEMPLATES {
@@ -24,13 +24,13 @@ Examples:
 /// Arguments of `new`.
 #[derive(Args, Debug)]
 pub struct NewArgs {
-    /// The handler's name: of its files, its plugin and the queue it serves
+    /// The name of the handler, which is also used for its files, its plugin and its queue
     #[arg(value_name = "NAME", allow_hyphen_values = true)]
     pub name: String,
-    /// The language it is written in; see below
+    /// The programming language; see the list below
     #[arg(long, value_name = "LANG", default_value = "rust")]
     pub lang: String,
-    /// The project's folder, missing or empty [default: NAME, in this folder]
+    /// The project's folder, which must be empty or not exist [default: ./NAME]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }

@@ -29,19 +29,21 @@ pub struct ReplayArgs {
     /// A task's id, a dead letter's id, a saved recording (- for stdin), or an exported case
     #[arg(value_name = "TASK|FILE")]
     pub source: PathBuf,
-    /// The task's failure on this message [default: the last one]
+    /// Replay the task's failure on this message [default: its last failure]
     #[arg(long, value_name = "MESSAGE")]
     pub message: Option<MessageId>,
     /// The backout queue that the dead letter is in [default: oncue.dead-letter]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub queue: Option<QueueName>,
-    /// The component, or a project's folder [default: the version that failed, if it is here]
+    /// The component, or a project's folder [default: the version that failed, if it is on this
+    /// machine]
     #[arg(long, value_name = "PLUGIN")]
     pub plugin: Option<PathBuf>,
     /// Use what this manifest sets in place of the recorded limits, grants and configuration
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// State that the recording lacks; KEY alone says that the key is absent; may be repeated
+    /// Supply a state value that the recording lacks; KEY alone means that the key is absent; may
+    /// be repeated
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "save")]
     pub state: Vec<String>,
     /// The verdict that exits with 0 [default: cured with --plugin or --manifest, else same-end]
@@ -52,18 +54,18 @@ pub struct ReplayArgs {
     pub save: Option<PathBuf>,
 }
 
-/// What a replay comes to.
+/// The result of comparing a replay with the recorded failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// It fails with the same outcome and words
+    /// The handler fails again with the same outcome and reason
     SameEnd,
-    /// Another version or manifest succeeds
+    /// The handler succeeds with the other version or manifest
     Cured,
-    /// It ends in some other way
+    /// The handler ends with a different outcome or reason
     OtherEnd,
-    /// It needs an answer that was not recorded
+    /// The handler makes a call whose result was not recorded
     Diverged,
-    /// It succeeds, but perhaps only because the replay differs from the failed run
+    /// The handler succeeds, but perhaps only because the replay differs from the failed run
     Inconclusive,
 }

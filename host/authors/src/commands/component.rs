@@ -1,4 +1,4 @@
-//! `plugin componentize` and `plugin pack`: files made of an author's files. No host is asked.
+//! `oncue plugin componentize` and `oncue plugin pack`, which convert local files and need no host.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::args::components::{ComponentizeArgs, PackArgs};
 use crate::wit;
 
-/// Makes a component of a core module.
+/// Converts a core WebAssembly module into a component.
 pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Failure> {
     let bytes = read(&args.module)?;
     let file = file_name(&args.module);
@@ -35,7 +35,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
         Some(out) => out.clone(),
         None => args.module.with_extension("component.wasm"),
     };
-    spare(&out, &args.module)?;
+    refuse_overwriting(&out, &args.module)?;
     write(&out, &made.bytes)?;
     let (shown, size) = (out.display().to_string(), made.bytes.len() as u64);
     if screen.is_json() {
@@ -52,7 +52,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
     screen.headline(&format!("\"{shown}\" ({size}) is {what}"))
 }
 
-/// The packages of this very program, as files for the parser.
+/// Writes the built-in WIT packages to a temporary folder, because the WIT parser reads only files.
 fn own_wit() -> Result<tempfile::TempDir, Failure> {
     let folder = tempfile::tempdir().map_err(|error| {
         let message = format!("there is no temporary folder for the WIT packages ({error})");
@@ -62,7 +62,7 @@ fn own_wit() -> Result<tempfile::TempDir, Failure> {
     Ok(folder)
 }
 
-/// Embeds the manifest.
+/// Embeds a manifest in a component, so that the plugin is a single file.
 pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     let component = read(&args.component)?;
     let manifest_path = match &args.manifest {
@@ -71,7 +71,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     };
     let manifest = read(&manifest_path)?;
     let out = args.out.as_ref().unwrap_or(&args.component);
-    spare(out, &manifest_path)?;
+    refuse_overwriting(out, &manifest_path)?;
     let stem = out.file_stem().and_then(OsStr::to_str).unwrap_or_default();
     let file = file_name(&args.component);
     let packed = plugin::pack(&component, file, stem, &manifest, file_name(&manifest_path))
@@ -95,7 +95,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     ))
 }
 
-/// The failure for an author's file that has these faults.
+/// Builds the error for an input file that was refused, with one entry for each problem.
 fn refused(message: String, faults: &[String]) -> Failure {
     let faults = faults.iter().flat_map(|faults| faults.split(NEXT_FAULT));
     let faults: Vec<String> = faults.map(str::to_owned).collect();
@@ -123,8 +123,8 @@ fn read(path: &PathBuf) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Refuses to write over what something is made of: it may be the only copy.
-fn spare(out: &Path, source: &Path) -> Result<(), Failure> {
+/// Fails if `out` is the same file as `source`, which may be the author's only copy.
+fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
     let same = fs::canonicalize(out)
         .is_ok_and(|out| fs::canonicalize(source).is_ok_and(|source| source == out));
     if !same {
@@ -137,7 +137,7 @@ fn spare(out: &Path, source: &Path) -> Result<(), Failure> {
     Err(Failure::new(Exit::Refused, message))
 }
 
-/// Writes the file whole or not at all, over a file but over nothing else.
+/// Writes the file atomically. Fails if the path exists and is not a regular file.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let shown = path.display();
     if path.exists() && !path.is_file() {

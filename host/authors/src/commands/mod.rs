@@ -1,4 +1,4 @@
-//! The commands that write files: a project, a component, the WIT packages.
+//! The commands that write files: a new project, a component, or the WIT packages.
 
 pub mod component;
 pub mod new;

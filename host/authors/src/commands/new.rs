@@ -1,7 +1,7 @@
-//! `oncue new`: a handler project from a template. No host is asked, nothing is built or fetched.
+//! `oncue new`: creates a handler project from a template. It builds and downloads nothing.
 //!
-//! Never writes over anything: the folder must be missing or empty. Which languages there are is
-//! for `templates` to say.
+//! The project's folder must be empty or not exist, so no file is ever overwritten. The `templates`
+//! module defines the supported languages.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,12 +17,12 @@ use crate::args::new::NewArgs;
 use crate::templates::{self, Content, File, SHARED, TEMPLATES, Template};
 use crate::wit;
 
-/// The file that says how a project is built.
+/// The name of the file that holds a project's build settings.
 const PROJECT: &str = "oncue-project.toml";
 
-/// Names that a Rust crate cannot bear, of those that a plugin can: keywords, and crates that
-/// come with the compiler or with the template.
-const NOT_FOR_CRATES: &[&str] = &[
+/// Valid plugin names that cannot name a Rust crate: keywords, and the crates that come with the
+/// compiler or the template.
+const RESERVED_CRATE_NAMES: &[&str] = &[
     "abstract",
     "alloc",
     "as",
@@ -86,14 +86,14 @@ const NOT_FOR_CRATES: &[&str] = &[
     "yield",
 ];
 
-/// Makes the project.
+/// Creates the project and prints the commands to run next.
 pub fn run(screen: &Screen, args: &NewArgs) -> Result<(), Failure> {
     let folder = args
         .dir
         .clone()
         .unwrap_or_else(|| PathBuf::from(&args.name));
     let template = checked(args, &folder)?;
-    let words = Words::new(&args.name, template);
+    let words = Placeholders::new(&args.name, template);
     for file in SHARED.iter().chain(template.files) {
         write(&folder, file, &words)?;
     }
@@ -116,7 +116,8 @@ pub fn run(screen: &Screen, args: &NewArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The template, if all that was asked for can be done; else every fault at once.
+/// Validates the name, language and folder, and returns the language's template. The error lists
+/// every problem found.
 fn checked(args: &NewArgs, folder: &Path) -> Result<&'static Template, Failure> {
     let mut faults = Vec::new();
     if let Some(fault) = name_fault(&args.name) {
@@ -154,7 +155,7 @@ fn name_fault(name: &str) -> Option<String> {
              \"oncue.\" [invalid-name]"
         ));
     }
-    // A file's name is an option to most programs then.
+    // Most programs would take such a file name for an option, or hide the file.
     if name.starts_with('-') || name.starts_with('.') {
         return Some(format!(
             "plugin name \"{name}\" begins with {:?}, and so would its files; begin with a letter \
@@ -162,7 +163,7 @@ fn name_fault(name: &str) -> Option<String> {
             &name[..1]
         ));
     }
-    // The handler's output queue.
+    // The name of the handler's output queue must be valid too.
     QueueName::new(&format!("{name}.out"))
         .err()
         .map(|error| error.to_string())
@@ -196,14 +197,14 @@ fn folder_fault(folder: &Path) -> Option<String> {
     }
 }
 
-/// What stands in the place of the placeholders.
-struct Words {
+/// The values that replace the `{{...}}` placeholders in a template.
+struct Placeholders {
     name: String,
     crate_name: String,
     build: String,
 }
 
-impl Words {
+impl Placeholders {
     fn new(name: &str, template: &Template) -> Self {
         let mut words = Self {
             name: name.to_owned(),
@@ -218,14 +219,14 @@ impl Words {
     }
 
     fn fill(&self, text: &str) -> String {
-        // A name cannot hold a brace, so nothing is filled twice.
+        // A plugin name cannot contain a brace, so no value introduces another placeholder.
         text.replace("{{build}}", &self.build)
             .replace("{{crate_name}}", &self.crate_name)
             .replace("{{name}}", &self.name)
     }
 }
 
-/// The build command of a project file.
+/// Returns the build command from the text of a template's `oncue-project.toml`.
 fn build_command(project: &str) -> String {
     let table: toml::Table = project.parse().expect("a template's project file is TOML");
     let build = table.get("project").and_then(|table| table.get("build"));
@@ -233,7 +234,7 @@ fn build_command(project: &str) -> String {
     build.expect("a template says how it is built").to_owned()
 }
 
-/// A name that a Rust crate can bear, and most languages' packages.
+/// Converts a plugin name into a name that is valid for a Rust crate and most other packages.
 fn crate_name(name: &str) -> String {
     let plain: String = name
         .chars()
@@ -241,14 +242,14 @@ fn crate_name(name: &str) -> String {
         .collect::<String>()
         .to_ascii_lowercase();
     let fits = plain.starts_with(|c: char| c.is_ascii_alphabetic());
-    if fits && !NOT_FOR_CRATES.contains(&plain.as_str()) {
+    if fits && !RESERVED_CRATE_NAMES.contains(&plain.as_str()) {
         plain
     } else {
         format!("handler_{plain}")
     }
 }
 
-fn write(folder: &Path, file: &File, words: &Words) -> Result<(), Failure> {
+fn write(folder: &Path, file: &File, words: &Placeholders) -> Result<(), Failure> {
     let path = folder.join(words.fill(file.path));
     let failed = || format!("write \"{}\"", path.display());
     if let Some(parent) = path.parent() {
@@ -262,8 +263,8 @@ fn write(folder: &Path, file: &File, words: &Words) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The three commands to type next.
-fn next(folder: &Path, words: &Words) -> Vec<String> {
+/// Returns the shell commands that enter, build and test the new project.
+fn next(folder: &Path, words: &Placeholders) -> Vec<String> {
     vec![
         format!("cd {}", quoted(&folder.display().to_string())),
         words.build.clone(),
@@ -271,7 +272,7 @@ fn next(folder: &Path, words: &Words) -> Vec<String> {
     ]
 }
 
-/// A text as a word of the shell.
+/// Quotes `text` as a single shell argument, if it needs quoting.
 fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -293,7 +294,7 @@ mod tests {
     }
 
     fn made(name: &str, template: &Template, folder: &Path) {
-        let words = Words::new(name, template);
+        let words = Placeholders::new(name, template);
         for file in SHARED.iter().chain(template.files) {
             write(folder, file, &words).expect("written");
         }

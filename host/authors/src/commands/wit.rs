@@ -1,4 +1,5 @@
-//! `wit`: the packages that handlers are built against, written for an author with no registry.
+//! `oncue wit`: writes the WIT packages that handlers are built against, so that an author needs no
+//! package registry.
 
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
@@ -7,7 +8,7 @@ use serde_json::json;
 use crate::args::components::WitArgs;
 use crate::wit;
 
-/// Writes the packages.
+/// Writes the WIT packages and the authors' guides to the folder named in `args`.
 pub fn run(screen: &Screen, args: &WitArgs) -> Result<(), Failure> {
     let files = wit::write(&args.directory)?;
     let directory = args.directory.display().to_string();

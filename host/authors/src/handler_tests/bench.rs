@@ -1,8 +1,8 @@
-//! A bench: one queue manager over a memory store with the real sandbox, for one run of one
-//! plugin.
+//! The test bench, which runs a plugin in a real queue manager and sandbox over an in-memory store.
 //!
-//! Queues, tasks, units of work and failures are the manager's as on a host; only time stands
-//! still until [`ActiveRun::come_again`] moves it, so that each message is tried once at first.
+//! Queues, tasks, units of work and failures behave as on a host. The only difference is that the
+//! clock stands still until [`ActiveRun::retry_failed`] advances it, so at first each message is
+//! attempted only once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,28 +27,27 @@ use tokio::runtime::Runtime;
 use super::job::{Job, QUICK_RETRY};
 use super::ledger::LedgerStore;
 use super::observed::{BUCKET, ORIGIN, Observed, is_by_handler};
-use super::probe::{FaultOrder, Watch};
+use super::probe::{CallProbe, InjectedFault};
 
-/// Bytes of all bodies of one run.
+/// The capacity of a run's in-memory store, in bytes.
 const MAX_BYTES: u64 = 1 << 30;
 
-/// Workers: one for short tasks only, one for all.
+/// The number of sandbox worker threads: one is reserved for short tasks, and one runs any task.
 const WORKERS: usize = 2;
 
-/// How often a run is looked at when nothing tells of a change.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often to check whether a run has finished, if no event arrives sooner.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Longest time for one run. A task deadline is at most an hour; nothing that ends well lasts so
-/// long.
+/// The timeout for one run. It is just above one hour, the largest deadline that a task can have.
 const MAX_RUN: Duration = Duration::from_secs(3_700);
 
-/// Milliseconds that a manual clock is moved on where nothing tells when a message is due again.
-const WAIT_MAX: u64 = 60_000;
+/// The minimum time by which the clock is advanced to make failed messages due, in milliseconds.
+const MIN_CLOCK_STEP: u64 = 60_000;
 
-/// Tasks of one run that may be reserved at a time; far more than one queue needs.
+/// The maximum number of concurrent tasks in a run. This is far more than one queue needs.
 const SLOTS: u32 = 16;
 
-/// A plugin on the bench, to be run any number of times.
+/// A loaded plugin with its sandbox, ready to be run any number of times.
 pub(super) struct Bench {
     pub(super) plugin: SinglePlugin,
     runtime: Runtime,
@@ -56,7 +55,7 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    /// Puts a plugin on a bench.
+    /// Creates a test bench that runs `plugin` in `sandbox`.
     pub(super) fn new(plugin: SinglePlugin, sandbox: Sandbox) -> Result<Self, Failure> {
         let components = Components::default();
         components.insert(plugin.version.digest.clone(), Arc::clone(&plugin.loaded));
@@ -74,47 +73,57 @@ impl Bench {
         })
     }
 
-    /// Begins a run: everything is defined, no message is put yet.
-    pub(super) fn begin(&self, job: &Job, order: FaultOrder) -> Result<ActiveRun<'_>, Failure> {
-        ActiveRun::start(self, job, order)
+    /// Starts a queue manager with the job's queues and process defined, but puts no messages yet.
+    pub(super) fn begin(
+        &self,
+        job: &Job,
+        injected: InjectedFault,
+    ) -> Result<ActiveRun<'_>, Failure> {
+        ActiveRun::start(self, job, injected)
     }
 
-    /// Runs a job until nothing more happens, all messages at once. Queues that a pattern grants
-    /// are made when the handler names them: the run then begins anew.
-    pub(super) fn run(&self, job: &mut Job, order: FaultOrder) -> Result<ActiveRun<'_>, Failure> {
+    /// Puts all of the job's messages and runs the handler until the queue is idle. If the handler
+    /// uses an undefined queue that a grant pattern covers, that queue is added and the run
+    /// restarts.
+    pub(super) fn run(
+        &self,
+        job: &mut Job,
+        injected: InjectedFault,
+    ) -> Result<ActiveRun<'_>, Failure> {
         loop {
-            let mut running = self.begin(job, order)?;
+            let mut running = self.begin(job, injected)?;
             running.put(&job.puts)?;
             running.settle()?;
-            // Each round makes at least one queue of a bounded number.
-            if !running.finds_queues(job) {
+            // This loop ends, because each round adds a queue and the probe records a bounded
+            // number.
+            if !running.add_discovered_queues(job) {
                 return Ok(running);
             }
         }
     }
 }
 
-/// A run. Dropping it ends its queue manager.
+/// A test run in progress. Dropping it shuts down its queue manager.
 pub(super) struct ActiveRun<'a> {
     bench: &'a Bench,
     manager: Option<QueueManager>,
     handle: Handle,
     clock: Arc<ManualClock>,
     store: Arc<LedgerStore>,
-    pub(super) watch: Arc<Watch>,
+    pub(super) probe: Arc<CallProbe>,
     queue: QueueName,
-    /// The ids of the given messages.
+    /// The queue and id of each input message that has been put.
     given: Vec<(QueueName, MessageId)>,
     state: std::collections::BTreeMap<String, Bytes>,
     begun: Instant,
 }
 
 impl<'a> ActiveRun<'a> {
-    fn start(bench: &'a Bench, job: &Job, order: FaultOrder) -> Result<Self, Failure> {
+    fn start(bench: &'a Bench, job: &Job, injected: InjectedFault) -> Result<Self, Failure> {
         let memory = MemoryStore::new(ORIGIN, MAX_BYTES);
         seed(&memory, bench.plugin.version.plugin.as_str(), job)?;
-        let store = Arc::new(LedgerStore::new(memory, order));
-        let watch = Arc::new(Watch::new(order));
+        let store = Arc::new(LedgerStore::new(memory, injected));
+        let probe = Arc::new(CallProbe::new(injected));
         let clock = Arc::new(ManualClock::with_real_timers(job.time));
         let config = ManagerConfig {
             name: "workshop".to_owned(),
@@ -125,7 +134,7 @@ impl<'a> ActiveRun<'a> {
             },
             ignores_runs_on: true,
             seed: Some(0),
-            probe: Some(watch.clone()),
+            probe: Some(probe.clone()),
             ..ManagerConfig::default()
         };
         let tasks = bench.tasks.clone();
@@ -137,7 +146,7 @@ impl<'a> ActiveRun<'a> {
             bench,
             clock,
             store,
-            watch,
+            probe,
             queue: job.queue.clone(),
             given: Vec::new(),
             state: job.state.clone(),
@@ -147,7 +156,7 @@ impl<'a> ActiveRun<'a> {
         Ok(running)
     }
 
-    /// Puts more messages, as one unit of work.
+    /// Puts input messages in a single unit of work.
     pub(super) fn put(&mut self, puts: &[PutRequest]) -> Result<(), Failure> {
         let put = self.handle.put(puts.to_vec(), None);
         let answers = self.bench.runtime.block_on(put).map_err(refused)?;
@@ -157,12 +166,12 @@ impl<'a> ActiveRun<'a> {
         Ok(())
     }
 
-    /// Adds the queues that the handler named and a pattern grants to those of the job; false when
-    /// there are no new ones.
-    pub(super) fn finds_queues(&self, job: &mut Job) -> bool {
+    /// Adds to the job the queues that the handler used and that a grant covers. Returns whether
+    /// any of them was new.
+    pub(super) fn add_discovered_queues(&self, job: &mut Job) -> bool {
         let known = job.queues.len();
         let grants = &self.bench.plugin.attributes.grants;
-        let wanted = self.watch.queues().into_iter().filter(|queue| {
+        let wanted = self.probe.queues().into_iter().filter(|queue| {
             let granted =
                 grants.may_put(queue) || grants.may_get(queue) || grants.may_browse(queue);
             granted && *queue != job.queue && !queue.is_reserved()
@@ -171,7 +180,7 @@ impl<'a> ActiveRun<'a> {
         job.queues.len() > known
     }
 
-    /// Waits until nothing more happens. Requests of the handler are answered by the other side.
+    /// Waits until no task is running and the queue's trigger would not start another.
     pub(super) fn settle(&self) -> Result<(), Failure> {
         self.bench.runtime.block_on(async {
             let mut events = self.handle.events();
@@ -189,17 +198,18 @@ impl<'a> ActiveRun<'a> {
                     let text = format!("queue \"{}\" is still busy; ended", self.queue);
                     return Err(Failure::new(Exit::Failed, text));
                 }
-                // An event, or the next look: what it tells is looked up.
-                let _ = tokio::time::timeout(LOOK, events.recv()).await;
+                // An event only ends the wait early. The loop reads the queue's state again anyway.
+                let _ = tokio::time::timeout(POLL_INTERVAL, events.recv()).await;
             }
         })
     }
 
-    /// Lets messages that wait to be tried again come again, and waits for that.
-    pub(super) fn come_again(&self) -> Result<(), Failure> {
+    /// Advances the clock until failed messages are due again, and waits for their retries to
+    /// finish.
+    pub(super) fn retry_failed(&self) -> Result<(), Failure> {
         let now = self.clock.now();
         let due = self.store.next_due().unwrap_or(now);
-        self.clock.advance(due.since(now).max(WAIT_MAX));
+        self.clock.advance(due.since(now).max(MIN_CLOCK_STEP));
         self.settle()
     }
 
@@ -211,7 +221,7 @@ impl<'a> ActiveRun<'a> {
         self.settle()
     }
 
-    /// Gives a message other fuel from now on.
+    /// Sets the process's fuel limit for the messages that follow.
     pub(super) fn set_fuel(&self, fuel: u64) -> Result<(), Failure> {
         let name = ProcessName::from(&self.bench.plugin.version.plugin);
         let altered = self
@@ -221,7 +231,7 @@ impl<'a> ActiveRun<'a> {
         Ok(())
     }
 
-    /// What has come of it so far.
+    /// Returns the results of the run so far.
     pub(super) fn observe(&self) -> Result<Observed, Failure> {
         let (queue, tasks) = self.bench.runtime.block_on(async {
             let queue = self
@@ -254,12 +264,12 @@ impl<'a> ActiveRun<'a> {
         ))
     }
 
-    /// True when what was ordered has happened.
-    pub(super) fn has_struck(&self) -> bool {
-        self.watch.has_struck() || self.store.has_struck()
+    /// Returns whether the run has reached the point at which its fault is injected.
+    pub(super) fn was_injected(&self) -> bool {
+        self.probe.was_injected() || self.store.was_injected()
     }
 
-    /// Commits of the handler that took messages off their queues.
+    /// Returns the number of the handler's commits that removed messages from a queue.
     pub(super) fn done_commits(&self) -> usize {
         self.store.done()
     }
@@ -279,7 +289,7 @@ fn refused(error: oncue_manager::ApiError) -> Failure {
     Failure::new(Exit::of_code(error.code), error.message)
 }
 
-/// Writes the state that a plugin has before the run.
+/// Writes the job's initial plugin state to the store.
 fn seed(store: &MemoryStore, plugin: &str, job: &Job) -> Result<(), Failure> {
     let writes = job.state.iter().map(|(key, value)| StateWrite {
         namespace: plugin.to_owned(),
@@ -298,7 +308,7 @@ fn seed(store: &MemoryStore, plugin: &str, job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Defines everything.
+/// Defines the job's queues, registers the plugin and starts the tasks that reply to its requests.
 async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
     let (handle, plugin) = (&running.handle, &running.bench.plugin);
     let unserved = QueuePatch::parse_flags(&[("trigger".to_owned(), "none".to_owned())])
@@ -322,8 +332,8 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
         .plugin_changed(update)
         .await
         .map_err(|refusal| Failure::new(Exit::Refused, refusal.to_string()))?;
-    let overlay = handle.alter_queue(job.queue.clone(), job.overlay.clone());
-    overlay.await.map_err(refused)?;
+    let overrides = handle.alter_queue(job.queue.clone(), job.overrides.clone());
+    overrides.await.map_err(refused)?;
     if !job.process.is_empty() {
         let name = ProcessName::from(&plugin.version.plugin);
         let altered = handle.alter_process(name, job.process.clone());
@@ -335,8 +345,8 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Is the other side of requests: answers those that come to a queue, in order. What is put there
-/// and asks for no answer is taken away.
+/// Replies to the requests that arrive on `queue` with `answers`, in order. Messages that are not
+/// requests are discarded.
 async fn answer(handle: Handle, queue: QueueName, answers: Vec<(Bytes, PutOptions)>) {
     let mut answers = answers.into_iter();
     let request = GetRequest {
@@ -347,7 +357,7 @@ async fn answer(handle: Handle, queue: QueueName, answers: Vec<(Bytes, PutOption
         id: None,
         correlation_id: None,
     };
-    // Ends with the manager.
+    // This loop ends when the queue manager shuts down.
     while let Ok(got) = handle.get(request.clone()).await {
         if got.is_empty() && handle.is_ready().is_err() {
             return;
@@ -356,7 +366,7 @@ async fn answer(handle: Handle, queue: QueueName, answers: Vec<(Bytes, PutOption
             let header = &leased.message.header;
             let reply_to = header.reply_to.clone();
             if let Some(reply_to) = reply_to.filter(|queue| *queue == QueueName::replies()) {
-                // Without an answer the handler's wait runs out, as with nobody there.
+                // Once the replies are used up, the handler's request times out.
                 let Some((body, options)) = answers.next() else {
                     continue;
                 };

@@ -1,5 +1,5 @@
-//! Bodies and state values in a case's files: text where they are text, base64 where not, a digest
-//! where they are large.
+//! The representation of message bodies and state values in a test case's files. UTF-8 is written
+//! as text, other bytes as base64, and large values as a digest.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,32 +10,33 @@ use oncue_terminal::render::text::{from_base64, to_base64};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Bodies longer than this are expected by their digest, in bytes.
-const MAX_WHOLE: usize = 64 << 10;
+/// The size in bytes above which an expected body is stored as a digest instead of in full.
+const MAX_INLINE: usize = 64 << 10;
 
-/// Largest file that a case may name as a body, in bytes.
+/// The maximum size of a file that a test case uses as a body, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
-/// Bytes as a case gives them. One of these at most; none is no bytes.
+/// A message body or state value in `input.json`. At most one field may be set. If none is, the
+/// body is empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct Given {
-    /// UTF-8.
+pub(super) struct InputBody {
+    /// The body as UTF-8 text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) text: Option<String>,
-    /// Any bytes.
+    /// The body as base64-encoded bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) base64: Option<String>,
-    /// A JSON value, written on one line.
+    /// The body as a JSON value, which is serialized on one line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) json: Option<Value>,
-    /// A file beside the case's.
+    /// A file that contains the body, relative to the test case's folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<PathBuf>,
 }
 
-impl Given {
-    /// The bytes as they would be given.
+impl InputBody {
+    /// Represents `bytes` as text if they are valid UTF-8, and otherwise as base64.
     pub(super) fn of(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self {
@@ -49,10 +50,10 @@ impl Given {
         }
     }
 
-    /// The bytes. `folder` is the case's.
+    /// Returns the body's bytes. A `file` is resolved relative to `folder`.
     ///
     /// # Errors
-    /// What is wrong, without the object.
+    /// Returns the problem as the rest of a sentence whose subject the caller supplies.
     pub(super) fn bytes(&self, folder: &Path) -> Result<Bytes, String> {
         let Self {
             text,
@@ -93,8 +94,8 @@ impl Given {
     }
 }
 
-/// The bytes of a file, up to so many. A pipe or a device is none: it has no end, or keeps its
-/// reader waiting for one who writes.
+/// Reads a regular file of at most `most` bytes. Pipes and devices are refused, because reading
+/// them may block or never end.
 pub(super) fn whole_file(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     let found = std::fs::metadata(path)?;
     if !found.is_file() {
@@ -106,32 +107,32 @@ pub(super) fn whole_file(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     std::fs::read(path)
 }
 
-/// Bytes as they are expected.
+/// An expected message body or state value in `expected.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct Wanted {
-    /// UTF-8.
+pub(super) struct ExpectedBody {
+    /// The expected body as UTF-8 text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) text: Option<String>,
-    /// Compared by value: neither spaces nor the order of names count.
+    /// The expected body as a JSON value. Whitespace and the order of keys are ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) json: Option<Value>,
-    /// Any bytes.
+    /// The expected body as base64-encoded bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) base64: Option<String>,
-    /// Of a long body.
+    /// The SHA-256 digest of a body that is too large to store in full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sha256: Option<String>,
-    /// Bytes of a long body.
+    /// The size in bytes of a body that is too large to store in full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) size: Option<u64>,
 }
 
-impl Wanted {
-    /// The bytes as they would be expected; `mask` replaces what changes from run to run in a
-    /// text.
+impl ExpectedBody {
+    /// Represents `bytes` as an expected body. In text, `mask` replaces the parts that vary between
+    /// runs.
     pub(super) fn of(bytes: &[u8], mask: impl Fn(&str) -> String) -> Self {
-        if bytes.len() > MAX_WHOLE {
+        if bytes.len() > MAX_INLINE {
             return Self {
                 sha256: Some(Digest::of(bytes).to_string()),
                 size: Some(bytes.len() as u64),
@@ -150,7 +151,8 @@ impl Wanted {
         }
     }
 
-    /// The same bytes by value, if they are wanted so and are JSON.
+    /// Converts this body from text to a JSON value if `wanted` is a JSON value, so that the two
+    /// can be compared.
     pub(super) fn like(self, wanted: &Self) -> Self {
         let value = self
             .text
@@ -174,7 +176,7 @@ mod tests {
     #[test]
     fn bytes_are_read_as_they_are_given() {
         let check = |json: Value, bytes: Result<&[u8], &str>| {
-            let given: Given = serde_json::from_value(json).expect("a body");
+            let given: InputBody = serde_json::from_value(json).expect("a body");
             let read = given.bytes(Path::new("/nowhere"));
             assert_eq!(read.as_deref().map_err(String::as_str), bytes);
         };
@@ -201,13 +203,13 @@ mod tests {
         let pipe = folder.path().join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR).expect("a pipe");
         for file in ["pipe", ".", "/dev/zero"] {
-            let given: Given =
+            let given: InputBody =
                 serde_json::from_value(serde_json::json!({ "file": file })).expect("a body");
             let fault = given.bytes(folder.path()).expect_err(file);
             assert!(fault.contains("it is no regular file"), "{fault}");
         }
         std::fs::write(folder.path().join("body"), "x").expect("written");
-        let given: Given =
+        let given: InputBody =
             serde_json::from_value(serde_json::json!({ "file": "body" })).expect("a body");
         assert_eq!(given.bytes(folder.path()).as_deref(), Ok(&b"x"[..]));
     }
@@ -215,18 +217,21 @@ mod tests {
     #[test]
     fn a_long_body_is_expected_by_its_digest() {
         let same = |text: &str| text.to_owned();
-        let long = Wanted::of(&vec![b'x'; MAX_WHOLE + 1], same);
-        assert_eq!((long.text, long.size), (None, Some(MAX_WHOLE as u64 + 1)));
+        let long = ExpectedBody::of(&vec![b'x'; MAX_INLINE + 1], same);
+        assert_eq!((long.text, long.size), (None, Some(MAX_INLINE as u64 + 1)));
         assert_eq!(long.sha256.map(|digest| digest.len()), Some(64));
-        assert_eq!(Wanted::of(b"\xff", same).base64.as_deref(), Some("/w=="));
+        assert_eq!(
+            ExpectedBody::of(b"\xff", same).base64.as_deref(),
+            Some("/w==")
+        );
     }
 
     #[test]
     fn json_is_compared_by_value_where_it_is_wanted_so() {
-        let wanted: Wanted =
+        let wanted: ExpectedBody =
             serde_json::from_value(serde_json::json!({"json": {"a": 1, "b": 2}})).expect("wanted");
-        let got = Wanted::of(b"{ \"b\": 2, \"a\": 1 }", str::to_owned);
+        let got = ExpectedBody::of(b"{ \"b\": 2, \"a\": 1 }", str::to_owned);
         assert_eq!(got.clone().like(&wanted), wanted);
-        assert_eq!(got.clone().like(&Wanted::default()), got);
+        assert_eq!(got.clone().like(&ExpectedBody::default()), got);
     }
 }

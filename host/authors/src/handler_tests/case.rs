@@ -1,9 +1,8 @@
-//! A golden case on disk: `input.json`, what a handler is given, and `expected.json`, what must
-//! come of it. Read with every fault at once; written by `--bless`, and by whatever else makes
-//! cases.
+//! Reads and writes golden test cases. A case is a folder with the handler's input in `input.json`
+//! and the expected results in `expected.json`. All problems in a case are reported together.
 //!
-//! Nothing in `expected.json` changes from run to run: ids of messages stand as `{{message 1}}`,
-//! `{{put 1}}` and the like, times and costs do not stand there.
+//! `expected.json` contains nothing that varies between runs. Message ids are written as
+//! placeholders such as `{{message 1}}` and `{{put 1}}`, and times and costs are omitted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,49 +17,50 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::body::{Given, Wanted, whole_file};
+use super::body::{ExpectedBody, InputBody, whole_file};
 use super::fault_kind::FaultKind;
 
-/// What a handler is given.
+/// The name of the file that holds a test case's input.
 pub(crate) const INPUT: &str = "input.json";
 
-/// What must come of it.
+/// The name of the file that holds a test case's expected results.
 pub(crate) const EXPECTED: &str = "expected.json";
 
-/// Largest file of a case, in bytes.
+/// The maximum size of `input.json` or `expected.json`, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
-/// Folders that one run looks into.
+/// The maximum number of test cases that are collected from a folder.
 const MAX_CASES: usize = 10_000;
 
-/// How deep cases may lie below the folder that is named.
+/// The maximum depth of subfolders that are searched for test cases.
 const MAX_DEPTH: usize = 8;
 
-/// Messages of one case.
+/// The maximum number of input messages in one test case.
 const MAX_MESSAGES: usize = 1_000;
 
-/// What a handler is given.
+/// The contents of `input.json`: the messages, state and configuration that a handler starts with.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct Input {
-    /// The triggered queue; else the first that the plugin serves.
+    /// The queue that triggers the handler. Defaults to the first queue that the plugin serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) queue: Option<QueueName>,
-    /// `first`, `every`, `depth`, or a table of queue attributes; else the manifest's.
+    /// The trigger type (`first`, `every` or `depth`) or a table of queue attributes. Defaults to
+    /// the manifest's settings.
     #[serde(skip_serializing_if = "is_null")]
     pub(super) trigger: Raw,
-    /// The messages, put as one unit of work.
-    pub(super) messages: Vec<GivenMessage>,
-    /// The plugin's state before.
+    /// The input messages, which are put in one unit of work.
+    pub(super) messages: Vec<CaseMessage>,
+    /// The plugin's key-value state before the run.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) state: BTreeMap<String, Given>,
-    /// Over the manifest's `[process.config]`.
+    pub(super) state: BTreeMap<String, InputBody>,
+    /// Values that override the manifest's `[process.config]`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) config: BTreeMap<String, String>,
-    /// Answers to requests, in order.
+    /// The replies to the handler's requests, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) replies: Vec<Reply>,
-    /// Only these faults are tried.
+    /// The kinds of fault that may be injected into this case. `None` allows all kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) faults: Option<Vec<FaultKind>>,
 }
@@ -69,36 +69,37 @@ fn is_null(raw: &Raw) -> bool {
     *raw == Raw::Null
 }
 
-/// A message for the handler.
+/// An input message of a test case.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub(super) struct GivenMessage {
+pub(super) struct CaseMessage {
     #[serde(flatten)]
-    pub(super) body: Given,
-    /// Another queue than the case's, for handlers that get from several.
+    pub(super) body: InputBody,
+    /// The queue to put the message on, if it is not the case's queue. This is for handlers that
+    /// get from several queues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) queue: Option<QueueName>,
-    /// The fields that a putter may set.
+    /// The message's header fields.
     #[serde(flatten)]
     pub(super) fields: Fields,
 }
 
-/// An answer to a request.
+/// A prepared reply to a request that the handler makes during a test.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Reply {
-    /// The queue that was asked.
+    /// The queue to which the handler sends the request.
     pub(super) queue: QueueName,
     #[serde(flatten)]
-    pub(super) body: Given,
-    /// Its media type.
+    pub(super) body: InputBody,
+    /// The media type of the reply's body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) content_type: Option<String>,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(super) properties: Map<String, Value>,
 }
 
-/// What a putter may say of a message, beside its body. What is not said is the queue's default.
+/// The header fields that a sender can set on a message. Unset fields take the queue's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct Fields {
@@ -116,59 +117,60 @@ pub(super) struct Fields {
     pub(super) content_type: Option<String>,
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub(super) properties: Map<String, Value>,
-    /// Milliseconds before it may be taken.
+    /// The time before the message can be delivered, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) delay: Option<u64>,
-    /// Milliseconds until it is removed unread.
+    /// The time until the message expires, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expiry: Option<u64>,
 }
 
-/// What must come of a case.
+/// The contents of `expected.json`: the results that a test case must produce.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct Expected {
-    /// How each message ended, in the order of the input.
-    pub(super) messages: Vec<WantedMessage>,
-    /// What was put, in order.
-    pub(super) puts: Vec<WantedPut>,
-    /// What was asked, in order.
+    /// The outcome of each input message, in the order of the input.
+    pub(super) messages: Vec<ExpectedMessage>,
+    /// The messages that the handler puts, in order.
+    pub(super) puts: Vec<ExpectedPut>,
+    /// The requests that the handler makes, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) requests: Vec<WantedPut>,
-    /// The plugin's whole state afterwards.
+    pub(super) requests: Vec<ExpectedPut>,
+    /// The plugin's complete key-value state after the run.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) state: BTreeMap<String, Wanted>,
-    /// The calls that may be refused for want of a grant, such as `put invoices`. Without the
-    /// list a refusal is only warned of.
+    pub(super) state: BTreeMap<String, ExpectedBody>,
+    /// The calls that may be refused for lack of a grant, such as `put invoices`. If the list is
+    /// absent, a refusal causes only a warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) refused: Option<Vec<String>>,
 }
 
-/// How a message must end.
+/// The expected outcome of one input message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct WantedMessage {
-    /// `committed`, `rejected`, `retry`, ...
+pub(super) struct ExpectedMessage {
+    /// The name of the outcome, such as `committed`, `rejected` or `retry`.
     pub(super) outcome: String,
-    /// The handler's own words; not compared when not given.
+    /// The failure reason that the handler gives. It is not compared if it is `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reason: Option<String>,
 }
 
-/// What must be put.
+/// A message that the handler is expected to put.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct WantedPut {
+pub(super) struct ExpectedPut {
     pub(super) queue: String,
     #[serde(flatten)]
-    pub(super) body: Wanted,
-    /// Everything else.
+    pub(super) body: ExpectedBody,
+    /// The expected header fields of the message.
     #[serde(flatten, default)]
     pub(super) fields: Fields,
 }
 
 impl Expected {
-    /// The same, with what another expects by value (`json`) by value, and with its refusals.
+    /// Prepares these actual results for comparison with `wanted`. Parses the bodies that `wanted`
+    /// gives as JSON, and copies its list of allowed refusals.
     pub(super) fn like(mut self, wanted: &Self) -> Self {
         self.refused.clone_from(&wanted.refused);
         let lists = [
@@ -191,17 +193,17 @@ impl Expected {
 
 #[derive(Clone, Debug)]
 pub(super) struct Case {
-    /// For people: its folder's name, below the folder that was named.
+    /// The name shown in reports: the case's folder, relative to the folder that was searched.
     pub(super) name: String,
     pub(super) folder: PathBuf,
-    /// What is given.
+    /// The contents of the case's `input.json`.
     pub(super) input: Input,
-    /// What must come of it; none before the first `--bless`.
+    /// The contents of the case's `expected.json`, or `None` if that file does not exist yet.
     pub(super) expected: Option<Expected>,
 }
 
 impl Case {
-    /// Reads a case.
+    /// Reads and validates the test case in `folder`.
     fn read(folder: &Path, name: String) -> Result<Self, Vec<String>> {
         let input: Input = read(&folder.join(INPUT))?;
         let expected = folder.join(EXPECTED);
@@ -224,18 +226,18 @@ impl Case {
         })
     }
 
-    /// The refusals that it allows, if it has a list of them.
+    /// Returns the calls that this case allows to be refused, if it lists them.
     pub(super) fn refused(&self) -> Option<&[String]> {
         self.expected.as_ref()?.refused.as_deref()
     }
 
-    /// Writes what is expected from now on.
+    /// Saves `expected` as the case's `expected.json`.
     pub(super) fn bless(&self, expected: &Expected) -> Result<(), Failure> {
         write(&self.folder.join(EXPECTED), expected)
     }
 }
 
-/// Writes a new case; the folder is made.
+/// Writes a new test case to `folder`, creating the folder if needed.
 pub(super) fn write_case(folder: &Path, input: &Input, expected: &Expected) -> Result<(), Failure> {
     fs::create_dir_all(folder).map_err(|error| unwritable(folder, &error))?;
     write(&folder.join(INPUT), input)?;
@@ -253,10 +255,10 @@ fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Exit::Failed, message)
 }
 
-/// Finds the cases of a folder: the folder itself, or all below it that have an `input.json`.
+/// Reads the test case in `folder`, or else those in all subfolders that contain an `input.json`.
 ///
 /// # Errors
-/// Not found when there is none; usage with every fault of every case.
+/// Fails if there is no case or if any case is invalid. The error lists all problems of all cases.
 pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
     let shown = folder.display();
     if !folder.is_dir() {
@@ -319,7 +321,7 @@ fn gather(
     Ok(())
 }
 
-/// Reads a file of a case: its form, and names that are not known.
+/// Parses one JSON file of a test case, and rejects unknown fields.
 fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> {
     let shown = path.display();
     let fault = |text: String| vec![format!("\"{shown}\" {text}")];
@@ -340,8 +342,8 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     Err(unknown.iter().map(told).collect())
 }
 
-/// Names that were read over: what stands in `given` and is not written again, though it says
-/// something.
+/// Collects the paths of fields that deserialization ignored. These are the non-empty fields of
+/// `given` that are missing from `known`, which is the same value serialized again.
 fn unknown_names(path: &str, given: &Value, known: &Value, unknown: &mut Vec<String>) {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {
@@ -349,7 +351,7 @@ fn unknown_names(path: &str, given: &Value, known: &Value, unknown: &mut Vec<Str
                 let path = join(path, name);
                 match known.get(name) {
                     Some(known) => unknown_names(&path, value, known, unknown),
-                    None if says_nothing(value) => {}
+                    None if is_empty_value(value) => {}
                     None => unknown.push(path),
                 }
             }
@@ -363,7 +365,7 @@ fn unknown_names(path: &str, given: &Value, known: &Value, unknown: &mut Vec<Str
     }
 }
 
-/// A name below another.
+/// Appends a field name to a dotted path.
 pub(super) fn join(path: &str, name: &str) -> String {
     if path.is_empty() {
         name.to_owned()
@@ -372,7 +374,7 @@ pub(super) fn join(path: &str, name: &str) -> String {
     }
 }
 
-fn says_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Array(items) => items.is_empty(),

@@ -1,4 +1,4 @@
-//! Cases on disk: found, read with every fault, written and read again.
+//! Tests of finding, validating, writing and rereading test cases on disk.
 
 use serde_json::json;
 

@@ -1,26 +1,27 @@
-//! Where what came differs from what was expected: which put, which field, expected and got.
+//! Compares the actual results of a test case with the expected ones, field by field.
 
 use serde_json::Value;
 
 use super::case::{Expected, join};
 
-/// Differences that are told of one case.
-pub(super) const MAX_TOLD: usize = 20;
+/// The maximum number of differences that are reported for one test case.
+pub(super) const MAX_REPORTED: usize = 20;
 
-/// What is shown of a value, in characters.
+/// The maximum number of characters shown of a value that differs.
 const MAX_SHOWN: usize = 400;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Difference {
-    /// `puts[0].text`, `state.total`, ...
+    /// The path of the field that differs, such as `puts[0].text` or `state.total`.
     pub(super) path: String,
-    /// None: it was not expected.
+    /// The expected value, or `None` if the field was not expected.
     pub(super) expected: Option<String>,
-    /// None: it did not come.
+    /// The actual value, or `None` if the field is missing.
     pub(super) got: Option<String>,
 }
 
-/// All differences. A reason that is not expected is not compared.
+/// Returns all differences between the expected and actual results. A failure reason is compared
+/// only if `expected` specifies one.
 pub(super) fn differences(expected: &Expected, got: &Expected) -> Vec<Difference> {
     let mut got = got.clone().like(expected);
     for (got, expected) in got.messages.iter_mut().zip(&expected.messages) {
@@ -68,7 +69,7 @@ fn shown(value: &Value) -> String {
 }
 
 impl Difference {
-    /// For people, in three lines.
+    /// Formats the difference as three lines: the path, the expected value and the actual value.
     pub(super) fn lines(&self) -> [String; 3] {
         let or = |value: &Option<String>, none: &str| match value {
             Some(text) => text.clone(),

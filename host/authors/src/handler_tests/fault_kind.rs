@@ -1,22 +1,22 @@
-//! The faults that a case can be tried under.
+//! The kinds of fault that `oncue test` can inject into a test case.
 
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// The unit of work is undone at its commit, and the same message is handled again.
+    /// The unit of work is rolled back at its commit, and the message is delivered again.
     Redelivery,
-    /// Each put in turn is refused because its queue is full.
+    /// Each put in turn is refused as if its queue were full.
     RefusedPut,
-    /// The handler is ended at each of its calls in turn.
+    /// The handler is stopped at each of its host calls in turn.
     CutOff,
-    /// The fuel is swept down to the least that passes.
+    /// The fuel limit is lowered to find the minimum with which the case passes.
     Fuel,
 }
 
 impl FaultKind {
-    /// Every fault, in the order in which they are tried.
+    /// All kinds of fault, in the order in which they are injected.
     pub const ALL: [Self; 4] = [Self::Redelivery, Self::RefusedPut, Self::CutOff, Self::Fuel];
 
     pub fn word(self) -> &'static str {

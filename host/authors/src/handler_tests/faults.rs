@@ -1,11 +1,12 @@
-//! The faults that a case is tried under after it passed as it is.
+//! Reruns a passing test case with injected faults.
 //!
-//! Each fault strikes once in a run. Right after it nothing half done may be seen; then what failed
-//! comes again, and in the end everything must be as it is without the fault. Messages are given
-//! one by one where that comes to the same as all at once, so that a retry changes no order.
+//! Each run injects one fault. No partial work may be visible right after it. The failed messages
+//! are then retried, and the final results must equal those of a run without the fault. Messages
+//! are put one at a time if that gives the same results as putting them together, so that a retry
+//! does not reorder them.
 //!
-//! A handler that puts to its own queue runs several units of work for one given message. A fault
-//! fails only the unit that it strikes, and the units before it stay committed.
+//! A handler that puts to its own queue runs several units of work for one input message. A fault
+//! fails only one of those units, and the units before it stay committed.
 
 use std::ops::Range;
 
@@ -15,65 +16,66 @@ use oncue_core::unit_of_work::Put;
 use oncue_terminal::exit::Failure;
 
 use super::bench::{ActiveRun, Bench};
-use super::case::{Expected, WantedPut};
+use super::case::{Expected, ExpectedPut};
 use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::job::Job;
 use super::observed::{InputMessage, Observed};
-use super::probe::FaultOrder;
-use super::trial::{Trial, told};
+use super::probe::InjectedFault;
+use super::trial::{Trial, describe_failure};
 use super::{fuel, verdict};
 
-/// Runs of one fault: calls, puts or commits at which it strikes. Of more, so many are taken at
-/// equal distances.
+/// The maximum number of runs for one kind of fault. If there are more places to inject it, this
+/// many are chosen at equal intervals.
 const MAX_RUNS: usize = 200;
 
-/// Failed runs of one fault that are told.
+/// The number of failed runs after which one kind of fault is no longer injected.
 const MAX_FAILED: usize = 3;
 
-/// How often what failed comes again.
+/// The maximum number of times that messages are retried after an injected fault.
 const ROUNDS: usize = 3;
 
-/// A job under test, and what comes of it without a fault.
+/// A job to inject faults into, together with its baseline results from a run without faults.
 pub(super) struct Rig<'a> {
     pub(super) bench: &'a Bench,
     pub(super) job: Job,
-    /// As the case expects it.
+    /// The results of the run without faults.
     pub(super) golden: Expected,
-    /// Messages are given one by one.
+    /// Whether the input messages are put one at a time instead of together.
     one_by_one: bool,
-    /// The handler puts to its own queue.
+    /// Whether the handler puts messages to its own queue.
     has_follow_ups: bool,
-    /// Some of those puts are delayed, and stay on the queue without a fault.
+    /// Whether the handler puts delayed messages to its own queue. Those stay on the queue even in
+    /// a run without faults.
     has_delayed_follow_ups: bool,
-    /// The puts to its own queue that fail without a fault too.
-    failing_follow_ups: Vec<WantedPut>,
-    /// What is put in each step without a fault.
-    steps: Vec<Vec<WantedPut>>,
+    /// The handler's puts to its own queue whose handling fails even without an injected fault.
+    failing_follow_ups: Vec<ExpectedPut>,
+    /// The handler's puts in each step of the run without faults. A step is one batch of input.
+    steps: Vec<Vec<ExpectedPut>>,
     calls: (Vec<String>, usize),
     puts: usize,
     commits: usize,
-    /// Fuel of all messages together.
+    /// The total fuel that the run without faults used.
     pub(super) fuel: u64,
 }
 
-/// What was there before and after the fault, in which step.
-pub(super) struct Struck {
+/// The step in which a fault was injected, and the run's results before and after that step.
+pub(super) struct Injection {
     pub(super) step: usize,
     pub(super) before: Observed,
     pub(super) after: Observed,
 }
 
-/// A run with a fault.
-pub(super) struct Driven {
-    /// None: the fault did not come.
-    pub(super) struck: Option<Struck>,
-    /// What was there in the end.
+/// The results of a run with an injected fault.
+pub(super) struct FaultRun {
+    /// The step in which the fault was injected, or `None` if the run never reached that point.
+    pub(super) injection: Option<Injection>,
+    /// The results at the end of the run, after any retries.
     pub(super) last: Observed,
 }
 
-/// Tries a job under each fault. `seen` is what came of it as it is.
-pub(super) fn try_out(
+/// Runs one trial of the job for each kind of fault. `seen` holds its results without faults.
+pub(super) fn run_trials(
     bench: &Bench,
     job: &Job,
     seen: &Observed,
@@ -87,7 +89,7 @@ pub(super) fn try_out(
     for kind in kinds {
         trials.push(match kind {
             FaultKind::Fuel => fuel::sweep(&mut rig)?,
-            kind => rig.strike(*kind)?,
+            kind => rig.inject_everywhere(*kind)?,
         });
     }
     Ok(trials)
@@ -103,8 +105,8 @@ impl<'a> Rig<'a> {
         let mut rig = Self {
             bench,
             job: match has_delayed_follow_ups {
-                true => job.patient().with_quick_retries(),
-                false => job.patient(),
+                true => job.with_spare_attempts().with_quick_retries(),
+                false => job.with_spare_attempts(),
             },
             has_follow_ups: !seen.follow_ups.is_empty(),
             has_delayed_follow_ups,
@@ -119,18 +121,18 @@ impl<'a> Rig<'a> {
             commits: 0,
             fuel: 0,
         };
-        if !rig.refer()? {
-            // It matters that all are there at once.
+        if !rig.record_baseline()? {
+            // The handler behaves differently unless all messages are on the queue at once.
             rig.one_by_one = false;
-            rig.refer()?;
+            rig.record_baseline()?;
         }
         Ok(rig)
     }
 
-    /// Runs the job in its steps without a fault, and notes what comes; false when it is not what
-    /// comes of all at once.
-    fn refer(&mut self) -> Result<bool, Failure> {
-        let mut running = self.bench.begin(&self.job, FaultOrder::None)?;
+    /// Runs the job step by step without faults, and records its puts, calls and fuel. Returns
+    /// whether the results equal those of putting all messages together.
+    fn record_baseline(&mut self) -> Result<bool, Failure> {
+        let mut running = self.bench.begin(&self.job, InjectedFault::None)?;
         self.steps.clear();
         let mut known = 0;
         for step in self.ranges() {
@@ -141,8 +143,8 @@ impl<'a> Rig<'a> {
             known = seen.puts.len();
         }
         let last = running.observe()?;
-        self.calls = running.watch.calls();
-        self.puts = running.watch.puts();
+        self.calls = running.probe.calls();
+        self.puts = running.probe.puts();
         self.commits = running.done_commits();
         self.fuel = last.tasks.iter().map(|task| task.cost.fuel).sum();
         Ok(differences(&self.golden, &last.expected()).is_empty())
@@ -156,85 +158,91 @@ impl<'a> Rig<'a> {
         }
     }
 
-    /// True when everything must come in the same order: nothing else is tried meanwhile.
+    /// Returns whether a retry cannot reorder messages, so that results must match in exact order.
     pub(super) fn is_exact(&self) -> bool {
         !self.has_follow_ups && (self.one_by_one || self.job.puts.len() == 1)
     }
 
     /// Returns the puts to the handler's own queue that failed in this run, and do not fail without
     /// a fault.
-    pub(super) fn struck_follow_ups<'o>(
+    pub(super) fn follow_ups_failed_by_fault<'o>(
         &self,
         seen: &'o Observed,
     ) -> impl Iterator<Item = &'o InputMessage> {
         let failed = seen.failed_follow_ups();
-        let struck = failed.filter(|(_, put)| !self.failing_follow_ups.contains(put));
-        struck.map(|(message, _)| message)
+        let by_fault = failed.filter(|(_, put)| !self.failing_follow_ups.contains(put));
+        by_fault.map(|(message, _)| message)
     }
 
-    /// What is put in a step without a fault.
-    pub(super) fn step(&self, step: usize) -> &[WantedPut] {
+    /// Returns the messages that the handler puts in the given step when no fault is injected.
+    pub(super) fn step(&self, step: usize) -> &[ExpectedPut] {
         self.steps.get(step).map_or(&[], Vec::as_slice)
     }
 
-    /// Runs the job with a fault. What failed by it comes again, unless `again` is false.
-    pub(super) fn drive(&mut self, order: FaultOrder, again: bool) -> Result<Driven, Failure> {
+    /// Runs the job with one injected fault. If `again` is true, failed messages are then retried.
+    pub(super) fn run_with_fault(
+        &mut self,
+        injected: InjectedFault,
+        again: bool,
+    ) -> Result<FaultRun, Failure> {
         loop {
-            let mut running = self.bench.begin(&self.job, order)?;
-            let driven = self.drive_once(&mut running, again)?;
-            // A fault may lead the handler to queues that it did not name before.
+            let mut running = self.bench.begin(&self.job, injected)?;
+            let fault_run = self.run_steps(&mut running, again)?;
+            // After a fault, the handler may use queues that it did not use before.
             let mut job = self.job.clone();
-            if !running.finds_queues(&mut job) {
-                return Ok(driven);
+            if !running.add_discovered_queues(&mut job) {
+                return Ok(fault_run);
             }
             drop(running);
             self.job = job;
         }
     }
 
-    fn drive_once(&self, running: &mut ActiveRun<'_>, again: bool) -> Result<Driven, Failure> {
-        let mut struck = None;
+    fn run_steps(&self, running: &mut ActiveRun<'_>, again: bool) -> Result<FaultRun, Failure> {
+        let mut injection = None;
         for (step, range) in self.ranges().into_iter().enumerate() {
             let before = running.observe()?;
             running.put(&self.job.puts[range.clone()])?;
             running.settle()?;
-            if struck.is_none() && running.has_struck() {
+            if injection.is_none() && running.was_injected() {
                 let after = running.observe()?;
-                struck = Some(Struck {
+                injection = Some(Injection {
                     step,
                     before,
                     after,
                 });
                 if again {
-                    self.come_again(running, range)?;
+                    self.retry_failed(running, range)?;
                 }
             }
         }
-        Ok(Driven {
-            struck,
+        Ok(FaultRun {
+            injection,
             last: running.observe()?,
         })
     }
 
-    /// Lets the messages of a step that are still there come again, until they end as without the
-    /// fault.
-    pub(super) fn come_again(
+    /// Retries the input messages in `range` that are still queued, until their outcomes match
+    /// those of the run without faults.
+    pub(super) fn retry_failed(
         &self,
         running: &ActiveRun<'_>,
         range: Range<usize>,
     ) -> Result<(), Failure> {
         for round in 0..ROUNDS {
             let seen = running.observe()?;
-            // One that fails without the fault too shows it by failing once more.
+            // A message that also fails without the fault is retried once, to see it fail again.
             let owed = |index: usize| {
                 let (golden, got) = (self.golden.messages.get(index), seen.messages.get(index));
-                let left = got.is_some_and(|got| got.waits);
+                let left = got.is_some_and(|got| got.is_queued);
                 let word = golden.map(|it| it.outcome.as_str());
                 left && (round == 0 || word != got.map(|it| it.word()))
             };
             let is_follow_up_owed = match round {
-                0 => seen.failed_follow_ups().any(|(it, _)| it.waits),
-                _ => self.struck_follow_ups(&seen).any(|it| it.waits),
+                0 => seen.failed_follow_ups().any(|(it, _)| it.is_queued),
+                _ => self
+                    .follow_ups_failed_by_fault(&seen)
+                    .any(|it| it.is_queued),
             };
             if !is_follow_up_owed && !range.clone().any(owed) {
                 return Ok(());
@@ -242,14 +250,14 @@ impl<'a> Rig<'a> {
             if self.has_delayed_follow_ups && round == 0 {
                 running.retry_quickly()?;
             } else {
-                running.come_again()?;
+                running.retry_failed()?;
             }
         }
         Ok(())
     }
 
-    /// Lets one kind of fault strike at each of its places in turn.
-    fn strike(&mut self, kind: FaultKind) -> Result<Trial, Failure> {
+    /// Injects one kind of fault at each possible place in turn, with one run for each place.
+    fn inject_everywhere(&mut self, kind: FaultKind) -> Result<Trial, Failure> {
         let (count, of) = match kind {
             FaultKind::Redelivery => (self.commits, "commits"),
             FaultKind::RefusedPut => (self.puts, "puts"),
@@ -262,18 +270,23 @@ impl<'a> Rig<'a> {
         };
         let (mut failed, mut notes) = (0, Vec::new());
         for number in places(count) {
-            let (order, place) = match kind {
+            let (injected, place) = match kind {
                 FaultKind::Redelivery => {
-                    (FaultOrder::Redeliver(number), format!("commit {number}"))
+                    (InjectedFault::Redeliver(number), format!("commit {number}"))
                 }
-                FaultKind::RefusedPut => (FaultOrder::RefusePut(number), format!("put {number}")),
+                FaultKind::RefusedPut => {
+                    (InjectedFault::RefusePut(number), format!("put {number}"))
+                }
                 FaultKind::CutOff | FaultKind::Fuel => {
                     let call = self.calls.0.get(number - 1).map_or("", String::as_str);
-                    (FaultOrder::CutAt(number), format!("call {number}, {call}"))
+                    (
+                        InjectedFault::CutAt(number),
+                        format!("call {number}, {call}"),
+                    )
                 }
             };
-            let driven = self.drive(order, true)?;
-            match verdict::judge(self, kind, &driven) {
+            let fault_run = self.run_with_fault(injected, true)?;
+            match verdict::judge(self, kind, &fault_run) {
                 Ok(note) => notes.extend(note),
                 Err(lines) => {
                     failed += 1;
@@ -296,13 +309,13 @@ impl<'a> Rig<'a> {
         Ok(trial)
     }
 
-    /// Where the end of a run differs from the golden one, in lines.
+    /// Describes how the final results of a run differ from those of the run without faults.
     pub(super) fn differs(&self, last: &Observed) -> Vec<String> {
-        told(&differences(&self.golden, &last.expected()), last)
+        describe_failure(&differences(&self.golden, &last.expected()), last)
     }
 }
 
-/// The places at which a fault strikes, from 1.
+/// Returns the 1-based numbers of the calls, puts or commits at which to inject a fault.
 fn places(count: usize) -> impl Iterator<Item = usize> {
     let runs = count.min(MAX_RUNS);
     (0..runs).map(move |run| run * count / runs + 1)
@@ -317,7 +330,7 @@ fn note(count: usize, of: &str) -> String {
     }
 }
 
-/// True when a message of a run ended so.
+/// Returns whether any input message of the run ended with `outcome`.
 pub(super) fn any_ended(seen: &Observed, outcome: Outcome) -> bool {
     seen.messages.iter().any(|it| it.outcome == Some(outcome))
 }

@@ -1,5 +1,5 @@
-//! The least fuel that a case passes with, found by halving; and that with less nothing half done
-//! is seen.
+//! Finds the minimum fuel with which a test case passes, by binary search. Also checks that a
+//! handler that runs out of fuel leaves no partial work.
 
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_count;
@@ -11,17 +11,17 @@ use super::fault_kind::FaultKind;
 use super::faults::{Rig, any_ended};
 use super::job::Job;
 use super::observed::Observed;
-use super::probe::FaultOrder;
+use super::probe::InjectedFault;
 use super::trial::Trial;
 use super::verdict::missing;
 
-/// How near the least is found: to so many parts of itself.
+/// The precision of the fuel search: it ends once the range is at most `1 / PARTS` of the result.
 const PARTS: u64 = 256;
 
-/// Halvings at most: from the largest fuel to one part.
+/// The maximum number of steps in the binary search, which is enough for any `u64` fuel limit.
 const MAX_HALVINGS: usize = 64;
 
-/// Sweeps the fuel down.
+/// Searches for the minimum fuel that the case needs, and checks each run that has too little.
 pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
     let mut trial = Trial {
         fault: Some(FaultKind::Fuel),
@@ -39,7 +39,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
     }
     let given = rig.bench.plugin.attributes.fuel;
     let job = rig.job.clone();
-    // No message burnt more than all together; a tick more, since a retry may burn another amount.
+    // No message used more than the total. The margin allows for runs that use slightly more.
     let mut high = given.min(rig.fuel.saturating_add(rig.fuel / PARTS).max(1));
     let seen = run(rig, &job, high)?;
     if !passes(rig, &seen) {
@@ -63,7 +63,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
         }
     }
     if low > 0 && trial.wrong.is_empty() {
-        trial.wrong = with_more(rig, &job, low, given)?;
+        trial.wrong = retry_with_enough_fuel(rig, &job, low, given)?;
     }
     rig.job = job;
     trial.note = format!("least {} of {}", format_number(high), format_count(given));
@@ -72,15 +72,15 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
 
 fn run(rig: &mut Rig<'_>, job: &Job, fuel: u64) -> Result<Observed, Failure> {
     rig.job = job.with_fuel(fuel);
-    Ok(rig.drive(FaultOrder::None, false)?.last)
+    Ok(rig.run_with_fault(InjectedFault::None, false)?.last)
 }
 
 fn passes(rig: &Rig<'_>, seen: &Observed) -> bool {
     differences(&rig.golden, &seen.expected()).is_empty()
 }
 
-/// A run with too little fuel: it ends out-of-fuel, or as the handler says, and nothing else is
-/// seen.
+/// Checks a run that had too little fuel, and returns the problems found. The handler must fail,
+/// and must put nothing that it does not put with enough fuel.
 fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     let ended = |outcome| {
         any_ended(seen, outcome) || seen.tasks.iter().any(|task| task.outcome == Some(outcome))
@@ -108,16 +108,21 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     lines
 }
 
-/// What ran out of fuel comes again with enough: all must be as ever. Enough is what the manifest
-/// gives, since interpreters burn a little more or less from run to run.
-fn with_more(rig: &mut Rig<'_>, job: &Job, low: u64, enough: u64) -> Result<Vec<String>, Failure> {
+/// Checks that a message that ran out of fuel gives the expected results when it is retried with
+/// enough. `enough` is the manifest's limit, because an interpreter's fuel use varies between runs.
+fn retry_with_enough_fuel(
+    rig: &mut Rig<'_>,
+    job: &Job,
+    low: u64,
+    enough: u64,
+) -> Result<Vec<String>, Failure> {
     if !rig.is_exact() {
         return Ok(Vec::new());
     }
-    // The last message runs out of fuel; those before have had enough.
+    // Only the last message runs out of fuel.
     rig.job = job.with_fuel(enough);
     let (last, before) = rig.job.puts.split_last().expect("a job has messages");
-    let mut running = rig.bench.begin(&rig.job, FaultOrder::None)?;
+    let mut running = rig.bench.begin(&rig.job, InjectedFault::None)?;
     for put in before {
         running.put(std::slice::from_ref(put))?;
         running.settle()?;
@@ -127,7 +132,7 @@ fn with_more(rig: &mut Rig<'_>, job: &Job, low: u64, enough: u64) -> Result<Vec<
     running.put(std::slice::from_ref(last))?;
     running.settle()?;
     let after = running.observe()?;
-    let failed = after.messages.last().is_some_and(|it| it.waits);
+    let failed = after.messages.last().is_some_and(|it| it.is_queued);
     let mut lines = Vec::new();
     if failed && (after.puts.len() > known.puts.len() || after.state != known.state) {
         lines.push(format!(
@@ -137,7 +142,7 @@ fn with_more(rig: &mut Rig<'_>, job: &Job, low: u64, enough: u64) -> Result<Vec<
     }
     running.set_fuel(enough)?;
     let count = rig.job.puts.len();
-    rig.come_again(&running, count - 1..count)?;
+    rig.retry_failed(&running, count - 1..count)?;
     let wrong = rig.differs(&running.observe()?);
     if !wrong.is_empty() {
         lines.push("after it ran out of fuel and came again with enough:".to_owned());

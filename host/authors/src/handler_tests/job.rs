@@ -1,5 +1,5 @@
-//! From a case's input to what the queue manager takes: puts, definitions, state. Every fault of
-//! the input at once.
+//! Converts a test case's input into the puts, definitions and state that the queue manager needs.
+//! All problems in the input are reported together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,44 +17,45 @@ use serde_json::{Map, Value};
 
 use super::case::{Fields, Input};
 
-/// What time it is in a test: 2026-01-01T00:00:00Z. It stands still while a handler runs, so that
-/// put times are the same in every run.
+/// The queue manager's time in a test, 2026-01-01T00:00:00Z. The clock stands still while a handler
+/// runs, so that put times are the same in every run.
 pub(super) const TEST_TIME: Timestamp = Timestamp(1_767_225_600_000);
 
-/// Attempts that a message has in a run with a fault, at least: the fault must not use it up.
-const WAIT_MAX: u32 = 10;
+/// The minimum `backout-threshold` in a run with an injected fault, so that the fault does not use
+/// up a message's attempts.
+const MIN_ATTEMPTS: u32 = 10;
 
 /// A retry delay, in milliseconds, that ends before any delay that a handler gives a put.
 pub(super) const QUICK_RETRY: u64 = 1;
 
-/// What a run is given.
+/// The validated input of one test run: messages, definitions and initial state.
 #[derive(Clone, Debug)]
 pub(super) struct Job {
-    /// The triggered queue.
+    /// The queue that triggers the handler.
     pub(super) queue: QueueName,
-    /// That queue's attributes from the manifest.
+    /// The attributes that the manifest sets for the triggered queue.
     pub(super) base: QueuePatch,
-    /// What the case and the workshop change of them.
-    pub(super) overlay: QueuePatch,
-    /// What they change of the process.
+    /// The queue attributes that the test case and the test runner override.
+    pub(super) overrides: QueuePatch,
+    /// The process attributes that the test case and the test runner override.
     pub(super) process: ProcessPatch,
-    /// The messages, in order.
+    /// The input messages, in order.
     pub(super) puts: Vec<PutRequest>,
-    /// The plugin's state before.
+    /// The plugin's key-value state before the run.
     pub(super) state: BTreeMap<String, Bytes>,
-    /// Answers to requests, in order, by the queue that is asked.
+    /// The replies to the handler's requests, in order, for each queue that it sends requests to.
     pub(super) replies: BTreeMap<QueueName, Vec<(Bytes, PutOptions)>>,
-    /// Queues that are there.
+    /// The queues to define in addition to the triggered queue.
     pub(super) queues: BTreeSet<QueueName>,
-    /// What time it is.
+    /// The initial time of the queue manager's clock.
     pub(super) time: Timestamp,
 }
 
 impl Job {
-    /// Reads an input. `folder` is where its files lie.
+    /// Builds a job from a test case's input. Body files are resolved relative to `folder`.
     ///
     /// # Errors
-    /// Every fault, one sentence each.
+    /// Returns one message for each problem in the input.
     pub(super) fn new(
         input: &Input,
         folder: &Path,
@@ -70,7 +71,7 @@ impl Job {
         let base = served.iter().find(|(name, _)| *name == queue);
         let base = base.map(|(_, patch)| patch.clone()).unwrap_or_default();
         let mut job = Self {
-            overlay: QueuePatch::default(),
+            overrides: QueuePatch::default(),
             process: ProcessPatch::default(),
             puts: Vec::new(),
             state: BTreeMap::new(),
@@ -92,17 +93,17 @@ impl Job {
         }
     }
 
-    /// The attributes that hold for the queue.
+    /// Returns the effective attributes of the triggered queue.
     pub(super) fn attributes(&self) -> QueueAttributes {
         let mut layers = Layered::from_manifest(self.base.clone());
-        layers.alter(&self.overlay);
+        layers.alter(&self.overrides);
         layers.resolve()
     }
 
-    /// The same with enough attempts for a fault.
-    pub(super) fn patient(&self) -> Self {
+    /// Returns a copy of the job whose messages have enough attempts to survive an injected fault.
+    pub(super) fn with_spare_attempts(&self) -> Self {
         let mut job = self.clone();
-        let threshold = self.attributes().backout_threshold.max(WAIT_MAX);
+        let threshold = self.attributes().backout_threshold.max(MIN_ATTEMPTS);
         job.set_queue("backout-threshold", &threshold.to_string());
         job
     }
@@ -121,7 +122,7 @@ impl Job {
         job
     }
 
-    /// The same with other fuel for a message.
+    /// Returns a copy of the job with a different fuel limit per message.
     pub(super) fn with_fuel(&self, fuel: u64) -> Self {
         let mut job = self.clone();
         job.process.merge(&fuel_patch(fuel));
@@ -131,7 +132,7 @@ impl Job {
     fn set_queue(&mut self, name: &str, value: &str) {
         let flags = [(name.to_owned(), value.to_owned())];
         let patch = QueuePatch::parse_flags(&flags).expect("an attribute that there is");
-        self.overlay.merge(&patch);
+        self.overrides.merge(&patch);
     }
 
     fn read_messages(&mut self, input: &Input, folder: &Path, faults: &mut Vec<String>) {
@@ -189,21 +190,22 @@ impl Job {
             word => Raw::Table(vec![("trigger".to_owned(), word.clone())]),
         };
         match QueuePatch::parse(&given) {
-            Ok(patch) => self.overlay.merge(&patch),
+            Ok(patch) => self.overrides.merge(&patch),
             Err(found) => {
                 faults.extend(found.iter().map(|fault| format!("\"trigger\": {fault}")));
             }
         }
         // One task at a time, so that the order of puts is the same in every run.
         self.set_queue("max-tasks", "1");
-        // A case is about the handler: it gets the case's messages, all of them and no others.
+        // A case tests the handler, so the handler must get all of the case's messages and no
+        // others.
         self.set_queue("target.rate", "unlimited");
         self.set_queue("target.breaker", "off");
         self.set_queue("receives-alarms", "off");
         if self.attributes().trigger == TriggerType::None {
             self.set_queue("trigger", "first");
         }
-        // Fewer messages than the trigger waits for would never be handled.
+        // With fewer messages than the trigger depth, the handler would never start.
         let here = |put: &&PutRequest| put.queue == self.queue;
         let count = self.puts.iter().filter(here).count() as u64;
         if self.attributes().trigger_depth > count && count > 0 {
@@ -227,8 +229,8 @@ impl Job {
         }
     }
 
-    /// Every queue that is named: granted, asked, written to, or where failed messages go. Those
-    /// that a pattern grants are found when the handler names them.
+    /// Collects every queue that the grants, replies, messages and attributes name. Queues that
+    /// only a grant pattern covers are added later, when the handler uses them.
     fn find_queues(&mut self, plugin: &SinglePlugin) {
         let grants = &plugin.attributes.grants;
         let granted = grants.put.iter().chain(&grants.get).chain(&grants.browse);
@@ -247,14 +249,14 @@ impl Job {
     }
 }
 
-/// A change of the fuel for one message.
+/// Returns a patch that sets a process's fuel limit per message.
 pub(super) fn fuel_patch(fuel: u64) -> ProcessPatch {
     let fuel = i64::try_from(fuel.max(1)).unwrap_or(i64::MAX);
     let table = Raw::Table(vec![("fuel".to_owned(), Raw::Integer(fuel))]);
     ProcessPatch::parse(&table).expect("fuel within its bounds")
 }
 
-/// The fields of a message as the queue manager takes them.
+/// Validates a test message's header fields and converts them to put options.
 fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     let mut faults = Vec::new();
     let reply_to = fields.reply_to.as_deref().map(QueueName::new);
@@ -292,7 +294,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     }
 }
 
-/// Properties: a text, or a list of texts for a name that stands several times.
+/// Converts JSON properties to name and value pairs. A list of strings repeats the property.
 fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
     let mut properties = Vec::new();
     for (name, value) in given {

@@ -1,4 +1,4 @@
-//! The report that CI systems read: a suite for each case, a test for each trial.
+//! Writes test results as JUnit XML. Each case becomes a test suite, and each trial a test.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -11,10 +11,10 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use super::report::trial_name;
 use super::trial::{CaseReport, Trial, shown};
 
-/// Writes a report.
+/// Writes the results of a plugin's test cases to `path` as JUnit XML.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub(super) fn write(path: &Path, plugin: &str, reports: &[CaseReport]) -> Result<(), Failure> {
     let mut report = Report::new(format!("oncue test {plugin}"));
     for case in reports {

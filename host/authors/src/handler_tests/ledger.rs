@@ -1,8 +1,8 @@
-//! The workshop's own ledger: a store that notes what was committed, so that what a handler did is
-//! judged by what became durable and not by what the handler or the manager says of it.
+//! A store wrapper that records every commit. Tests judge a handler by what was committed, not by
+//! what the handler or the queue manager reports.
 //!
-//! Everything is done by the memory store behind it. It can refuse one commit as a state conflict:
-//! the manager then undoes the unit and the handler has the same message again.
+//! The wrapped in-memory store does all the work. To inject a redelivery, the wrapper refuses one
+//! commit as a state conflict. The manager then rolls back the unit and delivers the message again.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -12,66 +12,66 @@ use oncue_store::wrapper::Wrapper;
 use oncue_store::{Commit, CommitError, Store};
 use parking_lot::Mutex;
 
-use super::probe::FaultOrder;
+use super::probe::InjectedFault;
 
-/// What one commit made durable, as far as handlers have to do with it.
+/// The parts of one store commit that matter to a handler test.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Committed {
-    /// It is a handler's unit of work.
+    /// Whether the commit is a handler's unit of work.
     pub(super) by_handler: bool,
-    /// Messages put, by handlers, applications and the manager.
+    /// The messages that the commit put, whether for a handler, an application or the manager.
     pub(super) puts: Vec<Put>,
-    /// What became of messages.
+    /// The messages that the commit removed, moved or returned to their queue.
     pub(super) settles: Vec<Settle>,
-    /// State written.
+    /// The commit's writes to key-value state.
     pub(super) writes: Vec<StateWrite>,
 }
 
-/// A memory store that notes what it commits.
+/// An in-memory store that records its commits and can refuse one of them.
 pub(super) struct LedgerStore {
     behind: MemoryStore,
     committed: Mutex<Vec<Committed>>,
-    order: FaultOrder,
-    /// Commits of a handler that ended well.
+    injected: InjectedFault,
+    /// The number of the handler's commits that removed messages from a queue.
     done: AtomicUsize,
-    struck: AtomicBool,
+    was_injected: AtomicBool,
 }
 
 impl LedgerStore {
-    /// An empty store that refuses what `order` says.
-    pub(super) fn new(behind: MemoryStore, order: FaultOrder) -> Self {
+    /// Wraps `behind`. If `injected` is a redelivery, the store refuses that commit.
+    pub(super) fn new(behind: MemoryStore, injected: InjectedFault) -> Self {
         Self {
             behind,
             committed: Mutex::default(),
-            order,
+            injected,
             done: AtomicUsize::new(0),
-            struck: AtomicBool::new(false),
+            was_injected: AtomicBool::new(false),
         }
     }
 
-    /// What was committed so far, in order.
+    /// Returns the commits made so far, in order.
     pub(super) fn committed(&self) -> Vec<Committed> {
         self.committed.lock().clone()
     }
 
-    /// True when the commit was refused that was to be.
-    pub(super) fn has_struck(&self) -> bool {
-        self.struck.load(Ordering::SeqCst)
+    /// Returns whether the store has refused a commit to inject a redelivery.
+    pub(super) fn was_injected(&self) -> bool {
+        self.was_injected.load(Ordering::SeqCst)
     }
 
-    /// Commits of a handler that ended well, the refused one too.
+    /// Returns the number of the handler's commits that removed messages, including a refused one.
     pub(super) fn done(&self) -> usize {
         self.done.load(Ordering::SeqCst)
     }
 }
 
-/// A handler's unit that takes messages off their queues.
-fn ends_well(unit: &Unit) -> bool {
+/// Returns whether `unit` is a handler's unit of work that removes messages from a queue.
+fn consumes_messages(unit: &Unit) -> bool {
     let done = |settle: &Settle| settle.disposition == Disposition::Remove;
-    is_handlers(unit) && unit.settles.iter().any(done)
+    is_handler_unit(unit) && unit.settles.iter().any(done)
 }
 
-fn is_handlers(unit: &Unit) -> bool {
+fn is_handler_unit(unit: &Unit) -> bool {
     unit.owner.is_some() && unit.key_taken_is_conflict
 }
 
@@ -81,27 +81,26 @@ impl Wrapper for LedgerStore {
     }
 
     fn on_commit(&self, unit: Unit) -> Commit {
-        let number = match ends_well(&unit) {
+        let number = match consumes_messages(&unit) {
             true => self.done.fetch_add(1, Ordering::SeqCst) + 1,
             false => 0,
         };
-        if number > 0 && self.order == FaultOrder::Redeliver(number) {
-            self.struck.store(true, Ordering::SeqCst);
+        if number > 0 && self.injected == InjectedFault::Redeliver(number) {
+            self.was_injected.store(true, Ordering::SeqCst);
             let what = "the workshop's redelivery".to_owned();
             return Commit::refused(&unit, CommitError::Conflict(what));
         }
         let mut noted = Committed {
-            by_handler: is_handlers(&unit),
+            by_handler: is_handler_unit(&unit),
             puts: unit.puts.clone(),
             settles: unit.settles.clone(),
             writes: unit.writes.clone(),
         };
-        // The lock is held so that the order of the notes is that of the commits; a memory store
-        // answers at once.
+        // Holding the lock keeps the records in commit order. The in-memory store does not block.
         let mut committed = self.committed.lock();
         let answer = self.behind.commit(unit).wait();
         if let Ok(receipt) = &answer {
-            // A repeat under its key is no new message.
+            // A put that repeats an idempotency key creates no message.
             let mut repeated = receipt.puts.iter().map(|put| put.repeated);
             noted.puts.retain(|_| repeated.next() != Some(true));
             committed.push(noted);
@@ -116,7 +115,7 @@ mod tests {
 
     #[test]
     fn handlers_are_tested_on_the_pipelined_path_that_a_host_takes() {
-        let store = LedgerStore::new(MemoryStore::new(1, 0), FaultOrder::Redeliver(1));
+        let store = LedgerStore::new(MemoryStore::new(1, 0), InjectedFault::Redeliver(1));
         assert!(store.pipelines());
     }
 }

@@ -1,22 +1,22 @@
-//! Handler tests: `oncue run` and `oncue test`, with no host.
+//! `oncue run`, `oncue test` and `oncue replay`, which run a handler without a host.
 //!
-//! A plugin is loaded as a host would load it and runs on a [`bench`]: the real queue manager over
-//! a memory store, with the real sandbox. What came of it is judged by a [`ledger`] of what became
-//! durable. Nothing here knows how queues, tasks or units of work behave.
+//! The plugin is loaded as a host would load it, and runs on a test [`bench`]: the real queue
+//! manager and sandbox over an in-memory store. The result is judged by a [`ledger`] of the store's
+//! commits. This module does not reimplement queues, tasks or units of work.
 //!
-//! | Module | What |
+//! | Module | Purpose |
 //! |---|---|
-//! | `plugin` | loading, with a compile cache of the user's |
-//! | `case`, `body` | golden cases on disk |
-//! | `job` | a case's input as the queue manager takes it |
-//! | `bench`, `ledger`, `probe` | one run, what became durable in it, and the calls of its guest |
-//! | `observed` | what came of a run |
-//! | `diff` | where that differs from what was expected |
-//! | `refusals` | wrong queue names and missing grants |
-//! | `faults`, `fuel`, `verdict` | runs in which something goes wrong, and what they must come to |
-//! | `one_shot`, `suite` | `oncue run`, `oncue test` |
-//! | `replay` | `oncue replay` |
-//! | `trial`, `report`, `junit` | results, what is printed, and what CI systems read |
+//! | `plugin` | loads the plugin, using the user's compile cache |
+//! | `case`, `body` | read and write golden test cases |
+//! | `job` | converts a case's input into requests to the queue manager |
+//! | `bench`, `ledger`, `probe` | run the handler, and record its commits and host calls |
+//! | `observed` | collects the results of a run |
+//! | `diff` | compares the results with the expected ones |
+//! | `refusals` | reports invalid queue names and missing grants |
+//! | `faults`, `fuel`, `verdict` | inject faults and check the handler's reaction |
+//! | `one_shot`, `suite` | implement `oncue run` and `oncue test` |
+//! | `replay` | implements `oncue replay` |
+//! | `trial`, `report`, `junit` | hold the results, and format them as text, JSON or JUnit XML |
 
 mod bench;
 mod body;

@@ -1,4 +1,4 @@
-//! What came of a run: from the ledger of commits, the messages that are left and the task
+//! Assembles the results of a test run from its commits, its remaining messages and its task
 //! records.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,54 +13,55 @@ use oncue_manager::api::Browsed;
 use oncue_manager::contract::reply::{REPLY_LIFETIME, REQUEST};
 use oncue_manager::contract::task_record::TaskRecord;
 
-use super::body::Wanted;
-use super::case::{Expected, Fields, WantedMessage, WantedPut};
+use super::body::ExpectedBody;
+use super::case::{Expected, ExpectedMessage, ExpectedPut, Fields};
 use super::ledger::Committed;
 
-/// Digits of a message id in a text.
+/// The length of a message id in hexadecimal digits.
 const ID_LENGTH: usize = 24;
 
-/// A message that was given, and how it ended.
+/// A message that was queued for the handler in a test run, and its outcome.
 #[derive(Clone, Debug)]
 pub(super) struct InputMessage {
     pub(super) id: MessageId,
-    /// None: no task held it.
+    /// The outcome of the message's last attempt, or `None` if no task handled the message.
     pub(super) outcome: Option<Outcome>,
-    /// The guest's words, or the trap's.
+    /// The failure reason that the handler gave, or the description of its trap.
     pub(super) detail: Option<String>,
-    /// Charged attempts while it is still on its queue.
+    /// The number of failed attempts, or 0 if the message has left its queue.
     pub(super) backout_count: u32,
-    /// Where it was moved, and the record beside it.
+    /// The backout queue that the message was moved to, and its dead-letter record.
     pub(super) moved: Option<(QueueName, Option<Box<DeadLetter>>)>,
-    /// It is still on its queue.
-    pub(super) waits: bool,
+    /// Whether the message is still on its queue.
+    pub(super) is_queued: bool,
 }
 
-/// What came of a run.
+/// The results of a test run: outcomes, puts, state and task records.
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
     pub(super) messages: Vec<InputMessage>,
     /// The messages that the handler put to its own queue. Each is a unit of work of its own.
     pub(super) follow_ups: Vec<InputMessage>,
-    /// Puts of the handler that are durable, in the order in which they became so.
+    /// The messages that the handler put and committed, in commit order.
     pub(super) puts: Vec<Put>,
-    /// Requests, which are durable at once.
+    /// The requests that the handler made. A request is committed at once, outside the unit of
+    /// work.
     pub(super) requests: Vec<Put>,
-    /// The state before and after.
+    /// The plugin's key-value state before the run.
     pub(super) before: BTreeMap<String, Bytes>,
     pub(super) state: BTreeMap<String, Bytes>,
-    /// Oldest first.
+    /// The records of the run's tasks, oldest first.
     pub(super) tasks: Vec<TaskRecord>,
-    /// Why nothing more happens, in a sentence.
+    /// The queue manager's explanation of why the queue starts no further task.
     pub(super) held: Option<String>,
-    /// How long it took.
+    /// The wall-clock duration of the run.
     pub(super) time: Duration,
     names: BTreeMap<MessageId, String>,
 }
 
 impl Observed {
-    /// `given` are the input messages and `follow_ups` the handler's puts to its own queue, each
-    /// with the message if it is still on its queue.
+    /// Assembles the results of a run. `given` lists the input messages, and `follow_ups` the
+    /// handler's puts to its own queue. Each entry includes the message if it is still queued.
     pub(super) fn new(
         given: Vec<(MessageId, Option<Browsed>)>,
         follow_ups: Vec<(MessageId, Option<Browsed>)>,
@@ -130,7 +131,7 @@ impl Observed {
         }
     }
 
-    /// A text without ids of messages: those of this run stand by their number.
+    /// Replaces this run's message ids in `text` with stable placeholders such as `{{put 1}}`.
     pub(super) fn mask(&self, text: &str) -> String {
         let origin = format!("{ORIGIN:08x}");
         let (mut masked, mut rest) = (String::with_capacity(text.len()), text);
@@ -149,7 +150,7 @@ impl Observed {
         masked
     }
 
-    /// What a case would expect of such a run.
+    /// Converts the run's results to the form of `expected.json`.
     pub(super) fn expected(&self) -> Expected {
         let state = self.state.iter();
         Expected {
@@ -158,23 +159,24 @@ impl Observed {
             puts: self.puts.iter().map(|put| self.put(put)).collect(),
             requests: self.requests.iter().map(|put| self.put(put)).collect(),
             state: state
-                .map(|(key, value)| (key.clone(), Wanted::of(value, |text| self.mask(text))))
+                .map(|(key, value)| (key.clone(), ExpectedBody::of(value, |text| self.mask(text))))
                 .collect(),
         }
     }
 
-    fn message(&self, given: &InputMessage) -> WantedMessage {
-        // A handler's own words are part of what it does; a trap's change with every build.
+    fn message(&self, given: &InputMessage) -> ExpectedMessage {
+        // A reason that the handler gives is part of its behaviour, but a trap's text changes with
+        // every build.
         let worded = matches!(given.outcome, Some(Outcome::Retry | Outcome::Rejected));
         let detail = given.detail.as_deref().filter(|_| worded);
-        WantedMessage {
+        ExpectedMessage {
             outcome: given.word().to_owned(),
             reason: detail.map(|detail| self.mask(detail)),
         }
     }
 
-    /// A put as a case expects it.
-    pub(super) fn put(&self, put: &Put) -> WantedPut {
+    /// Converts a committed put to the form that it has in `expected.json`.
+    pub(super) fn put(&self, put: &Put) -> ExpectedPut {
         let Header {
             correlation_id,
             reply_to,
@@ -201,9 +203,9 @@ impl Observed {
                 Some(first) => *first = serde_json::json!([first.take(), value]),
             }
         }
-        WantedPut {
+        ExpectedPut {
             queue: put.queue.to_string(),
-            body: Wanted::of(&put.body, |text| self.mask(text)),
+            body: ExpectedBody::of(&put.body, |text| self.mask(text)),
             fields: Fields {
                 correlation_id: text(correlation_id),
                 reply_to: reply_to.as_ref().filter(asks).map(ToString::to_string),
@@ -221,7 +223,7 @@ impl Observed {
     }
 
     /// Returns the follow-ups whose last attempt failed, each with the put that created it.
-    pub(super) fn failed_follow_ups(&self) -> impl Iterator<Item = (&InputMessage, WantedPut)> {
+    pub(super) fn failed_follow_ups(&self) -> impl Iterator<Item = (&InputMessage, ExpectedPut)> {
         let has_failed =
             |it: &&InputMessage| it.outcome.is_some_and(|end| end != Outcome::Committed);
         self.follow_ups
@@ -247,7 +249,7 @@ impl Observed {
             .collect()
     }
 
-    /// True when every message was committed.
+    /// Returns whether every input message was committed and no task failed.
     pub(super) fn is_committed(&self) -> bool {
         let committed = |it: &InputMessage| it.outcome == Some(Outcome::Committed);
         self.messages.iter().all(committed)
@@ -257,7 +259,8 @@ impl Observed {
                 .all(|task| !task.outcome.is_some_and(Outcome::is_failure))
     }
 
-    /// The worst outcome of a message or a task, for a headline.
+    /// Returns the name of the run's overall outcome: that of the first message that was not
+    /// committed, else that of the first failed task, else `committed`.
     pub(super) fn word(&self) -> &'static str {
         let bad = self
             .messages
@@ -275,7 +278,7 @@ impl Observed {
 }
 
 impl InputMessage {
-    /// How it ended, in a word.
+    /// Returns the name of the message's outcome, or `not-handled` if no task handled it.
     pub(super) fn word(&self) -> &'static str {
         self.outcome.map_or("not-handled", Outcome::as_str)
     }
@@ -306,7 +309,7 @@ fn given_message(
         .iter()
         .flat_map(|unit| unit.settles.iter().map(|settle| (settle, unit.by_handler)));
     let last = settles.rfind(|(it, _)| it.sequence == id.sequence);
-    // The queue manager itself removes what has expired.
+    // A removal that was not the handler's means that the message expired.
     let has_expired = left.is_none()
         && last.is_some_and(|(settle, by_handler)| {
             settle.disposition == Disposition::Remove && !by_handler
@@ -315,8 +318,8 @@ fn given_message(
         Disposition::Move { to, record, .. } => Some((to.clone(), record.clone())),
         _ => None,
     });
-    // Of a task that failed as a whole, or that handled more messages than it notes one by one,
-    // only the end is known.
+    // A task record has no entry for the message if the task failed as a whole or handled too many
+    // messages. The task's own outcome is used then.
     let of_task = || {
         let failed = tasks.iter().rev().find(|task| {
             task.outcome
@@ -346,12 +349,12 @@ fn given_message(
         detail,
         backout_count: left.map_or(0, |found| found.message.attempts.backout_count),
         moved,
-        waits: left.is_some(),
+        is_queued: left.is_some(),
     }
 }
 
-/// The number in the ids of a bench's messages: by it they are found in texts.
+/// The fixed prefix of all message ids in a test run, by which ids are recognized in text.
 pub(crate) const ORIGIN: u32 = 0xbe9c_0de5;
 
-/// Between bucket and key in a stored state key.
+/// The prefix of every stored state key: the bucket name `default` and a separator.
 pub(crate) const BUCKET: &str = "default\u{1f}";

@@ -1,4 +1,4 @@
-//! `oncue run`: a plugin handles a few messages, once, and everything that it did is shown.
+//! `oncue run`: runs a plugin once on a few messages and prints everything that it did.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,23 +14,24 @@ use oncue_terminal::render::Screen;
 use serde_json::{Map, Value};
 
 use super::bench::Bench;
-use super::body::Given;
-use super::case::{self, Fields, GivenMessage, Input, Reply};
+use super::body::InputBody;
+use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
-use super::probe::FaultOrder;
+use super::probe::InjectedFault;
 use super::{plugin, report};
 use crate::args::handler_tests::RunArgs;
 
-/// Longest body that is read, in bytes.
+/// The maximum size of a message body that is read from a file or stdin, in bytes.
 const MAX_BODY: u64 = 64 << 20;
 
-/// The name that stands for stdin.
+/// The file name that means standard input.
 const STDIN: &str = "-";
 
-/// Runs a plugin once.
+/// Runs a plugin on the messages given in `args`, and prints the results.
 ///
 /// # Errors
-/// Refused when the plugin is; failed without words when the handler did, which was shown.
+/// Fails if the plugin is refused or the handler fails. In the second case the error has no
+/// message, because the printed results explain the failure.
 pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     let input = input(args)?;
     let bench = plugin::load(screen, &args.plugin, args.manifest.as_deref())?;
@@ -38,7 +39,7 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Usage, "the run cannot be made:").with_faults(faults)
     })?;
-    let running = bench.run(&mut job, FaultOrder::None)?;
+    let running = bench.run(&mut job, InjectedFault::None)?;
     let observed = running.observe()?;
     if screen.is_json() {
         screen.json(&report::run_json(&bench.plugin, &observed))?;
@@ -59,18 +60,18 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     if observed.is_committed() {
         Ok(())
     } else {
-        // What was printed says why.
+        // The printed results already explain the failure.
         Err(Failure::new(Exit::Failed, ""))
     }
 }
 
-/// What a loaded plugin does with one message that has no body.
+/// Runs a loaded plugin on one empty message, and returns the outcome and the fuel used.
 ///
 /// # Errors
-/// When there is no bench; how the handler fares is part of the answer.
+/// Fails if the run cannot be set up. A failure of the handler is part of the result.
 pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, Failure> {
     let input = Input {
-        messages: vec![GivenMessage::default()],
+        messages: vec![CaseMessage::default()],
         ..Input::default()
     };
     let bench = Bench::new(plugin, sandbox)?;
@@ -78,7 +79,7 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Failed, "an empty call cannot be made:").with_faults(faults)
     })?;
-    let observed = bench.run(&mut job, FaultOrder::None)?.observe()?;
+    let observed = bench.run(&mut job, InjectedFault::None)?.observe()?;
     let details = observed.messages.iter().map(|given| given.detail.clone());
     Ok(EmptyCall {
         fuel: observed.tasks.iter().map(|task| task.cost.fuel).sum(),
@@ -87,22 +88,22 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
     })
 }
 
-/// What the arguments give the handler.
+/// Builds a test case's input from the arguments of `oncue run`.
 fn input(args: &RunArgs) -> Result<Input, Failure> {
     let fields = fields(&args.fields)?;
     let mut bodies = Vec::new();
     for path in &args.message {
-        bodies.push(Given::of(&read(path)?));
+        bodies.push(InputBody::of(&read(path)?));
     }
-    let text = |text: &String| Given {
+    let text = |text: &String| InputBody {
         text: Some(text.clone()),
-        ..Given::default()
+        ..InputBody::default()
     };
     bodies.extend(args.text.iter().map(text));
     if bodies.is_empty() {
-        bodies.push(Given::default());
+        bodies.push(InputBody::default());
     }
-    let message = |body| GivenMessage {
+    let message = |body| CaseMessage {
         body,
         queue: None,
         fields: fields.clone(),
@@ -164,7 +165,8 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(body)
 }
 
-/// Fields from flags and headers alike; all faults at once.
+/// Parses the message fields given as flags or with `--header`. The error lists every invalid
+/// field.
 fn fields(args: &FieldArgs) -> Result<Fields, Failure> {
     let mut given: Vec<(String, String)> = Vec::new();
     for (name, value) in &args.header {
@@ -240,7 +242,7 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds a property; a name that stands for several values has a list of them.
+/// Adds a property to the map. The values of a repeated name are collected in a JSON array.
 fn add_property(properties: &mut Map<String, Value>, name: &str, text: String) {
     match properties.get_mut(name) {
         None => {

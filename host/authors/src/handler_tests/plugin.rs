@@ -1,5 +1,5 @@
-//! Loading the plugin of a run, as a host would: with every fault when it would be quarantined,
-//! and a cache in the user's own folder, so that a second run does not compile again.
+//! Loads a plugin for a test run, with the same checks as a host. Compiled code is kept in the
+//! user's cache folder, so that a second run does not compile it again.
 
 use std::path::{Path, PathBuf};
 
@@ -13,19 +13,20 @@ use oncue_terminal::render::time::format_duration;
 
 use super::bench::Bench;
 
-/// Instances of the sandbox: one task at a time, and what its end leaves for a moment.
+/// The number of instance slots in the sandbox. One task runs at a time, but a finished task may
+/// hold its slot for a moment.
 const SLOTS: u32 = 16;
 
-/// Where users' programs keep what can be made again.
+/// The environment variable that names the user's cache folder.
 const CACHE_HOME: &str = "XDG_CACHE_HOME";
 
-/// The folder of compiled components there.
+/// The folder for compiled components, relative to the user's cache folder.
 const CACHE: &str = "oncue/compiled";
 
-/// Puts the plugin on a bench.
+/// Loads and compiles the plugin, and returns a test bench for it.
 ///
 /// # Errors
-/// Not found; refused with every fault; failed when it could not be tried.
+/// Fails if the plugin is not found, if a host would refuse it, or if the sandbox cannot start.
 pub(super) fn load(
     screen: &Screen,
     plugin: &Path,
@@ -42,7 +43,7 @@ pub(super) fn load(
         plugin,
         manifest,
         cache: cache.as_deref(),
-        // What a host has is the host's; here a plugin may ask for what can be enforced.
+        // A host's capacity does not apply here, so allow any limits that the sandbox can enforce.
         capacity: Capacity {
             total: Demand {
                 memory: u64::MAX,
@@ -72,7 +73,7 @@ pub(super) fn load(
     Bench::new(loaded, sandbox)
 }
 
-/// The user's cache of compiled components; none where there is no home.
+/// Returns the user's cache folder for compiled components, or `None` without a home directory.
 #[must_use]
 pub fn cache_folder() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);

@@ -1,7 +1,8 @@
-//! What the workshop sees of a handler's calls, and where it refuses one or ends the guest.
+//! Observes a handler's host calls during a test, and injects a fault by refusing a call or
+//! stopping the handler.
 //!
-//! It learns the queues that a handler wants to put to, so that those which a pattern grants can be
-//! made. One order for one run: the call with that number, counted from 1 over the whole run.
+//! The probe also records the queues that the handler uses, so that those covered by a grant
+//! pattern can be defined. Calls are numbered from 1 across the whole run.
 
 use std::collections::BTreeSet;
 
@@ -10,74 +11,75 @@ use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::probe::{Probe, SessionCall};
 use parking_lot::Mutex;
 
-/// Calls of one run that are remembered in words; all are counted.
+/// The maximum number of host calls whose descriptions are kept. Further calls are only counted.
 const MAX_CALLS: usize = 10_000;
 
-/// Queues of one run that are remembered.
+/// The maximum number of queue names that are recorded in one run.
 const MAX_QUEUES: usize = 1_000;
 
-/// What shall go wrong in a run.
+/// The fault to inject into a test run. Calls, puts and commits are numbered from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum FaultOrder {
-    /// Nothing.
+pub(super) enum InjectedFault {
+    /// No fault is injected.
     #[default]
     None,
-    /// The guest is ended at that call.
+    /// The handler is stopped at the host call with this number.
     CutAt(usize),
-    /// That put (or request) is refused as `full`.
+    /// The put or request with this number is refused as if its queue were full.
     RefusePut(usize),
-    /// That commit of a handler that ended well is refused as a state conflict.
+    /// The successful commit with this number is refused as a state conflict, which redelivers its
+    /// messages.
     Redeliver(usize),
 }
 
-/// What was seen.
+/// The host calls that the probe has recorded so far.
 #[derive(Debug, Default)]
 struct Observations {
     calls: Vec<String>,
     counted: usize,
     puts: usize,
-    struck: bool,
+    was_injected: bool,
     queues: BTreeSet<QueueName>,
 }
 
-/// The workshop's probe.
+/// Records a handler's host calls in a test run, and injects a fault into one of them.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
-    order: FaultOrder,
+pub(super) struct CallProbe {
+    injected: InjectedFault,
     seen: Mutex<Observations>,
 }
 
-impl Watch {
-    pub(super) fn new(order: FaultOrder) -> Self {
+impl CallProbe {
+    pub(super) fn new(injected: InjectedFault) -> Self {
         Self {
-            order,
+            injected,
             seen: Mutex::default(),
         }
     }
 
-    /// The calls so far, in words, and how many there were.
+    /// Returns the descriptions of the host calls so far, and the total number of calls.
     pub(super) fn calls(&self) -> (Vec<String>, usize) {
         let seen = self.seen.lock();
         (seen.calls.clone(), seen.counted)
     }
 
-    /// True when a call was refused or the guest ended, as ordered.
-    pub(super) fn has_struck(&self) -> bool {
-        self.seen.lock().struck
+    /// Returns whether the probe has injected its fault.
+    pub(super) fn was_injected(&self) -> bool {
+        self.seen.lock().was_injected
     }
 
-    /// How many of them were puts or requests.
+    /// Returns the number of puts and requests that the handler has made.
     pub(super) fn puts(&self) -> usize {
         self.seen.lock().puts
     }
 
-    /// The queues that were named in them.
+    /// Returns the queues that the handler's calls have named.
     pub(super) fn queues(&self) -> BTreeSet<QueueName> {
         self.seen.lock().queues.clone()
     }
 }
 
-impl Probe for Watch {
+impl Probe for CallProbe {
     fn before(&self, call: SessionCall<'_>) -> Result<(), PortError> {
         let mut seen = self.seen.lock();
         seen.counted += 1;
@@ -100,15 +102,15 @@ impl Probe for Watch {
             _ => None,
         };
         seen.puts += usize::from(puts_to.is_some());
-        match (self.order, puts_to) {
-            (FaultOrder::CutAt(number), _) if number == seen.counted => {
-                seen.struck = true;
+        match (self.injected, puts_to) {
+            (InjectedFault::CutAt(number), _) if number == seen.counted => {
+                seen.was_injected = true;
                 Err(PortError::Cut(format!(
                     "the workshop ended it at its call {number}: {call}"
                 )))
             }
-            (FaultOrder::RefusePut(number), Some(queue)) if number == seen.puts => {
-                seen.struck = true;
+            (InjectedFault::RefusePut(number), Some(queue)) if number == seen.puts => {
+                seen.was_injected = true;
                 Err(PortError::Full(format!(
                     "queue \"{queue}\" is full (the workshop refuses put {number}); raise \
                      max-depth or drain it [queue-full]"

@@ -1,6 +1,6 @@
-//! Wrong queue names and missing grants: calls that a host would refuse every time. They fail a
-//! case even when the handler catches the error, unless `refused` in its `expected.json` lists
-//! them.
+//! Reports calls that a host would always refuse, because a queue name is invalid or a grant is
+//! missing. Such a call fails a test case even if the handler catches the error, unless `refused`
+//! in `expected.json` lists it.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use oncue_runtime::plugin::SinglePlugin;
 use super::case::{Case, EXPECTED};
 use super::observed::Observed;
 
-/// A text that cannot be a queue's name is refused before any grant is looked at, so it shows only
-/// in the reason of a failure.
+/// The error code for an invalid queue name. Such a name is refused before grants are checked, so
+/// it appears only in the handler's failure reason and not among the task's refused calls.
 const INVALID_NAME: &str = Code::InvalidName.as_str();
 
-/// One line, with the cure, for each refusal of a run that the case does not list.
+/// Returns a line with a suggested fix for each refused call that the test case does not allow.
 pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) -> Vec<String> {
     let refused = seen.tasks.iter().flat_map(|task| &task.cost.refused);
     let mut found: BTreeMap<&str, String> = refused
         .map(|refusal| refusal.what.as_str())
-        .map(|what| (what, format!("not granted: {what}; {}", cure(plugin, what))))
+        .map(|what| (what, format!("not granted: {what}; {}", hint(plugin, what))))
         .collect();
     let mut reasons = seen.messages.iter().filter_map(|it| it.detail.as_ref());
     let invalid = reasons.find(|reason| reason.contains(&format!("[{INVALID_NAME}]")));
@@ -39,7 +39,7 @@ pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) ->
     lines
 }
 
-fn cure(plugin: &SinglePlugin, what: &str) -> String {
+fn hint(plugin: &SinglePlugin, what: &str) -> String {
     let grants = &plugin.attributes.grants;
     let (verb, target) = what.split_once(' ').unwrap_or((what, ""));
     let granted = match verb {
@@ -56,7 +56,8 @@ fn cure(plugin: &SinglePlugin, what: &str) -> String {
     }
 }
 
-/// Says so when a case's queue is none of the manifest's: the bench serves it, a host would not.
+/// Returns a warning if the manifest does not serve the test case's queue. The test runs the
+/// handler on that queue anyway, but a host would not.
 pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
     let queue = case.input.queue.as_ref()?.as_str();
     let served = plugin.definitions.queues.iter();

@@ -1,4 +1,4 @@
-//! What a run is shown as: for people and as JSON. It decides nothing.
+//! Formats the results of `oncue run` and `oncue test` as text and as JSON.
 
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::Put;
@@ -15,14 +15,16 @@ use super::fault_kind::FaultKind;
 use super::observed::{InputMessage, Observed};
 use super::trial::{CaseReport, Trial};
 
-/// What is shown of a body for people, in characters; in hexadecimal, in bytes.
+/// The maximum number of characters shown of a text body.
 const MAX_SHOWN: usize = 200;
+
+/// The maximum number of bytes shown, in hexadecimal, of a body that is not text.
 const MAX_HEX: usize = 64;
 
-/// Log lines that are shown of a task in a failed case: the last ones.
+/// The maximum number of log lines shown for each task of a failed case. The last lines are kept.
 const MAX_LOG_LINES: usize = 20;
 
-/// Costs of all tasks of a run.
+/// The fuel, memory and time that all tasks of a run used together.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cost {
     fuel: u64,
@@ -41,7 +43,7 @@ impl Cost {
     }
 }
 
-/// Shows a run to people.
+/// Prints the results of `oncue run` as text.
 pub(super) fn run_text(
     screen: &Screen,
     plugin: &SinglePlugin,
@@ -64,7 +66,7 @@ pub(super) fn run_text(
     screen.headline("cost")?;
     screen.table(&cost_table(observed), "")?;
     for task in &observed.tasks {
-        trouble(screen, task)?;
+        print_diagnostics(screen, task)?;
     }
     Ok(())
 }
@@ -90,9 +92,9 @@ fn messages(observed: &Observed) -> Table {
     table
 }
 
-/// What became of a message.
+/// Describes where a message ended up after the run.
 fn fate(given: &InputMessage) -> String {
-    match (&given.moved, given.waits) {
+    match (&given.moved, given.is_queued) {
         (Some((queue, _)), _) => format!("moved to \"{queue}\""),
         (None, true) if given.backout_count > 0 => {
             format!("comes again, {} attempts charged", given.backout_count)
@@ -140,7 +142,7 @@ fn fields_text(put: &Put) -> String {
     fields.join(" ")
 }
 
-/// A body for people: text as far as it goes, else hexadecimal.
+/// Formats the start of a body as text, or as hexadecimal if it is not UTF-8.
 fn body_text(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
         Ok(text) => cut_line(text, MAX_SHOWN),
@@ -160,7 +162,7 @@ fn body_text(body: &[u8]) -> String {
     }
 }
 
-/// Keys that changed, with the value before and after.
+/// Returns each state key that the run changed, with its old and new value.
 fn changes(observed: &Observed) -> Vec<(String, Option<String>, Option<String>)> {
     let (before, after) = (&observed.before, &observed.state);
     let mut keys: Vec<&String> = before.keys().chain(after.keys()).collect();
@@ -200,14 +202,14 @@ fn cost_table(observed: &Observed) -> Table {
     table
 }
 
-/// Microseconds for people.
+/// Formats a duration given in microseconds as milliseconds with two decimals.
 fn micros(micros: u64) -> String {
     let (millis, rest) = (micros / 1_000, micros % 1_000);
     format!("{}.{:02} ms", format_number(millis), rest / 10)
 }
 
-/// Refused calls, the log and the backtrace of a task.
-fn trouble(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> {
+/// Prints a task's refused calls, notes, log and backtrace.
+fn print_diagnostics(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> {
     for refusal in &task.cost.refused {
         let times = number_of(refusal.times, "time");
         screen.text(&format!("not granted: {} ({times})", refusal.what))?;
@@ -230,7 +232,7 @@ fn trouble(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A run for programs.
+/// Returns the results of `oncue run` as JSON.
 pub(super) fn run_json(plugin: &SinglePlugin, observed: &Observed) -> Value {
     let cost = Cost::of(observed);
     let message = |given: &InputMessage| {
@@ -296,12 +298,12 @@ fn put_json(put: &Put) -> Value {
     json
 }
 
-/// The name of a trial.
+/// Returns the name under which a trial appears in text and JUnit reports.
 pub(super) fn trial_name(trial: &Trial) -> &'static str {
     trial.fault.map_or("as it is", FaultKind::word)
 }
 
-/// What there is to know of a run that passed.
+/// Summarizes a run in one line: its numbers of messages and puts, its fuel and its peak memory.
 pub(super) fn note(observed: &Observed) -> String {
     let count = |number: usize, one: &str, many: &str| match number {
         1 => format!("1 {one}"),
@@ -317,8 +319,9 @@ pub(super) fn note(observed: &Observed) -> String {
     )
 }
 
-/// What the tasks of a run wrote and met, for a case that did not pass.
-pub(super) fn trouble_lines(observed: &Observed) -> Vec<String> {
+/// Returns the refused calls, notes, failure reasons and log lines of a run's tasks, for the report
+/// of a failed case.
+pub(super) fn diagnostic_lines(observed: &Observed) -> Vec<String> {
     let mut lines = Vec::new();
     if observed.tasks.is_empty() {
         lines.extend(
@@ -344,7 +347,7 @@ pub(super) fn trouble_lines(observed: &Observed) -> Vec<String> {
     lines
 }
 
-/// Shows a case to people.
+/// Prints the result of one test case, with a line for each trial.
 pub(super) fn case_text(screen: &Screen, report: &CaseReport) -> Result<(), Failure> {
     let word = match (report.passed(), report.blessed) {
         (true, true) => "NEW ",
@@ -366,7 +369,7 @@ pub(super) fn case_text(screen: &Screen, report: &CaseReport) -> Result<(), Fail
     Ok(())
 }
 
-/// A whole test for programs.
+/// Returns the results of `oncue test` as JSON.
 pub(super) fn suite_json(plugin: &str, reports: &[CaseReport]) -> Value {
     let trial = |trial: &Trial| {
         json!({

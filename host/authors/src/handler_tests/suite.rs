@@ -1,4 +1,4 @@
-//! `oncue test`: golden cases, each as it is and then under faults.
+//! `oncue test`: runs each golden test case normally, and then with injected faults.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -13,13 +13,13 @@ use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::job::{Job, TEST_TIME};
 use super::observed::Observed;
-use super::probe::FaultOrder;
-use super::trial::{CaseReport, Trial, told};
+use super::probe::InjectedFault;
+use super::trial::{CaseReport, Trial, describe_failure};
 use super::{faults, junit, plugin, refusals, report};
 use crate::args::handler_tests::TestArgs;
 use crate::project::Project;
 
-/// What is to be tested.
+/// The paths of the plugin, manifest and test cases that `oncue test` uses.
 struct Subject {
     plugin: PathBuf,
     manifest: Option<PathBuf>,
@@ -63,10 +63,10 @@ impl Subject {
     }
 }
 
-/// Tests a plugin.
+/// Runs a plugin's test cases and prints the results.
 ///
 /// # Errors
-/// Refused when the plugin is; usage when a case has faults; failed when a case did not pass.
+/// Fails if the plugin is refused, a case is invalid, or a case does not pass.
 pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
     let subject = Subject::find(screen, args)?;
     let cases = case::find(&subject.cases)?;
@@ -111,7 +111,7 @@ pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
     Err(Failure::new(Exit::Failed, message))
 }
 
-/// Refuses cases that cannot be run, all of them with all their faults, before any is.
+/// Validates the input of all test cases before any is run. The error lists every problem.
 fn check(cases: &[Case], bench: &Bench) -> Result<(), Failure> {
     let of_case = |case: &Case| {
         let job = Job::new(&case.input, &case.folder, &bench.plugin, TEST_TIME);
@@ -127,7 +127,8 @@ fn check(cases: &[Case], bench: &Bench) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, message).with_faults(faults))
 }
 
-/// Runs a case as it is, then under the faults that are wanted of it.
+/// Runs a test case normally and, if it passes, with the selected faults. Returns the trials and
+/// whether `expected.json` was changed.
 fn run_case(
     bench: &Bench,
     case: &Case,
@@ -156,7 +157,7 @@ fn run_case(
             .as_ref()
             .map(|expected| differences(expected, &seen.expected()));
         if case.refused().is_some() || !found.as_ref().is_some_and(Vec::is_empty) {
-            plain.wrong = [refused, told(&found.unwrap_or_default(), &seen)].concat();
+            plain.wrong = [refused, describe_failure(&found.unwrap_or_default(), &seen)].concat();
             return Ok((vec![plain], false));
         }
         warnings.extend(refused);
@@ -182,7 +183,7 @@ fn run_case(
             return Ok((vec![plain], false));
         }
     };
-    plain.wrong = told(&differences(&expected, &seen.expected()), &seen);
+    plain.wrong = describe_failure(&differences(&expected, &seen.expected()), &seen);
     let passed = plain.wrong.is_empty();
     let mut trials = vec![plain];
     if passed {
@@ -191,16 +192,17 @@ fn run_case(
             of_case.is_none_or(|kinds| kinds.contains(kind))
         };
         let kinds: Vec<FaultKind> = args.faults().into_iter().filter(wanted).collect();
-        trials.extend(faults::try_out(bench, &job, &seen, &kinds)?);
+        trials.extend(faults::run_trials(bench, &job, &seen, &kinds)?);
     }
     Ok((trials, blessed))
 }
 
 fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {
-    bench.run(job, FaultOrder::None)?.observe()
+    bench.run(job, InjectedFault::None)?.observe()
 }
 
-/// Writes what came as what is expected, unless it changes from run to run.
+/// Saves the actual results as the expected ones. The case is run a second time first, and the
+/// inner error lists the differences if the results vary between runs.
 fn bless(
     bench: &Bench,
     case: &Case,
@@ -218,7 +220,7 @@ fn bless(
             "changes from run to run, so nothing was written; leave times and random numbers out:"
                 .to_owned(),
         ];
-        wrong.extend(told(&changing, seen));
+        wrong.extend(describe_failure(&changing, seen));
         return Ok(Err(wrong));
     }
     if case.expected.as_ref() != Some(&first) {

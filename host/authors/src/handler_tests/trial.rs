@@ -1,33 +1,33 @@
-//! What came of trying a case.
+//! The results of running a test case with and without injected faults.
 
 use std::path::Path;
 use std::time::Duration;
 
 use oncue_terminal::render::text::last_words;
 
-use super::diff::{Difference, MAX_TOLD};
+use super::diff::{Difference, MAX_REPORTED};
 use super::fault_kind::FaultKind;
 use super::observed::Observed;
 use super::report;
 
-/// One way in which a case was run, and what was wrong then.
+/// The result of running a test case with one kind of injected fault, or with none.
 #[derive(Clone, Debug)]
 pub(crate) struct Trial {
-    /// None: as it is.
+    /// The kind of fault that was injected, or `None` for the normal run.
     pub(super) fault: Option<FaultKind>,
-    /// What there is to know of a trial that passed.
+    /// A one-line summary that is shown if the trial passed.
     pub(super) note: String,
-    /// Lines that say what is wrong. Empty: it passed.
+    /// The lines that describe the trial's failures. The list is empty if the trial passed.
     pub(super) wrong: Vec<String>,
 }
 
-/// How a case came out.
+/// The results of all trials of one test case.
 #[derive(Clone, Debug)]
 pub(crate) struct CaseReport {
     pub(super) name: String,
-    /// The case as it is, then the faults.
+    /// The normal run, followed by one trial for each kind of injected fault.
     pub(super) trials: Vec<Trial>,
-    /// What was expected was written anew.
+    /// Whether `--bless` changed the case's `expected.json`.
     pub(super) blessed: bool,
     pub(super) time: Duration,
 }
@@ -38,7 +38,7 @@ impl CaseReport {
     }
 }
 
-/// Why messages failed that were to end otherwise.
+/// Returns the failure reason of each input message whose outcome differs from the expected one.
 fn causes(found: &[Difference], seen: &Observed) -> Vec<String> {
     let causes = seen.messages.iter().enumerate().filter_map(|(at, given)| {
         let path = format!("messages[{at}].outcome");
@@ -46,25 +46,29 @@ fn causes(found: &[Difference], seen: &Observed) -> Vec<String> {
         let words = last_words(given.detail.as_deref()?);
         Some(format!("message {}: {}: {words}", at + 1, given.word()))
     });
-    causes.take(MAX_TOLD).collect()
+    causes.take(MAX_REPORTED).collect()
 }
 
-/// The causes, then the differences, then what a failed handler wrote.
-pub(crate) fn told(found: &[Difference], seen: &Observed) -> Vec<String> {
+/// Describes a failed comparison: first the failure reasons, then the differences, then the
+/// handler's log. Returns no lines if there are no differences.
+pub(crate) fn describe_failure(found: &[Difference], seen: &Observed) -> Vec<String> {
     let mut lines = causes(found, seen);
-    for difference in found.iter().take(MAX_TOLD) {
+    for difference in found.iter().take(MAX_REPORTED) {
         lines.extend(difference.lines());
     }
-    if found.len() > MAX_TOLD {
-        lines.push(format!("and {} more differences", found.len() - MAX_TOLD));
+    if found.len() > MAX_REPORTED {
+        lines.push(format!(
+            "and {} more differences",
+            found.len() - MAX_REPORTED
+        ));
     }
     if !lines.is_empty() {
-        lines.extend(report::trouble_lines(seen));
+        lines.extend(report::diagnostic_lines(seen));
     }
     lines
 }
 
-/// A path for people.
+/// Formats a path for display.
 pub(super) fn shown(path: &Path) -> String {
     path.display().to_string()
 }

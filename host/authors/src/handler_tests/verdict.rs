@@ -1,42 +1,53 @@
-//! What a run with a fault must come to. A handler that fails leaves nothing; one that goes on has
-//! done all of its work, or something of its own instead.
+//! Decides whether a handler reacted correctly to an injected fault. A handler that fails must
+//! leave no effects. A handler that succeeds must have done all of its work, or deliberately done
+//! something else instead.
 
 use oncue_core::outcome::Outcome;
 
-use super::case::{Expected, WantedPut};
+use super::case::{Expected, ExpectedPut};
 use super::fault_kind::FaultKind;
-use super::faults::{Driven, Rig, Struck};
+use super::faults::{FaultRun, Injection, Rig};
 use super::observed::Observed;
 
-/// Judges a run: a note for people, or what is wrong in lines.
+/// Checks a run with an injected fault. Returns an optional note if the handler behaved correctly,
+/// or the lines that describe the problem.
 pub(super) fn judge(
     rig: &Rig<'_>,
     kind: FaultKind,
-    driven: &Driven,
+    fault_run: &FaultRun,
 ) -> Result<Option<String>, Vec<String>> {
-    let Some(struck) = &driven.struck else {
-        // After an earlier difference the place was not reached.
+    let Some(injection) = &fault_run.injection else {
+        // This run took another path and never reached the place of the fault.
         return Ok(Some("not reached in some runs".to_owned()));
     };
     if kind == FaultKind::RefusedPut {
-        return refused_put(rig, driven, struck);
+        return refused_put(rig, fault_run, injection);
     }
     if kind == FaultKind::CutOff {
-        nothing_half_done(rig, struck)?;
+        nothing_half_done(rig, injection)?;
     }
-    same_end(rig, &driven.last)
+    same_end(rig, &fault_run.last)
 }
 
-/// A put was refused: the handler fails, or copes with it.
+/// Checks a run in which a put was refused. The handler must fail, repeat the put or put something
+/// else, and must not commit without it.
 fn refused_put(
     rig: &Rig<'_>,
-    driven: &Driven,
-    struck: &Struck,
+    fault_run: &FaultRun,
+    injection: &Injection,
 ) -> Result<Option<String>, Vec<String>> {
-    let news = news(struck);
-    if step_is_committed(struck) && rig.struck_follow_ups(&struck.after).next().is_none() {
-        let wanted = rig.step(struck.step);
-        let (lost, new) = (missing(wanted, &news), missing(&news, wanted));
+    let puts_of_step = puts_of_step(injection);
+    if step_is_committed(injection)
+        && rig
+            .follow_ups_failed_by_fault(&injection.after)
+            .next()
+            .is_none()
+    {
+        let wanted = rig.step(injection.step);
+        let (lost, new) = (
+            missing(wanted, &puts_of_step),
+            missing(&puts_of_step, wanted),
+        );
         if lost.is_empty() {
             return Ok(Some("put again by the handler".to_owned()));
         }
@@ -50,54 +61,58 @@ fn refused_put(
         lines.extend(lost.iter().map(|put| format!("lost: {}", shown(put))));
         return Err(lines);
     }
-    nothing_half_done(rig, struck)?;
-    let gave_up = (struck.after.messages.iter())
-        .chain(rig.struck_follow_ups(&struck.after))
-        .any(|it| it.outcome == Some(Outcome::Rejected) && !was_there(struck, it.id));
+    nothing_half_done(rig, injection)?;
+    let gave_up = (injection.after.messages.iter())
+        .chain(rig.follow_ups_failed_by_fault(&injection.after))
+        .any(|it| it.outcome == Some(Outcome::Rejected) && !was_there(injection, it.id));
     if gave_up {
-        // Its own decision: nothing is lost, the message is in the backout queue.
+        // Rejecting is the handler's choice, and loses nothing because the backout queue keeps the
+        // message.
         return Ok(Some("rejected by the handler".to_owned()));
     }
-    same_end(rig, &driven.last)
+    same_end(rig, &fault_run.last)
 }
 
-/// Of a unit that failed nothing is visible.
-fn nothing_half_done(rig: &Rig<'_>, struck: &Struck) -> Result<(), Vec<String>> {
-    let news = news(struck);
-    let all: Vec<WantedPut>;
-    let may_be: &[WantedPut] = if rig.is_exact() && !works_the_queue(rig) {
+/// Checks that the failed unit of work left no puts and no changes of state.
+fn nothing_half_done(rig: &Rig<'_>, injection: &Injection) -> Result<(), Vec<String>> {
+    let puts_of_step = puts_of_step(injection);
+    let all: Vec<ExpectedPut>;
+    let may_be: &[ExpectedPut] = if rig.is_exact() && !works_the_queue(rig) {
         &[]
     } else {
-        // Units that were committed before the fault.
+        // Earlier units may have committed these puts before the fault.
         all = rig.golden.puts.clone();
         &all
     };
-    let half = missing(&news, may_be);
+    let half = missing(&puts_of_step, may_be);
     let mut lines: Vec<String> = half
         .iter()
         .map(|put| format!("visible though its unit failed: {}", shown(put)))
         .collect();
     let state = |seen: &Observed| seen.expected().state;
-    if !works_the_queue(rig) && rig.is_exact() && state(&struck.before) != state(&struck.after) {
+    if !works_the_queue(rig)
+        && rig.is_exact()
+        && state(&injection.before) != state(&injection.after)
+    {
         lines.push("its state was changed though its unit failed".to_owned());
     }
     if lines.is_empty() { Ok(()) } else { Err(lines) }
 }
 
-/// In the end all is as it is without the fault.
+/// Checks that the final results, after retries, match those of the run without faults.
 fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String>> {
     let wrong = rig.differs(last);
     if wrong.is_empty() {
         return Ok(None);
     }
     if rig.is_exact() {
-        return Err(in_words(
+        return Err(with_heading(
             "in the end it is not as without the fault:",
             wrong,
         ));
     }
-    // Several messages at once: a retry changes the order, and after a failed unit the next ones
-    // are smaller. What was done must be there all the same, once.
+    // With several messages queued, a retry changes their order, and the units after a failed one
+    // are smaller. Each put must still be made exactly once.
     let got = last.expected();
     let (lost, new) = (
         missing(&rig.golden.puts, &got.puts),
@@ -105,7 +120,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     );
     match (lost.as_slice(), new.as_slice()) {
         ([], []) if outcomes(&rig.golden) == outcomes(&got) => Ok(None),
-        ([], []) => Err(in_words("in the end messages end otherwise:", wrong)),
+        ([], []) => Err(with_heading("in the end messages end otherwise:", wrong)),
         (lost, []) => Err(lost
             .iter()
             .map(|put| format!("lost: {}", shown(put)))
@@ -118,7 +133,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     }
 }
 
-fn in_words(what: &str, lines: Vec<String>) -> Vec<String> {
+fn with_heading(what: &str, lines: Vec<String>) -> Vec<String> {
     std::iter::once(what.to_owned()).chain(lines).collect()
 }
 
@@ -126,24 +141,24 @@ fn works_the_queue(rig: &Rig<'_>) -> bool {
     rig.bench.plugin.version.style.works_the_queue()
 }
 
-/// What was put in the step in which the fault struck.
-fn news(struck: &Struck) -> Vec<WantedPut> {
-    let known = struck.before.puts.len();
-    let puts = struck.after.puts.iter().skip(known);
-    puts.map(|put| struck.after.put(put)).collect()
+/// Returns the puts that were committed during the step in which the fault was injected.
+fn puts_of_step(injection: &Injection) -> Vec<ExpectedPut> {
+    let known = injection.before.puts.len();
+    let puts = injection.after.puts.iter().skip(known);
+    puts.map(|put| injection.after.put(put)).collect()
 }
 
-fn was_there(struck: &Struck, id: oncue_core::message::MessageId) -> bool {
-    struck.before.messages.iter().any(|it| it.id == id)
+fn was_there(injection: &Injection, id: oncue_core::message::MessageId) -> bool {
+    injection.before.messages.iter().any(|it| it.id == id)
 }
 
-/// True when every message of the step was committed.
-fn step_is_committed(struck: &Struck) -> bool {
-    let mut step = struck
+/// Returns whether every input message of the step with the injected fault was committed.
+fn step_is_committed(injection: &Injection) -> bool {
+    let mut step = injection
         .after
         .messages
         .iter()
-        .filter(|it| !was_there(struck, it.id));
+        .filter(|it| !was_there(injection, it.id));
     step.all(|it| it.outcome == Some(Outcome::Committed))
 }
 
@@ -151,9 +166,9 @@ fn outcomes(of: &Expected) -> Vec<&str> {
     of.messages.iter().map(|it| it.outcome.as_str()).collect()
 }
 
-/// Those of `wanted` that are not in `got`, each as often as it is short.
-pub(super) fn missing(wanted: &[WantedPut], got: &[WantedPut]) -> Vec<WantedPut> {
-    let mut left: Vec<&WantedPut> = got.iter().collect();
+/// Returns the puts in `wanted` that have no match in `got`. Each put in `got` matches only once.
+pub(super) fn missing(wanted: &[ExpectedPut], got: &[ExpectedPut]) -> Vec<ExpectedPut> {
+    let mut left: Vec<&ExpectedPut> = got.iter().collect();
     let mut missing = Vec::new();
     for put in wanted {
         match left.iter().position(|other| *other == put) {
@@ -166,8 +181,8 @@ pub(super) fn missing(wanted: &[WantedPut], got: &[WantedPut]) -> Vec<WantedPut>
     missing
 }
 
-/// A put in a line.
-fn shown(put: &WantedPut) -> String {
+/// Formats a put as one line of JSON, truncated for display.
+fn shown(put: &ExpectedPut) -> String {
     const SHOWN: usize = 200;
     let text = serde_json::to_string(put).expect("a put can be written");
     oncue_terminal::render::text::cut_line(&text, SHOWN)
@@ -179,9 +194,9 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_counted() {
-        let put = |queue: &str| WantedPut {
+        let put = |queue: &str| ExpectedPut {
             queue: queue.to_owned(),
-            ..WantedPut::default()
+            ..ExpectedPut::default()
         };
         let check = |wanted: &[&str], got: &[&str], lost: &[&str]| {
             let puts = |names: &[&str]| names.iter().map(|name| put(name)).collect::<Vec<_>>();

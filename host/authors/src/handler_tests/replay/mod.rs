@@ -1,5 +1,5 @@
-//! `oncue replay`: runs a recording with the component that failed, or with another, and compares
-//! the ends.
+//! `oncue replay`: reruns a recorded failure with the same component or another one, and compares
+//! the outcomes.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -31,10 +31,10 @@ const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attributes that only limit a call. Changing them cannot change which random numbers it gets.
 const LIMITS: [&str; 4] = ["deadline", "fuel", "memory", "table-elements"];
 
-/// Reads a recording.
+/// Parses a recording from JSON.
 ///
 /// # Errors
-/// What is wrong with the text, as the rest of a sentence about it.
+/// Returns the problem as the rest of a sentence whose subject is the file.
 pub fn parse(text: &str) -> Result<Recording, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case", expecting = "a recording")]
@@ -55,11 +55,11 @@ pub fn parse(text: &str) -> Result<Recording, String> {
     serde_json::from_str(text).map_err(wrong)
 }
 
-/// Replays and reports. `on_host` are the places at which a host on this machine would have the
-/// component, the best first.
+/// Replays a recording and prints the verdict. `on_host` lists the paths at which a host on this
+/// machine may keep the component, in order of preference.
 ///
 /// # Errors
-/// The component is not found or is refused, or the verdict is not the expected one.
+/// Fails if the component is not found or is refused, or if the verdict is not the expected one.
 pub fn run(
     screen: &Screen,
     args: &ReplayArgs,
@@ -206,7 +206,7 @@ fn load_failed_version(
     load_component(screen, recorded, file, None).ok()
 }
 
-/// Adds answers for keys that the failed version did not get as far as reading.
+/// Adds the `--state` values to the recording, for keys that the failed version never read.
 fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure> {
     for text in given {
         let (key, value) = match text.split_once('=') {
@@ -226,7 +226,7 @@ fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure>
     Ok(())
 }
 
-/// The names of the attributes that differ, but for those that no call depends on.
+/// Returns the names of the process attributes that differ and can affect a replayed call.
 fn changed_attributes(old: &ProcessAttributes, new: &ProcessAttributes) -> Vec<&'static str> {
     const INERT: [&str; 6] = [
         "component",
@@ -274,7 +274,7 @@ fn load_component(
     if manifest.is_some() || component.with_extension("toml").is_file() {
         return plugin::load(screen, component, manifest);
     }
-    // Loading makes a trial instance, for which the default limits may be too low.
+    // Loading creates a trial instance, for which the default limits may be too low.
     let usual = ProcessAttributes::default();
     let memory = usual.memory.max(recorded.process.memory);
     let table_elements = usual.table_elements.max(recorded.process.table_elements);
@@ -285,7 +285,7 @@ fn load_component(
     plugin::load(screen, component, Some(&manifest))
 }
 
-/// The component or project to use when none is named.
+/// Finds the component or project to replay with when `--plugin` is not given.
 fn find(recorded: &Recording, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
     let (name, digest) = (&recorded.component.plugin, &recorded.component.digest);
     let here = PathBuf::from(format!("{name}.wasm"));

@@ -1,4 +1,4 @@
-//! The verdict of a replay, for people and as JSON.
+//! Determines the verdict of a replay, and formats it as text or JSON.
 
 use anyhow::Context as _;
 use oncue_core::message::MessageId;
@@ -15,10 +15,10 @@ use serde::Serialize;
 
 use crate::args::replay::Verdict;
 
-/// Characters of a put's body in a line.
+/// The maximum number of characters shown of a put's body.
 const SHOWN_BODY: usize = 80;
 
-/// Puts and message ids that are printed.
+/// The maximum number of puts, and of message ids, that the text report lists.
 const SHOWN_ITEMS: usize = 10;
 
 #[derive(Serialize)]
@@ -41,7 +41,7 @@ pub(super) struct Report {
 #[derive(Serialize)]
 struct End {
     digest: String,
-    /// None of a replay that diverged.
+    /// The outcome of the call, or `None` if the replay diverged from the recording.
     outcome: Option<Outcome>,
     detail: String,
 }
@@ -56,12 +56,13 @@ struct FirstDifference {
 #[derive(Serialize)]
 struct Put {
     queue: QueueName,
-    /// The beginning of its body.
+    /// The beginning of the message's body.
     text: String,
 }
 
 impl Report {
-    /// `is_changed`: component or attributes are not the recorded ones.
+    /// Compares a replay with its recording. `is_changed` is true if the replay used a different
+    /// component or different process attributes.
     pub(super) fn new(
         recorded: &Recording,
         plugin: &SinglePlugin,
@@ -212,7 +213,7 @@ impl End {
     }
 }
 
-/// Why the verdict may not hold on a host.
+/// Returns notes on why a host may behave differently from the replay.
 fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {
