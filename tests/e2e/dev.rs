@@ -227,5 +227,8 @@ fn a_folder_without_a_project_is_refused() {
         .expect("the binary runs");
     assert_eq!(output.status.code(), Some(3));
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(talk.contains("oncue-project.toml\" is not there"), "{talk}");
+    assert!(
+        talk.contains("oncue-project.toml\" does not exist"),
+        "{talk}"
+    );
 }

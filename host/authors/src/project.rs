@@ -69,7 +69,10 @@ impl Project {
         let shown = path.display();
         let text = match fs::metadata(&path) {
             Ok(metadata) if metadata.len() > MAX_FILE => {
-                let message = format!("\"{shown}\" has {} bytes of {MAX_FILE}", metadata.len());
+                let message = format!(
+                    "\"{shown}\" has {} bytes; the limit is {MAX_FILE}",
+                    metadata.len()
+                );
                 return Err(Failure::new(Exit::Usage, message));
             }
             _ => fs::File::open(&path).and_then(|file| read_text(file, MAX_FILE)),
@@ -78,14 +81,14 @@ impl Project {
             std::io::ErrorKind::NotFound => Failure::new(
                 Exit::NotFound,
                 format!(
-                    "\"{shown}\" is not there; name a project's folder, or make one with \
+                    "\"{shown}\" does not exist; name a project's folder, or create one with \
                      \"oncue new\""
                 ),
             ),
             _ => Failure::new(Exit::Failed, format!("\"{shown}\" cannot be read: {error}")),
         })?;
         parse(folder, &text).map_err(|faults| {
-            let message = format!("\"{shown}\" has faults");
+            let message = format!("\"{shown}\" is invalid");
             Failure::coded(Code::InvalidConfiguration, message).with_faults(faults)
         })
     }
@@ -103,7 +106,7 @@ impl Reader<'_> {
         match value {
             Raw::Text(text) if !text.trim().is_empty() => Some(text.clone()),
             other => {
-                let fault = format!("\"{TABLE}.{name}\" is {other}; use a text that is not empty");
+                let fault = format!("\"{TABLE}.{name}\" is {other}; use a non-empty string");
                 self.faults.push(fault);
                 None
             }
@@ -124,14 +127,15 @@ impl Reader<'_> {
                 _ => None,
             }),
             _ => {
-                let fault = format!("\"{TABLE}.{name}\" is no list of at most {MAX_WATCHED} paths");
+                let fault =
+                    format!("\"{TABLE}.{name}\" must be a list of at most {MAX_WATCHED} paths");
                 self.faults.push(fault);
                 return Vec::new();
             }
         };
         let paths: Option<Vec<PathBuf>> = texts.collect();
         if paths.is_none() {
-            let fault = format!("\"{TABLE}.{name}\" has an item that is no path; use texts");
+            let fault = format!("\"{TABLE}.{name}\" has an item that is not a path; use strings");
             self.faults.push(fault);
         }
         paths.unwrap_or_default()
@@ -144,7 +148,7 @@ impl Reader<'_> {
                     || format!("use {}", KNOWN.join(", ")),
                     |meant| format!("did you mean \"{meant}\"?"),
                 );
-                let fault = format!("\"{TABLE}.{name}\" is not known here; {hint}");
+                let fault = format!("\"{TABLE}.{name}\" is not a known key; {hint}");
                 self.faults.push(fault);
             }
         }
@@ -153,9 +157,9 @@ impl Reader<'_> {
 
 fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let raw = oncue_terminal::input::parse_toml(text)
-        .map_err(|error| vec![format!("it is no TOML: {error}")])?;
+        .map_err(|error| vec![format!("the file is not valid TOML: {error}")])?;
     let Some(Raw::Table(table)) = raw.get(TABLE) else {
-        return Err(vec![format!("it has no table [{TABLE}]; add one")]);
+        return Err(vec![format!("the file has no table [{TABLE}]; add one")]);
     };
     let mut reader = Reader {
         table,
@@ -179,7 +183,9 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let stem = named.and_then(|path| path.file_stem()?.to_str());
     let plugin = stem.map(PluginName::new).transpose();
     if let Err(error) = &plugin {
-        faults.push(format!("the plugin is named by its file: {error}"));
+        faults.push(format!(
+            "the plugin takes its name from its file name: {error}"
+        ));
     }
     match (name, component, plugin) {
         (Some(name), Some(component), Ok(Some(plugin))) if faults.is_empty() => Ok(Project {
@@ -226,15 +232,15 @@ mod tests {
                 assert!(fault.contains(wanted), "{fault}, wanted {wanted}");
             }
         };
-        check("a = ", &["it is no TOML"]);
-        check("a = 1", &["it has no table [project]"]);
+        check("a = ", &["the file is not valid TOML"]);
+        check("a = 1", &["the file has no table [project]"]);
         check(
             "[project]\nnme = \"x\"\nbuild = \"\"\ncomponent = \"a b.wasm\"\nwatch = [1]\n",
             &[
                 "did you mean \"name\"?",
                 "\"project.build\" is",
                 "\"project.watch\" has an item",
-                "the plugin is named by its file",
+                "the plugin takes its name from its file name",
             ],
         );
         check(

@@ -62,9 +62,10 @@ fn samples_pass_their_cases_under_every_fault() {
 #[test]
 fn a_case_is_blessed_and_then_compared() {
     let cases = Cases::with("one", &json!({"messages": texts(&["a", "b"])}));
-    cases
-        .test("echo", &[])
-        .is(1, &["FAIL  one", "expected.json\" is not there", "--bless"]);
+    cases.test("echo", &[]).is(
+        1,
+        &["FAIL  one", "expected.json\" does not exist", "--bless"],
+    );
     cases.test("echo", &["--bless"]).is(0, &["NEW   one"]);
     let expected = cases.json("one/expected.json");
     // The echo names the message that it answers: that is told by its number.
@@ -142,12 +143,12 @@ fn faults_of_cases_are_told_at_once() {
         "\"messages[0]\" has a bad field: \"group\" has 0 bytes",
         "\"messages[1]\" has more than one of text, base64",
         "\"trigger\"",
-        "it is no regular file",
+        "it is not a regular file",
     ];
     wrong.test("echo", &["--bless"]).is(2, &told);
     assert!(!wrong.path("good/expected.json").exists());
     let nobody = Cases::new();
-    nobody.test("echo", &[]).is(3, &["has no case"]);
+    nobody.test("echo", &[]).is(3, &["has no test case"]);
     oncue(&["test", sample("echo").component]).is(2, &["--case"]);
 }
 

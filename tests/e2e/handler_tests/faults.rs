@@ -39,7 +39,7 @@ fn a_refused_put_finds_what_commits_half() {
     let lost = [
         "FAIL  refused-put",
         "at put 2",
-        "commits half",
+        "partial commit",
         "lost:",
         "d fro",
     ];

@@ -73,7 +73,10 @@ fn a_message_that_expires_before_it_is_handled_is_not_committed() {
         "--expiry",
         "0s",
     ];
-    oncue(&run).is(1, &["plugin \"echo\": not-handled", "it expired before"]);
+    oncue(&run).is(
+        1,
+        &["plugin \"echo\": not-handled", "the message expired before"],
+    );
     let told = oncue(&[run.as_slice(), &["-o", "json"]].concat());
     let told = told.is(1, &[]).json();
     assert_eq!(told["outcome"], "not-handled", "{told}");
@@ -197,7 +200,7 @@ fn a_run_is_kept_as_a_case() {
         "total.invoice=30",
         "--save",
     ];
-    oncue(&[run.as_slice(), &[folder.to_str().unwrap()]].concat()).is(0, &["is written"]);
+    oncue(&[run.as_slice(), &[folder.to_str().unwrap()]].concat()).is(0, &["saved the test case"]);
     assert_eq!(
         cases.json("kept/expected.json")["state"]["total.invoice"]["text"],
         "42"

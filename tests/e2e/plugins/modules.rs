@@ -154,14 +154,14 @@ fn what_cannot_be_made_a_component_is_told_in_the_authors_words() {
     write("core.wasm", &fixture("core-module.wasm"));
     write("short.wat", HANDLER.replace("#handle", "#run").as_bytes());
     write("spelt.wat", b"(module (fun))");
-    let made = "was not made a component";
+    let made = "could not be converted to a component";
     let check = |line: &str, code: i32, words: &[&str]| {
         check(folder, &format!("plugin componentize {line}"), code, words);
     };
-    check("none.wasm", 3, &["\"none.wasm\" is not there"]);
+    check("none.wasm", 3, &["\"none.wasm\" does not exist"]);
     check("text.wasm", 4, &[made, "is not WebAssembly"]);
     let over = "hand.wat --world message-handler -O ./hand.wat";
-    check(over, 4, &["./hand.wat", "is what it is made of"]);
+    check(over, 4, &["./hand.wat", "would be overwritten"]);
     let kept = fs::read(folder.join("hand.wat")).expect("it reads");
     assert_eq!(kept, HANDLER.as_bytes());
     check("core.wasm", 4, &[made, "_start", "--world message-handler"]);
@@ -182,7 +182,7 @@ fn what_cannot_be_made_a_component_is_told_in_the_authors_words() {
     check(
         "hand.wat --world message-handler -O plugins",
         4,
-        &["is there and not a file"],
+        &["exists and is not a file"],
     );
     check(
         "hand.wat --world message-handler -O none/p.wasm",

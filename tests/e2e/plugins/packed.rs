@@ -75,7 +75,7 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
     serves_queue(&host, "inside");
     handles(&host, "inside", &packed);
 
-    // One that was not packed, in its place.
+    // One that could not be packed, in its place.
     home.write("p.wasm", version(2));
     assert!(!serves_queue(&host, "p").contains("manifest"));
 }
@@ -95,7 +95,7 @@ fn faults_of_a_packed_manifest_are_named_at_its_lines() {
         folder,
         "plugin pack p.wasm",
         4,
-        &["was not packed", faults[0], faults[1]],
+        &["could not be packed", faults[0], faults[1]],
     );
     check(
         folder,
@@ -108,7 +108,7 @@ fn faults_of_a_packed_manifest_are_named_at_its_lines() {
         folder,
         "plugin pack p.wasm --manifest good.toml -O good.toml",
         4,
-        &["good.toml", "is what it is made of"],
+        &["good.toml", "would be overwritten"],
     );
     let kept = fs::read(folder.join("good.toml")).expect("it reads");
     assert_eq!(kept, b"[process]\n");

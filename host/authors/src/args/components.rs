@@ -10,7 +10,7 @@ Example:
   oncue wit                     write them to ./wit
   oncue wit my-handler/wit
 
-Files of the same name are replaced; all others in the folder stay.";
+Files with the same names are replaced. Other files in the folder are kept.";
 
 /// The examples shown after the help of `oncue plugin componentize`.
 pub const COMPONENTIZE: &str = "\
@@ -19,9 +19,10 @@ Examples:
   oncue plugin componentize core.wasm --world message-handler
   oncue plugin componentize handler.wat --wit wit --world my-handler
 
-A module that was built with bindings (C, Zig, Go, TinyGo with wit-bindgen) carries its world. \
-One that does not (AssemblyScript, written by hand) is told it: --world, of this host's own \
-packages or of those in --wit. A program (with a main function) needs neither.";
+A module built with bindings (C, Zig, Go, or TinyGo with wit-bindgen) embeds its world. For a \
+module that does not (AssemblyScript, or hand-written), name the world with --world. It is looked \
+up in oncue's built-in packages, or in those of --wit. A program with a main function needs \
+neither.";
 
 /// The examples shown after the help of `oncue plugin pack`.
 pub const PACK: &str = "\
@@ -29,8 +30,8 @@ Examples:
   oncue plugin pack orders.wasm                         with orders.toml, into orders.wasm
   oncue plugin pack orders.wasm --manifest other.toml -O packed/orders.wasm
 
-The plugin is one file then. A manifest that lies beside it in the plugins directory wins over the \
-embedded one.";
+The result is a plugin in a single file. A manifest beside it in the plugins directory overrides \
+the embedded one.";
 
 /// Arguments of `wit`.
 #[derive(Args, Debug)]

@@ -15,9 +15,9 @@ Examples:
   oncue run totals.wasm --message - --state total.invoice=40 < order.json
   oncue run drain.wasm --trigger depth --text a --text b --save cases/two
 
-No host is asked. Each message is tried once, under the limits and grants of the manifest; queues \
-that it may put to are made. Signatures are not looked at: plugin-keys says what a host loads, and \
-\"oncue plugin check\" says whether it would.
+No host is needed. Each message is attempted once, with the manifest's limits and grants. Queues \
+that the handler may put to are created. Signatures are not verified; use \"oncue plugin check\" \
+to see whether a host with plugin-keys would load the plugin.
 
 Exit codes: 0 committed, 1 the handler failed or had nothing to handle, 2 the message's fields are \
 not valid, 4 the plugin is refused.";
@@ -25,14 +25,14 @@ not valid, 4 the plugin is refused.";
 const TEST_EXAMPLES: &str = "\
 Examples:
   oncue test route-orders.wasm --case cases
-  oncue test .                            the project of ./oncue-project.toml
-  oncue test . --bless                    what comes now is what is expected from now on
+  oncue test .                            test the project in this folder
+  oncue test . --bless                    save the actual results as the expected ones
   oncue test . --faults cut-off,fuel --junit report.xml
 
-A case is a folder with input.json and expected.json. After a case has passed as it is, it is \
-tried under faults: whatever fails, nothing half done may be seen.
+A case is a folder with input.json and expected.json. A case that passes is run again with \
+injected faults, to check that no failure leaves partial work behind.
 
-Exit codes: 0 all passed, 1 some did not, 2 a case has faults and none was run, 4 the plugin is \
+Exit codes: 0 all passed, 1 some did not, 2 a case is invalid and none was run, 4 the plugin is \
 refused.";
 
 /// Arguments of `run`.
@@ -94,7 +94,7 @@ fn trigger(text: &str) -> Result<Trigger, String> {
         ("first" | "every" | "depth", None) => None,
         ("depth", Some(depth)) => match depth.parse::<u64>() {
             Ok(depth) if depth > 0 => Some(depth),
-            _ => return Err("write depth=NUMBER, from 1".to_owned()),
+            _ => return Err("write depth=NUMBER with a number of at least 1".to_owned()),
         },
         _ => return Err("use first, every, depth or depth=NUMBER".to_owned()),
     };

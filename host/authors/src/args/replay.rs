@@ -11,16 +11,16 @@ use serde::Serialize;
 const EXAMPLES: &str = "\
 Examples:
   oncue replay 17                           does task 17 fail again in the same way?
-  oncue replay 17 --plugin fixed.wasm       does this version cure it?
-  oncue replay 17 --manifest orders.toml    do these limits and grants?
-  oncue replay 17 --save failure.json       take it to another machine
-  oncue replay failure.json --plugin .      with the project in this folder; no host is asked
+  oncue replay 17 --plugin fixed.wasm       does this version fix the failure?
+  oncue replay 17 --manifest orders.toml    do these limits and grants fix it?
+  oncue replay 17 --save failure.json       save the recording for another machine
+  oncue replay failure.json --plugin .      use the project in this folder; needs no host
 
-The handler runs here, with the recorded message, configuration, clock, random numbers, state and \
-answers. It reaches no queue, no secret and no network.
+The handler runs on this machine, with the recorded message, configuration, clock, random numbers, \
+state and responses. It has no access to queues, secrets or the network.
 
-Exit codes: 0 the verdict is the expected one, 1 it is another, 2 the file is no recording, 3 \
-task, file or component not found, 4 no recording is kept or the plugin is refused.";
+Exit codes: 0 the verdict is the expected one, 1 another verdict, 2 the file is not a recording, 3 \
+the task, file or component was not found, 4 no recording was kept or the plugin is refused.";
 
 /// Arguments of `replay`.
 #[derive(Args, Debug)]

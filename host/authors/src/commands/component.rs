@@ -29,8 +29,12 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
         .or_else(|| own.as_ref().map(|folder| folder.path()));
     let world = args.world.as_deref().zip(folder);
     let world = world.map(|(name, wit)| World { wit, name });
-    let made = plugin::componentize(&bytes, file, world)
-        .map_err(|faults| refused(format!("\"{file}\" was not made a component"), &faults))?;
+    let made = plugin::componentize(&bytes, file, world).map_err(|faults| {
+        refused(
+            format!("\"{file}\" could not be converted to a component"),
+            &faults,
+        )
+    })?;
     let out = match &args.out {
         Some(out) => out.clone(),
         None => args.module.with_extension("component.wasm"),
@@ -46,7 +50,10 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
     }
     let what = match &made.style {
         Some(style) => format!("a handler of {style} style: {}", made.why),
-        None => format!("a component, and no host would call it: {}", made.why),
+        None => format!(
+            "a component, but not a handler that a host can call: {}",
+            made.why
+        ),
     };
     let size = format_bytes(size);
     screen.headline(&format!("\"{shown}\" ({size}) is {what}"))
@@ -55,7 +62,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
 /// Writes the built-in WIT packages to a temporary folder, because the WIT parser reads only files.
 fn own_wit() -> Result<tempfile::TempDir, Failure> {
     let folder = tempfile::tempdir().map_err(|error| {
-        let message = format!("there is no temporary folder for the WIT packages ({error})");
+        let message = format!("cannot create a temporary folder for the WIT packages ({error})");
         Failure::new(Exit::Failed, message)
     })?;
     wit::write(folder.path())?;
@@ -75,7 +82,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     let stem = out.file_stem().and_then(OsStr::to_str).unwrap_or_default();
     let file = file_name(&args.component);
     let packed = plugin::pack(&component, file, stem, &manifest, file_name(&manifest_path))
-        .map_err(|faults| refused(format!("\"{file}\" was not packed"), &faults))?;
+        .map_err(|faults| refused(format!("\"{file}\" could not be packed"), &faults))?;
     write(out, &packed.bytes)?;
     let (shown, size) = (out.display().to_string(), packed.bytes.len() as u64);
     if screen.is_json() {
@@ -112,7 +119,7 @@ fn read(path: &PathBuf) -> Result<Vec<u8>, Failure> {
         let shown = path.display();
         match error.kind() {
             io::ErrorKind::NotFound => {
-                let message = format!("\"{shown}\" is not there; name a file that is");
+                let message = format!("\"{shown}\" does not exist; check the path");
                 Failure::new(Exit::NotFound, message)
             }
             _ => Failure::new(
@@ -131,7 +138,7 @@ fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "\"{}\" is what it is made of; name another file with --out",
+        "\"{}\" is an input file and would be overwritten; name another file with --out",
         out.display()
     );
     Err(Failure::new(Exit::Refused, message))
@@ -141,7 +148,7 @@ fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let shown = path.display();
     if path.exists() && !path.is_file() {
-        let message = format!("\"{shown}\" is there and not a file; name another with --out");
+        let message = format!("\"{shown}\" exists and is not a file; name another with --out");
         return Err(Failure::new(Exit::Refused, message));
     }
     wit::replace(path, bytes).map_err(|error| {

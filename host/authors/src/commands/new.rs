@@ -105,7 +105,7 @@ pub fn run(screen: &Screen, args: &NewArgs) -> Result<(), Failure> {
         }));
     }
     let made = format!(
-        "made \"{}\", a handler in {}; next:",
+        "created \"{}\", a handler project in {}; next steps:",
         folder.display(),
         template.lang
     );
@@ -138,7 +138,7 @@ fn checked(args: &NewArgs, folder: &Path) -> Result<&'static Template, Failure> 
         Some(template) if faults.is_empty() => Ok(template),
         _ if faults.len() == 1 => Err(Failure::new(exit, faults.remove(0))),
         _ => {
-            let message = format!("project \"{}\" is not made", args.name);
+            let message = format!("project \"{}\" was not created", args.name);
             Err(Failure::new(exit, message).with_faults(faults))
         }
     }
@@ -151,8 +151,8 @@ fn name_fault(name: &str) -> Option<String> {
     };
     if plugin.is_reserved() {
         return Some(format!(
-            "plugin name \"{name}\" belongs to the manager; choose one that does not begin with \
-             \"oncue.\" [invalid-name]"
+            "plugin name \"{name}\" is reserved for the queue manager; choose one that does not \
+             begin with \"oncue.\" [invalid-name]"
         ));
     }
     // Most programs would take such a file name for an option, or hide the file.
@@ -381,7 +381,7 @@ mod tests {
             "rust",
             empty,
             Exit::Usage,
-            "belongs to the manager",
+            "reserved for the queue manager",
         );
         check("-x", "rust", empty, Exit::Usage, "begins with");
         check("", "rust", empty, Exit::Usage, "is empty");

@@ -17,7 +17,7 @@ pub fn run(screen: &Screen, args: &WitArgs) -> Result<(), Failure> {
     }
     let count = files.len();
     screen.say(&format!(
-        "{count} files of oncue:handler and what it imports are in \"{directory}\""
+        "wrote {count} files (oncue:handler, its dependencies and the guides) to \"{directory}\""
     ));
     Ok(())
 }

@@ -65,7 +65,7 @@ impl Bench {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
-            .map_err(|error| Failure::new(Exit::Failed, format!("no timers: {error}")))?;
+            .map_err(|error| Failure::new(Exit::Failed, format!("cannot start timers: {error}")))?;
         Ok(Self {
             plugin,
             runtime,
@@ -195,7 +195,10 @@ impl<'a> ActiveRun<'a> {
                     return Ok(());
                 }
                 if self.begun.elapsed() > MAX_RUN {
-                    let text = format!("queue \"{}\" is still busy; ended", self.queue);
+                    let text = format!(
+                        "queue \"{}\" is still busy after an hour; giving up",
+                        self.queue
+                    );
                     return Err(Failure::new(Exit::Failed, text));
                 }
                 // An event only ends the wait early. The loop reads the queue's state again anyway.

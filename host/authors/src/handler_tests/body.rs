@@ -74,7 +74,7 @@ impl InputBody {
             return Ok(Bytes::copy_from_slice(text.as_bytes()));
         }
         if let Some(base64) = base64 {
-            let bytes = from_base64(base64).ok_or("has a base64 that is none; write it again")?;
+            let bytes = from_base64(base64).ok_or("has invalid base64; encode it again")?;
             return Ok(Bytes::from(bytes));
         }
         if let Some(json) = json {
@@ -99,7 +99,7 @@ impl InputBody {
 pub(super) fn whole_file(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     let found = std::fs::metadata(path)?;
     if !found.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("it is not a regular file"));
     }
     if found.len() > most {
         return Err(io::ErrorKind::FileTooLarge.into());
@@ -193,7 +193,7 @@ mod tests {
         );
         check(
             serde_json::json!({"base64": "%"}),
-            Err("has a base64 that is none; write it again"),
+            Err("has invalid base64; encode it again"),
         );
     }
 
@@ -206,7 +206,7 @@ mod tests {
             let given: InputBody =
                 serde_json::from_value(serde_json::json!({ "file": file })).expect("a body");
             let fault = given.bytes(folder.path()).expect_err(file);
-            assert!(fault.contains("it is no regular file"), "{fault}");
+            assert!(fault.contains("it is not a regular file"), "{fault}");
         }
         std::fs::write(folder.path().join("body"), "x").expect("written");
         let given: InputBody =

@@ -262,7 +262,7 @@ fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
 pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
     let shown = folder.display();
     if !folder.is_dir() {
-        let message = format!("\"{shown}\" is no folder; name one with an {INPUT}");
+        let message = format!("\"{shown}\" is not a folder; name a folder with an {INPUT}");
         return Err(Failure::new(Exit::NotFound, message));
     }
     let mut found = Vec::new();
@@ -271,7 +271,7 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
         Failure::new(Exit::Failed, message)
     })?;
     if found.is_empty() {
-        let message = format!("\"{shown}\" has no case; make a folder in it with an {INPUT}");
+        let message = format!("\"{shown}\" has no test case; create a subfolder with an {INPUT}");
         return Err(Failure::new(Exit::NotFound, message));
     }
     found.sort();
@@ -285,7 +285,7 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
     if faults.is_empty() {
         return Ok(cases);
     }
-    let message = format!("the cases of \"{shown}\" have faults:");
+    let message = format!("the cases of \"{shown}\" are invalid:");
     Err(Failure::new(Exit::Usage, message).with_faults(faults))
 }
 
@@ -338,7 +338,7 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     if unknown.is_empty() {
         return Ok(read);
     }
-    let told = |name: &String| format!("\"{shown}\": \"{name}\" is not known here; remove it");
+    let told = |name: &String| format!("\"{shown}\": \"{name}\" is not a known field; remove it");
     Err(unknown.iter().map(told).collect())
 }
 

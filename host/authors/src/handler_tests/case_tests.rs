@@ -33,7 +33,7 @@ fn one_case_or_a_folder_of_them_is_found() {
 fn where_no_case_is_that_is_said() {
     let empty = folder(&[]);
     for path in [empty.path(), Path::new("/nowhere")] {
-        assert_eq!(find(path).expect_err("no case").exit, Exit::NotFound);
+        assert_eq!(find(path).expect_err("no test case").exit, Exit::NotFound);
     }
 }
 

@@ -94,12 +94,12 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     ];
     let mut lines = Vec::new();
     if !failed.into_iter().any(ended) {
-        lines.push("it did not end out-of-fuel, and did not do its work either:".to_owned());
+        lines.push("the handler neither ran out of fuel nor did its work:".to_owned());
         lines.extend(rig.differs(seen));
     }
     let new = missing(&seen.expected().puts, &rig.golden.puts);
     if rig.is_exact() && !new.is_empty() {
-        lines.push("it put what it does not put with enough fuel:".to_owned());
+        lines.push("the handler put messages that it does not put with enough fuel:".to_owned());
         lines.extend(rig.differs(seen));
     }
     if !lines.is_empty() {
@@ -136,7 +136,7 @@ fn retry_with_enough_fuel(
     let mut lines = Vec::new();
     if failed && (after.puts.len() > known.puts.len() || after.state != known.state) {
         lines.push(format!(
-            "with fuel {} it fails, and something of its unit is visible",
+            "with fuel {} the handler fails, but part of its work is committed",
             format_number(low)
         ));
     }
@@ -145,7 +145,7 @@ fn retry_with_enough_fuel(
     rig.retry_failed(&running, count - 1..count)?;
     let wrong = rig.differs(&running.observe()?);
     if !wrong.is_empty() {
-        lines.push("after it ran out of fuel and came again with enough:".to_owned());
+        lines.push("after running out of fuel and being retried with enough:".to_owned());
         lines.extend(wrong);
     }
     Ok(lines)

@@ -305,7 +305,7 @@ fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, Strin
         for value in values {
             let Value::String(text) = value else {
                 return Err(format!(
-                    "has a property \"{name}\" that is {value}; write texts"
+                    "has a property \"{name}\" that is {value}; use strings"
                 ));
             };
             properties.push((name.clone(), text.clone()));

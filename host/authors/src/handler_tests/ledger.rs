@@ -87,7 +87,7 @@ impl Wrapper for LedgerStore {
         };
         if number > 0 && self.injected == InjectedFault::Redeliver(number) {
             self.was_injected.store(true, Ordering::SeqCst);
-            let what = "the workshop's redelivery".to_owned();
+            let what = "a redelivery injected by the test".to_owned();
             return Commit::refused(&unit, CommitError::Conflict(what));
         }
         let mut noted = Committed {

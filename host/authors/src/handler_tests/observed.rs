@@ -340,7 +340,10 @@ fn given_message(
         .or_else(of_task);
     let (outcome, detail) = match ended {
         Some((outcome, detail)) => (Some(outcome), detail),
-        None if has_expired => (None, Some("it expired before a handler had it".to_owned())),
+        None if has_expired => (
+            None,
+            Some("the message expired before it was delivered".to_owned()),
+        ),
         None => (None, None),
     };
     InputMessage {

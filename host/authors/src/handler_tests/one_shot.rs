@@ -37,7 +37,7 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     let bench = plugin::load(screen, &args.plugin, args.manifest.as_deref())?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
-        Failure::new(Exit::Usage, "the run cannot be made:").with_faults(faults)
+        Failure::new(Exit::Usage, "the input for the run is invalid:").with_faults(faults)
     })?;
     let running = bench.run(&mut job, InjectedFault::None)?;
     let observed = running.observe()?;
@@ -55,7 +55,7 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
             ..input
         };
         case::write_case(folder, &input, &observed.expected())?;
-        screen.say(&format!("case \"{}\" is written", folder.display()));
+        screen.say(&format!("saved the test case in \"{}\"", folder.display()));
     }
     if observed.is_committed() {
         Ok(())
@@ -77,7 +77,11 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
     let bench = Bench::new(plugin, sandbox)?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
-        Failure::new(Exit::Failed, "an empty call cannot be made:").with_faults(faults)
+        Failure::new(
+            Exit::Failed,
+            "cannot call the handler with an empty message:",
+        )
+        .with_faults(faults)
     })?;
     let observed = bench.run(&mut job, InjectedFault::None)?.observe()?;
     let details = observed.messages.iter().map(|given| given.detail.clone());
@@ -223,14 +227,14 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
         "priority" => {
             let priority = number(&value)?;
             let small = u8::try_from(priority).ok();
-            fields.priority = Some(small.ok_or("is past 9")?);
+            fields.priority = Some(small.ok_or("must be from 0 to 9")?);
         }
         "content-type" => fields.content_type = Some(value),
         "expiry" if value == "never" => fields.expiry = None,
         "expiry" => fields.expiry = Some(time(&value)?),
         "delay" => fields.delay = Some(time(&value)?),
         "persistence" | "idempotency-key" => {
-            return Err("means nothing to a handler; leave it out".to_owned());
+            return Err("has no effect in a local run; leave it out".to_owned());
         }
         name => {
             let Some(property) = name.strip_prefix("property ") else {

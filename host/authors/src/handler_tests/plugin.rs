@@ -36,8 +36,9 @@ pub(super) fn load(
         slots: Some(SLOTS),
         ..SandboxConfig::default()
     })
-    .context("the sandbox cannot be made")?;
-    let command = CompileCommand::this_binary().context("find this program, to compile with")?;
+    .context("cannot create the sandbox")?;
+    let command = CompileCommand::this_binary()
+        .context("cannot find the oncue executable to compile with")?;
     let cache = cache_folder();
     let request = SingleRequest {
         plugin,

@@ -106,13 +106,13 @@ impl Probe for CallProbe {
             (InjectedFault::CutAt(number), _) if number == seen.counted => {
                 seen.was_injected = true;
                 Err(PortError::Cut(format!(
-                    "the workshop ended it at its call {number}: {call}"
+                    "the test stopped the handler at call {number}: {call}"
                 )))
             }
             (InjectedFault::RefusePut(number), Some(queue)) if number == seen.puts => {
                 seen.was_injected = true;
                 Err(PortError::Full(format!(
-                    "queue \"{queue}\" is full (the workshop refuses put {number}); raise \
+                    "queue \"{queue}\" is full (the test refuses put {number}); raise \
                      max-depth or drain it [queue-full]"
                 )))
             }

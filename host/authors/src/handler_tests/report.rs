@@ -72,7 +72,7 @@ pub(super) fn run_text(
 }
 
 fn messages(observed: &Observed) -> Table {
-    let mut table = Table::new(&["MESSAGE", "OUTCOME", "WHAT BECAME OF IT", "REASON"]);
+    let mut table = Table::new(&["MESSAGE", "OUTCOME", "RESULT", "REASON"]);
     for (number, given) in (1..).zip(&observed.messages) {
         let tone = match given.outcome {
             Some(Outcome::Committed) => Tone::Good,
@@ -97,9 +97,9 @@ fn fate(given: &InputMessage) -> String {
     match (&given.moved, given.is_queued) {
         (Some((queue, _)), _) => format!("moved to \"{queue}\""),
         (None, true) if given.backout_count > 0 => {
-            format!("comes again, {} attempts charged", given.backout_count)
+            format!("will be retried; failed attempts: {}", given.backout_count)
         }
-        (None, true) => "comes again".to_owned(),
+        (None, true) => "will be delivered again".to_owned(),
         (None, false) if given.outcome.is_none() => "removed".to_owned(),
         (None, false) => "done".to_owned(),
     }
@@ -196,7 +196,7 @@ fn cost_table(observed: &Observed) -> Table {
     fact("peak memory", format_bytes(cost.peak_memory));
     fact("in the handler", micros(cost.guest_micros));
     fact(
-        "in all",
+        "total time",
         micros(u64::try_from(observed.time.as_micros()).unwrap_or(u64::MAX)),
     );
     table
@@ -220,7 +220,7 @@ fn print_diagnostics(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> 
     if !task.cost.log_tail.is_empty() {
         let cut = match task.cost.log_cut {
             0 => String::new(),
-            bytes => format!(" (after {} that were cut)", format_bytes(bytes)),
+            bytes => format!(" (the first {} were dropped)", format_bytes(bytes)),
         };
         screen.headline(&format!("log{cut}"))?;
         screen.text(&task.cost.log_tail)?;

@@ -34,7 +34,7 @@ impl Subject {
         };
         let cases = project.as_ref().and_then(|project| project.cases.clone());
         let Some(cases) = args.case.clone().or(cases) else {
-            let message = "no case is named; name one, or a folder of them, with --case DIR";
+            let message = "no test case given; name one, or a folder of them, with --case DIR";
             return Err(Failure::new(Exit::Usage, message));
         };
         let Some(project) = project else {
@@ -123,7 +123,7 @@ fn check(cases: &[Case], bench: &Bench) -> Result<(), Failure> {
     if faults.is_empty() {
         return Ok(());
     }
-    let message = "no case was run, since not all of them can be:";
+    let message = "no case was run, because some cases are invalid:";
     Err(Failure::new(Exit::Usage, message).with_faults(faults))
 }
 
@@ -177,7 +177,7 @@ fn run_case(
         (Some(expected), false) => expected.clone(),
         (None, false) => {
             plain.wrong = vec![format!(
-                "\"{}\" is not there; look at what comes, then write it with --bless",
+                "\"{}\" does not exist; create it with --bless, then review it",
                 case.folder.join(case::EXPECTED).display()
             )];
             return Ok((vec![plain], false));
@@ -217,7 +217,7 @@ fn bless(
     let changing = differences(&first, &again);
     if !changing.is_empty() {
         let mut wrong = vec![
-            "changes from run to run, so nothing was written; leave times and random numbers out:"
+            "the result changes from run to run and was not saved; omit times and random numbers:"
                 .to_owned(),
         ];
         wrong.extend(describe_failure(&changing, seen));

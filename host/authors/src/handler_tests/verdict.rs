@@ -49,13 +49,13 @@ fn refused_put(
             missing(&puts_of_step, wanted),
         );
         if lost.is_empty() {
-            return Ok(Some("put again by the handler".to_owned()));
+            return Ok(Some("the handler repeated the put".to_owned()));
         }
         if !new.is_empty() {
-            return Ok(Some("handled otherwise by the handler".to_owned()));
+            return Ok(Some("the handler put something else instead".to_owned()));
         }
         let mut lines = vec![
-            "commits half: the put was refused as full, and the handler returned ok without it"
+            "partial commit: a put was refused as full, but the handler returned ok without it"
                 .to_owned(),
         ];
         lines.extend(lost.iter().map(|put| format!("lost: {}", shown(put))));
@@ -87,14 +87,14 @@ fn nothing_half_done(rig: &Rig<'_>, injection: &Injection) -> Result<(), Vec<Str
     let half = missing(&puts_of_step, may_be);
     let mut lines: Vec<String> = half
         .iter()
-        .map(|put| format!("visible though its unit failed: {}", shown(put)))
+        .map(|put| format!("committed although its unit of work failed: {}", shown(put)))
         .collect();
     let state = |seen: &Observed| seen.expected().state;
     if !works_the_queue(rig)
         && rig.is_exact()
         && state(&injection.before) != state(&injection.after)
     {
-        lines.push("its state was changed though its unit failed".to_owned());
+        lines.push("state was changed although the unit of work failed".to_owned());
     }
     if lines.is_empty() { Ok(()) } else { Err(lines) }
 }
@@ -107,7 +107,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     }
     if rig.is_exact() {
         return Err(with_heading(
-            "in the end it is not as without the fault:",
+            "the final result differs from the run without the fault:",
             wrong,
         ));
     }
@@ -120,7 +120,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     );
     match (lost.as_slice(), new.as_slice()) {
         ([], []) if outcomes(&rig.golden) == outcomes(&got) => Ok(None),
-        ([], []) => Err(with_heading("in the end messages end otherwise:", wrong)),
+        ([], []) => Err(with_heading("the final outcomes differ:", wrong)),
         (lost, []) => Err(lost
             .iter()
             .map(|put| format!("lost: {}", shown(put)))
@@ -129,7 +129,9 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
             .iter()
             .map(|put| format!("put twice: {}", shown(put)))
             .collect()),
-        _ => Ok(Some("comes out otherwise in smaller units".to_owned())),
+        _ => Ok(Some(
+            "the result differs with smaller units of work".to_owned(),
+        )),
     }
 }
 

@@ -41,8 +41,9 @@ pub fn parse(text: &str) -> Result<Recording, String> {
     struct Version {
         oncue_recording: u32,
     }
-    let wrong =
-        |error| format!("is no recording ({error}); make one with: oncue replay TASK --save FILE");
+    let wrong = |error| {
+        format!("is not a recording ({error}); save one with: oncue replay TASK --save FILE")
+    };
     let Version {
         oncue_recording: format,
     } = serde_json::from_str(text).map_err(wrong)?;
@@ -279,9 +280,9 @@ fn load_component(
     let memory = usual.memory.max(recorded.process.memory);
     let table_elements = usual.table_elements.max(recorded.process.table_elements);
     let limits = format!("[process]\nmemory = {memory}\ntable-elements = {table_elements}\n");
-    let folder = tempfile::tempdir().context("a temporary directory cannot be made")?;
+    let folder = tempfile::tempdir().context("cannot create a temporary directory")?;
     let manifest = folder.path().join("recorded.toml");
-    std::fs::write(&manifest, limits).context("a temporary file cannot be written")?;
+    std::fs::write(&manifest, limits).context("cannot write a temporary file")?;
     plugin::load(screen, component, Some(&manifest))
 }
 

@@ -134,7 +134,10 @@ impl Report {
                 "succeeds, but the replay differs from the failed run; see the notes",
             ),
             Verdict::OtherEnd => ("other end", "ends differently"),
-            Verdict::Diverged => ("diverged", "leaves the recording, so its end is unknown"),
+            Verdict::Diverged => (
+                "diverged",
+                "departs from the recording, so its outcome is unknown",
+            ),
         };
         screen.headline(&format!("{verdict}: task {task} of \"{queue}\" {meaning}"))?;
         for (name, text) in self.facts() {
@@ -218,8 +221,8 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {
         notes.push(
-            "a deadline depends on the machine and its load; a call that had no answer by then \
-             gets none in a replay"
+            "a deadline depends on the machine and its load; a call that had not returned by then \
+             does not return in a replay either"
                 .to_owned(),
         );
     }
@@ -230,8 +233,8 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     });
     if is_changed && sent_something {
         notes.push(
-            "servers and queues answer as recorded, whatever headers and bodies are sent to them \
-             this time"
+            "servers and queues respond as recorded, even if this version sends them other headers \
+             or bodies"
                 .to_owned(),
         );
     }
