@@ -14,8 +14,8 @@ typedef struct message_handler_string_t {
   size_t len;
 } message_handler_string_t;
 
-// A moment: milliseconds since 1970-01-01T00:00:00Z. All durations in this package (delays,
-// waits, expiries) are milliseconds as well.
+// A point in time, in milliseconds since 1970-01-01T00:00:00Z. All durations in this package
+// (delays, waits and expiries) are in milliseconds too.
 typedef uint64_t oncue_handler_types_timestamp_t;
 
 typedef struct {
@@ -43,52 +43,58 @@ typedef struct {
   oncue_handler_types_timestamp_t val;
 } oncue_handler_types_option_timestamp_t;
 
-// Everything about a message but its body. Reading it never touches the body.
+// A message's header fields. Reading them does not load the body.
 typedef struct oncue_handler_types_metadata_t {
-  // The message's own id, given by the queue manager at the put; unique and opaque. The same
-  // on every attempt, so it serves as an idempotency key for effects outside.
+  // The unique, opaque id that the queue manager assigned at the put. It is the same on every
+  // attempt, so it can serve as an idempotency key for external effects.
   message_handler_string_t   id;
-  // The id that ties an answer to its question; set by whoever put the message.
+  // An id, set by the sender, that links a reply to its request.
   message_handler_option_string_t   correlation_id;
-  // The queue that answers should be put to. Putting there needs a grant like any put; only
-  // the manager's own reply queue, which `queues.request` names, is open while the question
-  // is in hand. The answer carries the question's correlation id, else its id.
+  // The queue to put replies on. A put to it needs a grant like any other put. The exception is
+  // the queue manager's own reply queue, used by `queues.request`, which a handler may put to
+  // while it holds the request. A reply should carry the request's correlation id or, if there
+  // is none, the request's id.
   message_handler_option_string_t   reply_to;
-  // The group the message belongs to. Members of one group are handled one after another, in
-  // the order they arrived whatever their priorities, and never in two tasks at once.
+  // The group that the message belongs to. The messages of a group are handled one at a time, in
+  // order of arrival regardless of priority, and never by two tasks at once.
   message_handler_option_string_t   group;
-  // The position in the group that the putter gave. Information only: order is by arrival.
+  // The position in the group, as set by the sender. It does not affect the order of delivery.
   message_handler_option_u32_t   group_sequence;
-  // From 0 (lowest, the usual one) to 9. Higher ones are got first.
+  // The priority, from 0 (lowest, and the usual value) to 9. Higher priorities are delivered
+  // first.
   uint8_t   priority;
-  // True: on disk before its put was answered. False: kept in memory, lost in a restart.
+  // Whether the message was written to disk before its put was acknowledged. A non-persistent
+  // message is kept in memory and is lost in a restart.
   bool   persistent;
-  // The media type of the body, if the putter named one.
+  // The media type of the body, if the sender set one.
   message_handler_option_string_t   content_type;
-  // The putter's own name and value pairs, in the putter's order.
+  // The sender's own name and value pairs, in the order in which they were given.
   message_handler_list_tuple2_string_string_t   properties;
-  // When the put was committed.
+  // The time at which the put was committed.
   oncue_handler_types_timestamp_t   put_time;
-  // When the message stops being wanted; none: never. An expired message is not delivered.
+  // The time at which the message expires, or none if it never does. An expired message is not
+  // delivered.
   oncue_handler_types_option_timestamp_t   expires;
-  // How many attempts at this message have failed and were charged to it. 0: the first one.
+  // The number of failed attempts counted for this message. It is 0 on the first attempt.
   uint32_t   backout_count;
-  // How many attempts it has, with this one: 1 means that a failure now moves the message to
+  // The number of attempts that remain, including this one. At 1, a failure moves the message to
   // the backout queue.
   uint32_t   attempts_left;
-  // How many handlers the message's ancestors passed: 0 when put from outside, else one more
-  // than the highest of the messages that the putting unit had got. It stops counting at 255.
-  // A queue with a handler bounds it by its `hop-limit` (16 by default; 255 turns that off).
+  // The number of handlers that the message's ancestors passed through. It is 0 for a message
+  // put by an application, and otherwise one more than the highest count among the messages that
+  // the putting unit of work got. It stops at 255. A queue with a handler limits the count with
+  // `hop-limit` (16 by default; 255 disables the limit).
   uint8_t   hop_count;
-  // Who put it, as far as the manager knows: a process's name, or a client's identity.
+  // The sender, if the queue manager knows it: the name of a process or the identity of a
+  // client.
   message_handler_option_string_t   put_by;
-  // The body's length in bytes.
+  // The length of the body in bytes.
   uint64_t   size;
 } oncue_handler_types_metadata_t;
 
-// Why a call was refused. Each text is a whole sentence for a person: the object first, then
-// the fact with its numbers, what to do, and a permanent code in brackets. A refusal undoes
-// nothing: the unit goes on, and the handler decides what its result shall be.
+// The reason why a call was refused. Each text is a sentence for a person to read. It names the
+// object, the problem and the fix, and ends with a stable error code in brackets. A refusal
+// rolls nothing back: the unit of work continues, and the handler decides its result.
 typedef struct oncue_handler_types_error_t {
   uint8_t tag;
   union {
@@ -100,19 +106,19 @@ typedef struct oncue_handler_types_error_t {
   } val;
 } oncue_handler_types_error_t;
 
-// The queue is at its `max-depth`, or the store has no room. Worth a retry later.
+// The queue has reached its `max-depth`, or the store has no space. A later retry may succeed.
 #define ONCUE_HANDLER_TYPES_ERROR_FULL 0
-// The process definition does not grant this call on this queue. A retry will not help;
-// the refusal is recorded for the operator to see.
+// The process definition does not grant this call on this queue, so a retry will not help. The
+// refusal is recorded for the operator.
 #define ONCUE_HANDLER_TYPES_ERROR_NOT_GRANTED 1
-// No queue of that name is defined.
+// No queue with that name is defined.
 #define ONCUE_HANDLER_TYPES_ERROR_UNKNOWN_QUEUE 2
 // The body is longer than the queue's `max-message-length` (16 MiB by default).
 #define ONCUE_HANDLER_TYPES_ERROR_TOO_LARGE 3
-// The body is not valid UTF-8; `message.body` gives its bytes.
+// The body is not valid UTF-8. Use `message.body` to read its bytes.
 #define ONCUE_HANDLER_TYPES_ERROR_NOT_TEXT 4
-// Anything else: an option out of range, a queue with put or get disabled, a reply that did
-// not come in time, a unit that could not be committed.
+// Any other error, such as an option out of range, a queue with put or get disabled, a reply
+// that did not arrive in time, or a unit of work that could not be committed.
 #define ONCUE_HANDLER_TYPES_ERROR_OTHER 5
 
 typedef struct oncue_handler_types_own_message_t {
@@ -128,7 +134,7 @@ typedef struct {
   size_t len;
 } message_handler_list_u8_t;
 
-// The body of a message to be put.
+// The body of a message to put.
 typedef struct oncue_handler_types_content_t {
   uint8_t tag;
   union {
@@ -137,9 +143,9 @@ typedef struct oncue_handler_types_content_t {
   } val;
 } oncue_handler_types_content_t;
 
-// Bytes, as they are.
+// Bytes, which are stored unchanged.
 #define ONCUE_HANDLER_TYPES_CONTENT_BYTES 0
-// Text, kept as UTF-8. The body is the same as that of its UTF-8 bytes.
+// Text, which is stored as its UTF-8 bytes.
 #define ONCUE_HANDLER_TYPES_CONTENT_TEXT 1
 
 typedef struct {
@@ -157,87 +163,93 @@ typedef struct {
   uint64_t val;
 } message_handler_option_u64_t;
 
-// What may be said about a message to be put. All of it is optional: `none` takes the queue's
+// The header fields of a message to put. All are optional, and `none` selects the queue's
 // default.
 typedef struct oncue_handler_types_put_options_t {
-  // The id that ties an answer to its question; none: no correlation.
+  // An id that links a reply to its request.
   message_handler_option_string_t   correlation_id;
-  // The queue for answers.
+  // The queue to which the receiver should put replies.
   message_handler_option_string_t   reply_to;
-  // The group, whose members are handled in order, one at a time.
+  // The group to add the message to. A group's messages are handled in order, one at a time.
   message_handler_option_string_t   group;
-  // A position in the group, for the reader's information.
+  // The message's position in its group. It only informs the receiver.
   message_handler_option_u32_t   group_sequence;
-  // From 0 to 9; above it the put is refused with `other`. None: `default-priority`.
+  // The priority, from 0 to 9. A higher value is refused with `other`. Defaults to the queue's
+  // `default-priority`.
   message_handler_option_u8_t   priority;
-  // Whether the message survives a restart. None: `default-persistence`.
+  // Whether the message survives a restart. Defaults to the queue's `default-persistence`.
   message_handler_option_bool_t   persistent;
   // The media type of the body.
   message_handler_option_string_t   content_type;
-  // Name and value pairs of the handler's own. Nothing is copied from the message in hand
-  // unless the handler does so.
+  // Application-defined name and value pairs. No properties are copied automatically from the
+  // message being handled.
   message_handler_list_tuple2_string_string_t   properties;
-  // Milliseconds from the commit until the message may be got. None: at once.
+  // The time from the commit until the message can be delivered, in milliseconds. By default
+  // there is no delay.
   message_handler_option_u64_t   delay;
-  // Milliseconds from the commit until the message is no longer wanted. None:
+  // The time from the commit until the message expires, in milliseconds. Defaults to the queue's
   // `default-expiry`.
   message_handler_option_u64_t   expiry;
-  // A repeat of this key on the same queue within its `idempotency-window` (10 min by default)
-  // puts nothing and answers the first put's id; with a different body it is refused with
-  // `other`.
+  // A key that prevents duplicates. A second put with the same key on the same queue, within its
+  // `idempotency-window` (10 min by default), adds nothing and returns the first put's id. If
+  // its body differs, it is refused with `other`.
   message_handler_option_string_t   idempotency_key;
 } oncue_handler_types_put_options_t;
 
-// The rule of the queue's that started the task.
+// The rule by which the queue started the task.
 typedef uint8_t oncue_handler_types_trigger_type_t;
 
-// Messages are there and no task was running.
+// The queue had messages and no task was running.
 #define ONCUE_HANDLER_TYPES_TRIGGER_TYPE_FIRST 0
-// One start for each message.
+// The queue starts a task for every message.
 #define ONCUE_HANDLER_TYPES_TRIGGER_TYPE_EVERY 1
-// The depth reached the queue's `trigger-depth`.
+// The number of messages reached the queue's `trigger-depth`.
 #define ONCUE_HANDLER_TYPES_TRIGGER_TYPE_DEPTH 2
 
-// What started a trigger-style task. A message itself, but of the manager's: it lies on no
-// queue and needs no settling.
+// Describes why a trigger-style task was started. The queue manager creates it for the call. It
+// is not on any queue, and does not need to be committed.
 typedef struct oncue_handler_types_trigger_message_t {
-  // The queue manager's name.
+  // The name of the queue manager.
   message_handler_string_t   manager;
-  // The triggered queue: the one that a `get` with no queue named gets from.
+  // The queue that triggered the task. A `get` that names no queue reads from it.
   message_handler_string_t   queue;
-  // The process definition's name.
+  // The name of the process definition.
   message_handler_string_t   process;
-  // Why it was started.
+  // The rule that started the task.
   oncue_handler_types_trigger_type_t   trigger_type;
-  // The queue's `trigger-data`, for the operator to tell queues of one process apart.
+  // The queue's `trigger-data`. An operator can use it to distinguish queues that share a
+  // process.
   message_handler_string_t   trigger_data;
-  // The component's file and its SHA-256, as `NAME.wasm@HEX`.
+  // The component's file name and SHA-256 digest, as `NAME.wasm@HEX`.
   message_handler_string_t   application_id;
   // The process definition's `environment-data`.
   message_handler_string_t   environment_data;
   // The process definition's `user-data`.
   message_handler_string_t   user_data;
-  // How many messages counted for the trigger when it fired. Others may be there by now.
+  // The number of messages that counted towards the trigger when it fired. The queue's depth may
+  // have changed since.
   uint64_t   depth;
-  // Counts this queue's trigger messages; it grows, with gaps across restarts.
+  // The sequence number of this trigger message on its queue. It always increases, and may have
+  // gaps after a restart.
   uint64_t   sequence;
-  // When the trigger fired.
+  // The time at which the trigger fired.
   oncue_handler_types_timestamp_t   fired_at;
 } oncue_handler_types_trigger_message_t;
 
-// A request for another attempt.
+// A handler's request to attempt the message again.
 typedef struct oncue_handler_types_retry_t {
-  // Why, in words for the operator: shown with the task, and beside the message if it ends in
-  // the dead-letter queue.
+  // The reason for the failure. The operator sees it in the task's record, and with the message
+  // if that becomes a dead letter.
   message_handler_string_t   reason;
-  // Milliseconds until the next attempt. None: the queue's `retry` times (1 s doubling to
-  // 5 min, with jitter). A value is cut to the queue's `defer-max-age` (1 day by default).
+  // The delay before the next attempt, in milliseconds. It is capped at the queue's
+  // `defer-max-age` (1 day by default). With none, the queue's `retry` settings apply (by
+  // default 1 s, doubling up to 5 min, with jitter).
   message_handler_option_u64_t   after;
 } oncue_handler_types_retry_t;
 
-// How a handler says that it did not succeed. Nothing of its unit remains: no put, no state.
-// A trap (panic, exception, exit) has the effect of `retry`, with the end of standard error
-// as the reason.
+// The ways in which a handler can report failure. In each case, the puts and state changes of
+// the unit of work are discarded. A trap (a panic, an uncaught exception or an exit) acts like
+// `retry`, with the end of standard error as the reason.
 typedef struct oncue_handler_types_failure_t {
   uint8_t tag;
   union {
@@ -247,13 +259,13 @@ typedef struct oncue_handler_types_failure_t {
   } val;
 } oncue_handler_types_failure_t;
 
-// Try again. Charged: backout count + 1, and at the queue's `backout-threshold` (5 by
-// default) the message moves to its backout queue, else to `oncue.dead-letter`.
+// Counts a failed attempt and retries the message. At the queue's `backout-threshold` (5 by
+// default), the message moves to the backout queue, which is `oncue.dead-letter` by default.
 #define ONCUE_HANDLER_TYPES_FAILURE_RETRY 0
-// Never try again: the message moves there at once, with this reason beside it.
+// Moves the message to the backout queue immediately, with this reason, and never retries it.
 #define ONCUE_HANDLER_TYPES_FAILURE_REJECT 1
-// Not now: try again in so many milliseconds. Not charged, and so bounded by the queue's
-// `defer-max-age` (1 day by default), after which it counts as `retry`.
+// Retries the message after this many milliseconds, without counting a failed attempt. After
+// the queue's `defer-max-age` (1 day by default), deferring counts as `retry`.
 #define ONCUE_HANDLER_TYPES_FAILURE_DEFER 2
 
 typedef struct {
@@ -272,22 +284,22 @@ typedef oncue_handler_types_put_options_t oncue_handler_queues_put_options_t;
 
 typedef oncue_handler_types_error_t oncue_handler_queues_error_t;
 
-// What to get.
+// Selects the message that `get` returns.
 typedef struct oncue_handler_queues_get_options_t {
-  // The queue. None: the one that triggered the task.
+  // The queue to get from. Defaults to the queue that triggered the task.
   message_handler_option_string_t   queue;
-  // Milliseconds to wait for a message when there is none; none or 0: do not wait. At most
-  // 60 000, longer ones are cut. Waiting burns no fuel, but the deadline runs on.
+  // How long to wait for a message, in milliseconds. None or 0 means not to wait, and values
+  // above 60 000 are reduced to that. Waiting uses no fuel, but counts towards the deadline.
   message_handler_option_u64_t   wait;
-  // Only the message with this id.
+  // If set, only the message with this id matches.
   message_handler_option_string_t   id;
-  // Only a message with this correlation id.
+  // If set, only a message with this correlation id matches.
   message_handler_option_string_t   correlation_id;
 } oncue_handler_queues_get_options_t;
 
 typedef oncue_handler_types_own_message_t oncue_handler_queues_own_message_t;
 
-// The answer to a `get`.
+// The result of a `get`.
 typedef struct oncue_handler_queues_got_t {
   uint8_t tag;
   union {
@@ -295,12 +307,13 @@ typedef struct oncue_handler_queues_got_t {
   } val;
 } oncue_handler_queues_got_t;
 
-// The message, now in this unit of work: no one else sees it until the unit ends.
+// A message, which is now part of this unit of work. No other consumer sees it until the unit
+// ends.
 #define ONCUE_HANDLER_QUEUES_GOT_MESSAGE 0
-// No message fits now.
+// No matching message is available.
 #define ONCUE_HANDLER_QUEUES_GOT_EMPTY 1
-// The manager asks the task to end: commit or return now. Only a get that would begin a
-// unit, or exceed `max-unit` messages in one (10 000), is answered so.
+// The queue manager asks the handler to commit or return now. This is returned only by a get
+// that would begin a new unit of work, or would exceed `max-unit` (10 000) messages in one.
 #define ONCUE_HANDLER_QUEUES_GOT_STOP 2
 
 typedef struct {
@@ -308,11 +321,12 @@ typedef struct {
   size_t len;
 } oncue_handler_queues_list_metadata_t;
 
-// A page of a queue, by priority and then arrival, whatever the groups and `delivery`.
+// One page of a queue's messages. They are ordered by priority and then by arrival, regardless
+// of groups and the queue's `delivery` attribute.
 typedef struct oncue_handler_queues_page_t {
-  // The messages of this page.
+  // The metadata of the messages on this page.
   oncue_handler_queues_list_metadata_t   messages;
-  // What to pass as `cursor` for the next page; none: this was the last.
+  // The `cursor` for the next page, or none if this is the last page.
   message_handler_option_string_t   next;
 } oncue_handler_queues_page_t;
 
@@ -569,14 +583,16 @@ typedef struct {
 // Imported Functions from `oncue:handler/types@0.1.0`
 // Everything but the body.
 extern void oncue_handler_types_method_message_metadata(oncue_handler_types_borrow_message_t self, oncue_handler_types_metadata_t *ret);
-// The whole body. Needs `metadata.size` bytes of the handler's memory (64 MiB in all by
-// default).
+// Returns the whole body. This needs `metadata.size` bytes of the handler's memory, which is
+// limited to 64 MiB by default.
 extern void oncue_handler_types_method_message_body(oncue_handler_types_borrow_message_t self, message_handler_list_u8_t *ret);
-// The whole body as text. Cheaper than bytes for languages whose strings are not bytes.
-// Error: `not-text` if it is not valid UTF-8.
+// Returns the whole body as text. This is cheaper than `body` in languages whose strings are
+// not byte arrays.
+//
+// Error: `not-text` if the body is not valid UTF-8.
 extern bool oncue_handler_types_method_message_text(oncue_handler_types_borrow_message_t self, message_handler_string_t *ret, oncue_handler_types_error_t *err);
-// A piece of the body: up to `length` bytes from `offset`, both in bytes. Shorter at the
-// end of the body, empty past it; never an error.
+// Returns up to `length` bytes of the body, starting at byte `offset`. The result is shorter
+// at the end of the body, and empty beyond it.
 extern void oncue_handler_types_method_message_read(oncue_handler_types_borrow_message_t self, uint64_t offset, uint32_t length, message_handler_list_u8_t *ret);
 
 // Imported Functions from `oncue:handler/queues@0.1.0`
@@ -586,42 +602,44 @@ extern void oncue_handler_types_method_message_read(oncue_handler_types_borrow_m
 // 
 // Errors: `not-granted`, `unknown-queue`, `other` (get is disabled).
 extern bool oncue_handler_queues_get(oncue_handler_queues_get_options_t *options, oncue_handler_queues_got_t *ret, oncue_handler_queues_error_t *err);
-// Looks at up to `max` messages, from the first (`cursor` none) or on from `page.next`,
-// without taking any. The manager may answer fewer than `max` with a `next`, to bound the
-// page's size. Messages in other units are not shown.
-// 
-// Errors: `not-granted`, `unknown-queue`, `other` (a cursor that this queue never gave).
+// Lists up to `max` messages without removing them. Pass none as `cursor` for the first page,
+// and `page.next` for the following ones. A page may hold fewer than `max` messages and still
+// have a `next`, because its size is limited. Messages held by other units of work are not
+// listed.
+//
+// Errors: `not-granted`, `unknown-queue`, `other` (the cursor is not from this queue).
 extern bool oncue_handler_queues_browse(message_handler_string_t *queue, message_handler_string_t *maybe_cursor, uint32_t max, oncue_handler_queues_page_t *ret, oncue_handler_queues_error_t *err);
-// Puts one message and answers its id. It is invisible, to this task too, until the unit
-// commits, and never existed if the unit fails. More than `max-puts` (10 000) in one unit,
-// or more bytes than its output limit, end the task with the outcome `output-limit`.
-// 
-// A message whose hop count would pass the queue's limit goes to `oncue.dead-letter` instead;
-// the put answers its id as usual.
-// 
-// Errors: `full`, `not-granted`, `unknown-queue`, `too-large`, `other` (an option out of
-// range, put is disabled, the idempotency key was used with another body).
+// Puts one message and returns its id. The message is invisible, even to this task, until the
+// unit of work commits, and is discarded if the unit fails. A unit that exceeds `max-puts` (10
+// 000) or its byte limit ends the task with the outcome `output-limit`.
+//
+// A message whose hop count would exceed the queue's `hop-limit` goes to `oncue.dead-letter`
+// instead. The put still returns its id.
+//
+// Errors: `full`, `not-granted`, `unknown-queue`, `too-large`, `other` (an option is out of
+// range, put is disabled, or the idempotency key was used with another body).
 extern bool oncue_handler_queues_put(message_handler_string_t *queue, oncue_handler_queues_content_t *content, oncue_handler_queues_put_options_t *options, message_handler_string_t *ret, oncue_handler_queues_error_t *err);
-// Asks and waits for the answer: puts a message whose reply-to is the manager's own reply
-// queue and gets the message that answers it there, the one that carries the question's
-// correlation id, else its id. Waits up to `wait` milliseconds (at most 60 000).
-// 
-// The question is put at once, outside the unit: it stays if the unit fails. An attempt made
-// again meets the first attempt's question and answer, so long as it asks in the same order;
-// `reply-to` and `idempotency-key` in the options are therefore ignored. While it waits, the
-// task burns no fuel and gives back its slot; the deadline runs on.
-// 
-// Errors: those of `put`, and `other` when no answer came in time.
+// Sends a request and waits up to `wait` milliseconds (at most 60 000) for the reply. The
+// request's reply-to is the queue manager's own reply queue. The reply is the message there
+// whose correlation id equals the request's correlation id or, if it has none, the request's id.
+//
+// The request is put immediately, outside the unit of work, so it remains if the unit fails. A
+// retry of the handler finds the first attempt's request and reply, provided that it makes its
+// requests in the same order. The options `reply-to` and `idempotency-key` are therefore
+// ignored. While it waits, the task uses no fuel and releases its slot, but the wait counts
+// towards the deadline.
+//
+// Errors: those of `put`, and `other` if no reply arrived in time.
 extern bool oncue_handler_queues_request(message_handler_string_t *queue, oncue_handler_queues_content_t *content, oncue_handler_queues_put_options_t *options, uint64_t wait, oncue_handler_queues_own_message_t *ret, oncue_handler_queues_error_t *err);
-// Puts a message on to another queue as it is: body, correlation id, reply-to, group,
-// priority, persistence, content type, properties and what is left of its expiry. The body
-// never enters the handler's memory. Answers the new message's id; in all else a `put`.
-// 
+// Puts a copy of a message on another queue, and returns the copy's id. The copy keeps the body,
+// correlation id, reply-to, group, priority, persistence, content type, properties and remaining
+// time to expiry. The body never enters the handler's memory. Otherwise this behaves like `put`.
+//
 // Errors: those of `put`.
 extern bool oncue_handler_queues_forward(oncue_handler_queues_borrow_message_t message, message_handler_string_t *queue, message_handler_string_t *ret, oncue_handler_queues_error_t *err);
-// How many committed messages are on the queue. Allowed on the queue that is served and on
-// every queue that any grant names.
-// 
+// Returns the number of committed messages on a queue. This is allowed for the handler's own
+// queue and for any queue that one of its grants covers.
+//
 // Errors: `not-granted`, `unknown-queue`.
 extern bool oncue_handler_queues_depth(message_handler_string_t *queue, uint64_t *ret, oncue_handler_queues_error_t *err);
 
@@ -631,9 +649,9 @@ extern bool oncue_handler_queues_depth(message_handler_string_t *queue, uint64_t
 // with each message delivered, in trigger style with the first get of a message that this
 // task has not had before.
 extern uint64_t oncue_handler_budget_fuel_left(void);
-// Milliseconds left until the deadline (30 s for each message by default, 5 min for the
-// task; the nearer of the two). At zero the task is ended with the outcome `past-deadline`,
-// also in the middle of a host call.
+// Returns the milliseconds until the nearer of two deadlines: the message's (30 s by default)
+// and the task's (5 min by default). At zero the task ends with the outcome `past-deadline`,
+// even during a host call.
 extern uint64_t oncue_handler_budget_time_left(void);
 
 // Imported Functions from `wasi:keyvalue/store@0.2.0-draft2`
