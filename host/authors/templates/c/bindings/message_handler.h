@@ -581,7 +581,7 @@ typedef struct {
 } exports_oncue_handler_on_message_result_void_failure_t;
 
 // Imported Functions from `oncue:handler/types@0.1.0`
-// Everything but the body.
+// Returns the message's header fields.
 extern void oncue_handler_types_method_message_metadata(oncue_handler_types_borrow_message_t self, oncue_handler_types_metadata_t *ret);
 // Returns the whole body. This needs `metadata.size` bytes of the handler's memory, which is
 // limited to 64 MiB by default.
@@ -596,10 +596,10 @@ extern bool oncue_handler_types_method_message_text(oncue_handler_types_borrow_m
 extern void oncue_handler_types_method_message_read(oncue_handler_types_borrow_message_t self, uint64_t offset, uint32_t length, message_handler_list_u8_t *ret);
 
 // Imported Functions from `oncue:handler/queues@0.1.0`
-// Gets one message, under syncpoint: it leaves its queue when the unit commits, and is back
-// when the unit fails. In trigger style this is how the task works its queue. In message
-// style it adds a message to the unit that the delivered one began.
-// 
+// Gets one message as part of the unit of work. The message leaves its queue when the unit
+// commits, and becomes available again if the unit fails. A trigger-style handler receives all
+// its messages this way. In message style, the message joins the unit of the delivered one.
+//
 // Errors: `not-granted`, `unknown-queue`, `other` (get is disabled).
 extern bool oncue_handler_queues_get(oncue_handler_queues_get_options_t *options, oncue_handler_queues_got_t *ret, oncue_handler_queues_error_t *err);
 // Lists up to `max` messages without removing them. Pass none as `cursor` for the first page,
@@ -644,10 +644,10 @@ extern bool oncue_handler_queues_forward(oncue_handler_queues_borrow_message_t m
 extern bool oncue_handler_queues_depth(message_handler_string_t *queue, uint64_t *ret, oncue_handler_queues_error_t *err);
 
 // Imported Functions from `oncue:handler/budget@0.1.0`
-// Fuel left, about one unit for each WebAssembly instruction; host calls burn none. 10 G by
-// default for each message, and running out traps with the outcome `out-of-fuel`. Refilled
-// with each message delivered, in trigger style with the first get of a message that this
-// task has not had before.
+// Returns the remaining fuel. A WebAssembly instruction uses about one unit, and work inside the
+// host uses none. The default is 10 G per message, and running out ends the task with the
+// outcome `out-of-fuel`. Fuel is refilled for each delivered message. In trigger style it is
+// refilled when the task gets a message that it has not had before.
 extern uint64_t oncue_handler_budget_fuel_left(void);
 // Returns the milliseconds until the nearer of two deadlines: the message's (30 s by default)
 // and the task's (5 min by default). At zero the task ends with the outcome `past-deadline`,
