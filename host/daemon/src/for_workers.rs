@@ -37,7 +37,7 @@ pub(super) fn supplies(config: &Config) -> Supplies {
 /// Lets tasks end before the listener closes, if workers need it for their results.
 pub(super) async fn await_results(handle: &Handle, deadline: Duration) {
     let finished = async {
-        let machines = handle.workers().await.unwrap_or_default().workers;
+        let machines = handle.workers().list().await.unwrap_or_default().workers;
         if machines.iter().skip(1).any(|worker| worker.connected) {
             handle.drain();
             handle.finish_tasks().await;

@@ -60,12 +60,15 @@ impl Session {
         let handle = self.handle();
         // A get that is disabled here is refused here.
         let is_disabled = operation.effect() == Effect::Get
-            && handle.queue_with_home(queue).is_some_and(|it| !it.get);
+            && handle
+                .homes()
+                .queue_with_home(queue)
+                .is_some_and(|it| !it.get);
         if is_disabled {
             return Ok(None);
         }
         if let Some(lease) = lease {
-            if handle.holds_lease(queue, lease).await {
+            if handle.leases().holds(queue, lease).await {
                 return Ok(None);
             }
             self.require(Right::Get, queue)?;
@@ -82,7 +85,7 @@ impl Session {
             return Ok(());
         }
         self.authorize(operation, Subject::OnQueue(queue))?;
-        self.handle().check_held_here(queue)
+        self.handle().homes().check_held_here(queue)
     }
 
     /// Returns the home to which a put must be forwarded. Call this once the body has arrived,
@@ -98,11 +101,17 @@ impl Session {
     ) -> Result<Option<Home>> {
         self.authorize(Operation::PutMessage, Subject::OnQueue(queue))?;
         let handle = self.handle();
-        if handle.home_elsewhere(queue).is_none() {
-            handle.wait_for_switch(std::slice::from_ref(queue)).await;
+        if handle.homes().elsewhere(queue).is_none() {
+            handle
+                .homes()
+                .wait_for_switch(std::slice::from_ref(queue))
+                .await;
         }
         // A put that is disabled here is refused here.
-        let is_enabled = handle.queue_with_home(queue).is_some_and(|it| it.put);
+        let is_enabled = handle
+            .homes()
+            .queue_with_home(queue)
+            .is_some_and(|it| it.put);
         let Some(home) = self.home_of(queue).filter(|_| is_enabled) else {
             return Ok(None);
         };
@@ -131,18 +140,19 @@ impl Session {
 
     /// Returns the name by which other managers know a queue that a caller names here.
     pub fn name_abroad(&self, queue: &QueueName) -> QueueName {
-        self.handle().name_abroad(queue)
+        self.handle().homes().remote_name(queue)
     }
 
     pub(crate) fn home_of(&self, queue: &QueueName) -> Option<Home> {
         let handle = self.handle();
-        let manager = handle.home_elsewhere(queue)?;
+        let manager = handle.homes().elsewhere(queue)?;
         Some(Home {
             queue: queue.clone(),
             own_name: handle.manager_name().to_owned(),
             channel: handle
-                .way_to(&manager)
-                .ok_or_else(|| handle.no_way_to(&manager)),
+                .homes()
+                .channel_to(&manager)
+                .ok_or_else(|| handle.homes().no_channel_to(&manager)),
             manager,
         })
     }

@@ -98,7 +98,7 @@ impl Service {
     /// Returns whether any queue has a home, so that requests may need forwarding.
     #[inline]
     pub fn has_homes(&self) -> bool {
-        self.0.handle.has_homes()
+        self.0.handle.homes().in_use()
     }
 
     /// Returns the manager's current time.
@@ -109,12 +109,15 @@ impl Service {
     /// Returns the counters of all queues and the last step of the clock, for a background sampler.
     /// The sampler must show a caller only the queues that the caller may see.
     pub fn sample_flows(&self) -> (Vec<QueueFlow>, Option<ClockStep>) {
-        (self.0.handle.flows(), self.0.handle.last_clock_step())
+        (
+            self.0.handle.queues().flows(),
+            self.0.handle.last_clock_step(),
+        )
     }
 
     /// Returns the names of the machines that are drained.
     pub fn drained(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.0.handle.drained()
+        self.0.handle.workers().drained()
     }
 
     /// Starts no more tasks, and waits for the running ones.
@@ -140,7 +143,7 @@ impl Service {
 
     /// Raises or clears the alarm about the tokens file. Returns whether the manager took it.
     pub async fn report_tokens(&self, fault: Option<String>) -> bool {
-        self.0.handle.report_tokens(fault).await.is_ok()
+        self.0.handle.alarms().report_tokens(fault).await.is_ok()
     }
 
     /// Records changes made through the plugins directory in the audit log, until the manager ends.

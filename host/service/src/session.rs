@@ -192,7 +192,7 @@ impl Session {
                 Subject::OnQueue(queue) | Subject::OnMessage(queue, _)
                     if operation.at_home() == AtHome::Refuse =>
                 {
-                    self.handle().check_held_here(queue)
+                    self.handle().homes().check_held_here(queue)
                 }
                 _ => Ok(()),
             });
@@ -245,9 +245,9 @@ impl Session {
     /// Updates the dead-letter counts of one queue, or of all. If that fails the last counts are
     /// shown, because a list of queues is needed most when the store is in trouble.
     pub(crate) async fn recount(&self, queue: Option<&QueueName>) {
-        let holders = self.handle().uncounted_holders(queue);
+        let holders = self.handle().dead_letters().uncounted_holders(queue);
         if !holders.is_empty()
-            && let Err(error) = self.blocking(|it| it.count_dead_letters(holders)).await
+            && let Err(error) = self.blocking(|it| it.dead_letters().count(holders)).await
         {
             tracing::debug!("dead letters could not be counted: {error}");
         }

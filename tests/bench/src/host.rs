@@ -167,11 +167,11 @@ pub(crate) async fn start_with(
     let handle = manager.handle();
     for output in &setup.outputs {
         let patch = queue_patch(setup, &[("trigger", "none")])?;
-        handle.define_queue(name(output), patch).await?;
+        handle.queues().define(name(output), patch).await?;
     }
     for serving in &setup.serving {
         let update = update(setup, serving)?;
-        handle.plugin_changed(update).await?;
+        handle.plugins().update(update).await?;
     }
     Ok(manager)
 }
@@ -252,7 +252,7 @@ pub(crate) async fn put_all(
 
 /// Waits until a queue holds `depth` messages.
 pub(crate) async fn wait_for(handle: &Handle, queue: &str, depth: u64) -> anyhow::Result<()> {
-    while handle.queue(name(queue)).await?.depth < depth {
+    while handle.queues().get(name(queue)).await?.depth < depth {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     Ok(())
@@ -267,8 +267,8 @@ pub(crate) async fn check_done(
     put: u64,
 ) -> anyhow::Result<()> {
     // The last task commits before it ends: its queue is looked at as it stands.
-    let left = handle.queue(name(queue)).await?.depth;
-    let out = handle.queue(name(output)).await?.depth;
+    let left = handle.queues().get(name(queue)).await?.depth;
+    let out = handle.queues().get(name(output)).await?.depth;
     let dead = handle.status().await?.dead_letters;
     anyhow::ensure!(
         left == 0 && out == put && dead == 0,

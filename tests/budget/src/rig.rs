@@ -136,7 +136,7 @@ impl Rig {
     fn define(&mut self, idle: usize) {
         let handle = self.handle.clone();
         let update = plugin(idle);
-        self.ask(async move { handle.plugin_changed(update).await })
+        self.ask(async move { handle.plugins().update(update).await })
             .expect("the plugin is taken");
     }
 

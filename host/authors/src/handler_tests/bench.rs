@@ -187,7 +187,8 @@ impl<'a> ActiveRun<'a> {
             loop {
                 let view = self
                     .handle
-                    .queue(self.queue.clone())
+                    .queues()
+                    .get(self.queue.clone())
                     .await
                     .map_err(refused)?;
                 let busy = view.running > 0 || view.counts.in_unit > 0 || view.verdict == "fire";
@@ -229,7 +230,8 @@ impl<'a> ActiveRun<'a> {
         let name = ProcessName::from(&self.bench.plugin.version.plugin);
         let altered = self
             .handle
-            .alter_process(name, super::job::fuel_patch(fuel));
+            .processes()
+            .alter(name, super::job::fuel_patch(fuel));
         self.bench.runtime.block_on(altered).map_err(refused)?;
         Ok(())
     }
@@ -239,17 +241,19 @@ impl<'a> ActiveRun<'a> {
         let (queue, tasks) = self.bench.runtime.block_on(async {
             let queue = self
                 .handle
-                .queue(self.queue.clone())
+                .queues()
+                .get(self.queue.clone())
                 .await
                 .map_err(refused)?;
             let filter = TaskFilter {
                 queue: Some(self.queue.clone()),
                 ..TaskFilter::default()
             };
-            let tasks = self.handle.tasks(filter).await.map_err(refused)?;
+            let tasks = self.handle.tasks().list(filter).await.map_err(refused)?;
             Ok::<_, Failure>((queue, tasks))
         })?;
-        let find = |queue: &QueueName, id: MessageId| (id, self.handle.message(queue, id).ok());
+        let find =
+            |queue: &QueueName, id: MessageId| (id, self.handle.messages().peek(queue, id).ok());
         let given = self.given.iter().map(|(queue, id)| find(queue, *id));
         let committed = self.store.committed();
         let puts = committed.iter().flat_map(|unit| &unit.puts);
@@ -317,7 +321,7 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
     let unserved = QueuePatch::parse_flags(&[("trigger".to_owned(), "none".to_owned())])
         .expect("an attribute that there is");
     for queue in &job.queues {
-        let defined = handle.define_queue(queue.clone(), unserved.clone());
+        let defined = handle.queues().define(queue.clone(), unserved.clone());
         defined.await.map_err(refused)?;
     }
     let update = PluginUpdate {
@@ -332,14 +336,17 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
         facts: Vec::new(),
     };
     handle
-        .plugin_changed(update)
+        .plugins()
+        .update(update)
         .await
         .map_err(|refusal| Failure::new(Exit::Refused, refusal.to_string()))?;
-    let overrides = handle.alter_queue(job.queue.clone(), job.overrides.clone());
+    let overrides = handle
+        .queues()
+        .alter(job.queue.clone(), job.overrides.clone());
     overrides.await.map_err(refused)?;
     if !job.process.is_empty() {
         let name = ProcessName::from(&plugin.version.plugin);
-        let altered = handle.alter_process(name, job.process.clone());
+        let altered = handle.processes().alter(name, job.process.clone());
         altered.await.map_err(refused)?;
     }
     for (queue, answers) in &job.replies {
@@ -361,7 +368,7 @@ async fn answer(handle: Handle, queue: QueueName, answers: Vec<(Bytes, PutOption
         correlation_id: None,
     };
     // This loop ends when the queue manager shuts down.
-    while let Ok(got) = handle.get(request.clone()).await {
+    while let Ok(got) = handle.leases().get(request.clone()).await {
         if got.is_empty() && handle.is_ready().is_err() {
             return;
         }
@@ -386,7 +393,7 @@ async fn answer(handle: Handle, queue: QueueName, answers: Vec<(Bytes, PutOption
                     return;
                 }
             }
-            if handle.ack(leased.token).await.is_err() {
+            if handle.leases().ack(leased.token).await.is_err() {
                 return;
             }
         }

@@ -102,7 +102,7 @@ impl<'a> News<'a> {
 
     /// Says the plugin's state, if it is another one.
     pub(super) async fn plugin_state(&mut self) -> Result<(), Failure> {
-        let Ok(view) = self.handle.plugin(self.plugin.clone()).await else {
+        let Ok(view) = self.handle.plugins().get(self.plugin.clone()).await else {
             return Ok(());
         };
         let state = match &view.reason {
@@ -134,7 +134,7 @@ impl<'a> News<'a> {
 
     async fn task(&self, id: TaskId) -> Result<(), Failure> {
         // One that is no longer known has been told of by its end.
-        let Ok(record) = self.handle.task(id).await else {
+        let Ok(record) = self.handle.tasks().get(id).await else {
             return Ok(());
         };
         let quiet = record.messages.is_empty() && record.puts.is_empty();
@@ -198,7 +198,10 @@ impl<'a> News<'a> {
     /// Where a task's puts went; the bodies of those that are still there.
     fn puts(&self, record: &TaskRecord, put: &PutCount) -> Vec<String> {
         let by = format!("process/{}", record.process);
-        let page = self.handle.browse(&put.queue, None, MAX_BROWSED, false);
+        let page = self
+            .handle
+            .messages()
+            .browse(&put.queue, None, MAX_BROWSED, false);
         let found = page.map(|page| page.messages).unwrap_or_default();
         let own = found
             .iter()
@@ -225,7 +228,10 @@ impl<'a> News<'a> {
 
     fn body(&self, message: &Message) -> String {
         let size = message.body.len();
-        let bytes = self.handle.read_body(&message.body, 0, BODY_BYTES);
+        let bytes = self
+            .handle
+            .messages()
+            .read_body(&message.body, 0, BODY_BYTES);
         match bytes.as_deref().map(std::str::from_utf8) {
             Ok(Ok(text)) => cut_line(text, BODY_LENGTH),
             _ => format_bytes(size),

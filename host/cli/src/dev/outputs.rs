@@ -17,26 +17,38 @@ fn patch(trigger: Raw, description: Raw) -> QueuePatch {
 /// Makes those that are missing, and answers their names. One that the manifest has come to serve
 /// gets the manifest's trigger.
 pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName> {
-    let served = handle.plugin(plugin.clone()).await.map(|view| view.queues);
+    let served = handle
+        .plugins()
+        .get(plugin.clone())
+        .await
+        .map(|view| view.queues);
     for queue in served.unwrap_or_default() {
-        let view = handle.queue(queue.clone()).await;
+        let view = handle.queues().get(queue.clone()).await;
         if view.is_ok_and(|view| view.attributes.description == MADE_HERE) {
             // If it is refused, `explain` says why the queue does not trigger.
-            let _ = handle.alter_queue(queue, patch(Raw::Null, Raw::Null)).await;
+            let _ = handle
+                .queues()
+                .alter(queue, patch(Raw::Null, Raw::Null))
+                .await;
         }
     }
-    let Ok(view) = handle.process(ProcessName::from(plugin)).await else {
+    let Ok(view) = handle.processes().get(ProcessName::from(plugin)).await else {
         return Vec::new();
     };
     let granted = view.attributes.grants.put.iter();
     let names = granted.filter_map(|pattern| QueueName::new(pattern.as_str()).ok());
     let mut made = Vec::new();
     for queue in names.chain(view.attributes.output.clone()) {
-        if queue.is_reserved() || handle.queue(queue.clone()).await.is_ok() {
+        if queue.is_reserved() || handle.queues().get(queue.clone()).await.is_ok() {
             continue;
         }
         let unserved = patch(Raw::Text("none".into()), Raw::Text(MADE_HERE.into()));
-        if handle.define_queue(queue.clone(), unserved).await.is_ok() {
+        if handle
+            .queues()
+            .define(queue.clone(), unserved)
+            .await
+            .is_ok()
+        {
             made.push(queue);
         }
     }

@@ -12,7 +12,7 @@ const MAX_HOMES: usize = 20;
 
 /// A line for each channel that needs a person, else one for all.
 pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
-    let view = handle.channels();
+    let view = handle.channels().list();
     let (mut all, senders) = view.map(|it| (it.channels, it.senders)).unwrap_or_default();
     // One file for all managers gives each a channel to itself, which is never used.
     all.retain(|channel| channel.name.as_str() != handle.manager_name());
@@ -23,9 +23,9 @@ pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
     if !all.is_empty() || !senders.is_empty() {
         lines.extend(name(config.text("name"), handle.manager_name()));
     }
-    for (home, queue) in handle.homes_without_a_way().into_iter().take(MAX_HOMES) {
+    for (home, queue) in handle.homes().unreachable().into_iter().take(MAX_HOMES) {
         let fact = format!("queue \"{queue}\" takes no puts");
-        let cure = handle.no_way_to(&home);
+        let cure = handle.homes().no_channel_to(&home);
         lines.push(Line::new(
             format!("home {home}"),
             FindingState::Fail,

@@ -82,7 +82,10 @@ impl Fitness {
     }
 
     async fn publish_needed(&mut self, handle: &Handle) {
-        let (Ok(processes), Ok(channels)) = (handle.processes().await, handle.channels()) else {
+        let (Ok(processes), Ok(channels)) = (
+            handle.processes().list(None, usize::MAX).await,
+            handle.channels().list(),
+        ) else {
             return;
         };
         let of_processes = processes

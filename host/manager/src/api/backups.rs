@@ -5,16 +5,16 @@ use oncue_core::code::Code;
 use oncue_core::time::Millis;
 use oncue_store::backup::{Backup, Summary};
 
-use super::Handle;
+use super::handle::Backups;
 use crate::contract::error::ApiError;
 
-impl Handle {
-    /// Holds on to this moment of the store.
+impl Backups<'_> {
+    /// Takes a snapshot of the store and holds it for reading.
     ///
     /// # Errors
     /// `too-many-backups`, `not-supported` on a volatile host, or a failed read.
-    pub fn begin_backup(&self) -> Result<Summary, ApiError> {
-        let shared = &self.shared;
+    pub fn begin(self) -> Result<Summary, ApiError> {
+        let shared = self.shared;
         let snapshot = shared.store.snapshot()?.ok_or_else(|| {
             let message = "this host keeps nothing on disk to back up; start it without --volatile";
             ApiError::new(Code::NotSupported, message)
@@ -27,32 +27,31 @@ impl Handle {
 
     /// Returns each backup that the host holds, and how long it has not been read.
     #[must_use]
-    pub fn backups(&self) -> Vec<(Summary, Millis)> {
+    pub fn list(self) -> Vec<(Summary, Millis)> {
         self.shared.backups.list(self.shared.now())
     }
 
-    /// Some bytes of a backup's file from `offset` on; none at its end.
+    /// Returns the next bytes of a backup's file from `offset`, or none at its end.
     ///
     /// # Errors
     /// `unknown-backup`, `invalid-cursor`, or a failed read, which ends the backup.
-    pub fn read_backup(&self, id: &str, offset: u64) -> Result<Bytes, ApiError> {
+    pub fn read(self, id: &str, offset: u64) -> Result<Bytes, ApiError> {
         let backup = self.shared.backups.touch(id, self.shared.now())?;
         let read = backup.lock().read_at(offset);
-        read.inspect_err(|_| drop(self.end_backup(id)))?
-            .ok_or_else(|| {
-                let message = format!(
-                    "offset {offset} is beyond what was read of the backup, or too far behind it; \
+        read.inspect_err(|_| drop(self.end(id)))?.ok_or_else(|| {
+            let message = format!(
+                "offset {offset} is beyond what was read of the backup, or too far behind it; \
                  give the number of bytes received, or begin a new backup"
-                );
-                ApiError::new(Code::InvalidCursor, message)
-            })
+            );
+            ApiError::new(Code::InvalidCursor, message)
+        })
     }
 
-    /// Lets go of a backup's moment.
+    /// Releases a backup's snapshot.
     ///
     /// # Errors
     /// `unknown-backup`.
-    pub fn end_backup(&self, id: &str) -> Result<(), ApiError> {
+    pub fn end(self, id: &str) -> Result<(), ApiError> {
         self.shared.backups.release(id)
     }
 }

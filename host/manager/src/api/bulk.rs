@@ -10,9 +10,9 @@ use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, Put, Settle};
-use oncue_store::{Browsed, Select, StoreError, Take};
+use oncue_store::{Browsed, Page, Select, StoreError, Take};
 
-use super::Handle;
+use super::handle::{Handle, Messages};
 use super::messages::{ClaimedMessages, is_in_flight};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
@@ -26,32 +26,21 @@ pub(super) const BULK_PAGE: usize = 250;
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// Removes all messages that came before the call and that nobody holds; answers how many.
-    ///
-    /// # Errors
-    /// `unknown-queue`, `draining`, or a store that does not write. What was removed until then is
-    /// gone, and the error says how much.
-    pub async fn clear(&self, queue: &QueueName) -> Result<u64, ApiError> {
-        let _mark = ClearMark::on(self.queue_state(queue)?);
-        let mut clear = Clear {
-            handle: self,
-            queue,
-            end: self.shared.store.next_id().sequence,
-            began: self.shared.now(),
-            removed: 0,
-        };
-        match clear.run().await {
-            Ok(()) => Ok(clear.removed),
-            Err(error) => Err(interrupted(error, queue, clear.removed)),
-        }
-    }
-
     /// From `began`, a steady time, until now, as the times of browsed messages go.
     pub(super) fn wall_period_since(&self, began: Timestamp) -> Period {
         Period {
             after: self.shared.to_wall(began),
             until: self.shared.wall(),
         }
+    }
+
+    /// Returns the next page of a walk through all messages of a queue.
+    pub(super) fn bulk_page(
+        &self,
+        queue: &QueueName,
+        cursor: Option<String>,
+    ) -> Result<Page, ApiError> {
+        self.messages().browse(queue, cursor, BULK_PAGE, false)
     }
 
     /// Between two pages: lets others run, and ends the work when the host stops.
@@ -103,6 +92,29 @@ impl Handle {
             }
         }
         Ok(done + unit.commit().await?)
+    }
+}
+
+impl Messages<'_> {
+    /// Removes all messages that were put before the call and are not in flight. Returns their
+    /// number.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `draining`, or a store that does not write. What was removed until then is
+    /// gone, and the error says how much.
+    pub async fn clear(self, queue: &QueueName) -> Result<u64, ApiError> {
+        let _mark = ClearMark::on(self.handle.queue_state(queue)?);
+        let mut clear = Clear {
+            handle: self.handle,
+            queue,
+            end: self.shared.store.next_id().sequence,
+            began: self.shared.now(),
+            removed: 0,
+        };
+        match clear.run().await {
+            Ok(()) => Ok(clear.removed),
+            Err(error) => Err(interrupted(error, queue, clear.removed)),
+        }
     }
 }
 
@@ -226,7 +238,7 @@ impl Clear<'_> {
         let (before, end) = (self.removed, self.end);
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
-            let mut page = self.handle.browse(self.queue, cursor, BULK_PAGE, false)?;
+            let mut page = self.handle.bulk_page(self.queue, cursor)?;
             let meanwhile = self.handle.wall_period_since(self.began);
             page.messages.retain(|Browsed { message, .. }| {
                 message.header.id.sequence < end

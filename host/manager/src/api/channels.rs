@@ -5,7 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::ChannelPatch;
 use oncue_core::names::ManagerName;
 
-use super::Handle;
+use super::handle::Channels;
 use crate::contract::channel::{
     ChannelAction, ChannelOrder, ChannelView, ChannelsView, PingView, ResetChoice, ResetView,
 };
@@ -14,33 +14,34 @@ use crate::contract::error::ApiError;
 use crate::contract::transfer::TransferAnswer;
 use crate::tasks::channel::Sender;
 
-impl Handle {
-    /// Every channel, and every manager that has sent to this one. The loop is not asked.
+impl Channels<'_> {
+    /// Returns every channel, and every manager that has sent to this one.
     ///
     /// # Errors
     /// A failed read.
-    pub fn channels(&self) -> Result<ChannelsView, ApiError> {
+    pub fn list(self) -> Result<ChannelsView, ApiError> {
         let all = self.shared.channels.all();
         Ok(ChannelsView {
-            channels: all.iter().map(|it| it.view(&self.shared)).collect(),
+            channels: all.iter().map(|it| it.view(self.shared)).collect(),
             senders: self.senders()?,
         })
     }
 
-    /// One channel.
+    /// Returns one channel.
     ///
     /// # Errors
     /// `unknown-channel`.
-    pub fn channel(&self, name: &ManagerName) -> Result<ChannelView, ApiError> {
-        Ok(self.shared.channels.named(name)?.view(&self.shared))
+    pub fn get(self, name: &ManagerName) -> Result<ChannelView, ApiError> {
+        Ok(self.shared.channels.named(name)?.view(self.shared))
     }
 
-    /// Makes a channel with its transmission queue, or alters one; true when it was made.
+    /// Creates a channel with its transmission queue, or alters an existing one. The flag is true
+    /// if it was created.
     ///
     /// # Errors
     /// `invalid-definition` with all faults, or a store that does not write.
-    pub async fn define_channel(
-        &self,
+    pub async fn define(
+        self,
         name: ManagerName,
         patch: ChannelPatch,
     ) -> Result<(ChannelView, bool), ApiError> {
@@ -48,27 +49,27 @@ impl Handle {
         let is_new = self
             .try_ask(|answer| Command::Channel(name.clone(), order(answer)))
             .await?;
-        Ok((self.channel(&name)?, is_new))
+        Ok((self.get(&name)?, is_new))
     }
 
     /// Alters a channel.
     ///
     /// # Errors
-    /// As [`Handle::define_channel`], and `unknown-channel`.
-    pub async fn alter_channel(
-        &self,
+    /// As [`Channels::define`], and `unknown-channel`.
+    pub async fn alter(
+        self,
         name: ManagerName,
         patch: ChannelPatch,
     ) -> Result<ChannelView, ApiError> {
         self.shared.channels.named(&name)?;
-        Ok(self.define_channel(name, patch).await?.0)
+        Ok(self.define(name, patch).await?.0)
     }
 
     /// Deletes a channel and its empty transmission queue. Its numbers stay, as the receiver's do.
     ///
     /// # Errors
     /// `unknown-channel`, `queue-not-empty`, `queue-in-use`.
-    pub async fn delete_channel(&self, name: ManagerName) -> Result<(), ApiError> {
+    pub async fn delete(self, name: ManagerName) -> Result<(), ApiError> {
         self.try_ask(|answer| Command::Channel(name, ChannelOrder::Delete(answer)))
             .await
     }
@@ -77,49 +78,50 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-channel`, or a store that does not write.
-    pub async fn stop_channel(&self, name: ManagerName) -> Result<ChannelView, ApiError> {
+    pub async fn stop(self, name: ManagerName) -> Result<ChannelView, ApiError> {
         self.operate(&name, ChannelAction::Stop).await?;
-        self.channel(&name)
+        self.get(&name)
     }
 
-    /// Has a stopped or retrying channel try now. It stops again if the two ends still disagree.
+    /// Makes a stopped or retrying channel try now. It stops again if the two ends still disagree.
     ///
     /// # Errors
-    /// As [`Handle::stop_channel`].
-    pub async fn start_channel(&self, name: ManagerName) -> Result<ChannelView, ApiError> {
+    /// As [`Channels::stop`].
+    pub async fn start(self, name: ManagerName) -> Result<ChannelView, ApiError> {
         self.operate(&name, ChannelAction::Start).await?;
-        self.channel(&name)
+        self.get(&name)
     }
 
-    /// Has a stopped channel go on from where the receiver stood. It needs no link.
+    /// Makes a stopped channel continue from the receiver's position. This needs no connection.
     ///
     /// # Errors
-    /// As [`Handle::stop_channel`], and `channel-not-stopped`.
-    pub async fn reset_channel(
-        &self,
+    /// As [`Channels::stop`], and `channel-not-stopped`.
+    pub async fn reset(
+        self,
         name: ManagerName,
         choice: ResetChoice,
     ) -> Result<ResetView, ApiError> {
         let set_aside = self.operate(&name, ChannelAction::Reset(choice)).await?;
         Ok(ResetView {
             set_aside,
-            channel: self.channel(&name)?,
+            channel: self.get(&name)?,
         })
     }
 
-    async fn operate(&self, name: &ManagerName, action: ChannelAction) -> Result<u64, ApiError> {
+    async fn operate(self, name: &ManagerName, action: ChannelAction) -> Result<u64, ApiError> {
         let order = |answer| ChannelOrder::Operate(action, answer);
         self.try_ask(|answer| Command::Channel(name.clone(), order(answer)))
             .await
     }
 
-    /// Tries link, token, name and numbers. If those disagree, the channel compares them and stops.
+    /// Tests the connection, token, name and batch numbers. If the numbers disagree, the channel
+    /// compares them and stops.
     ///
     /// # Errors
     /// `unknown-channel`, or `channel-failed` with the reason.
-    pub async fn ping_channel(&self, name: ManagerName) -> Result<PingView, ApiError> {
+    pub async fn ping(self, name: ManagerName) -> Result<PingView, ApiError> {
         let channel = self.shared.channels.named(&name)?;
-        let sender = Sender::new(&self.shared, &channel);
+        let sender = Sender::new(self.shared, &channel);
         let failed = |why| ApiError::new(Code::ChannelFailed, format!("channel \"{name}\": {why}"));
         let (began, before) = (self.shared.now(), channel.progress());
         let theirs = match sender.exchange(None).await.map_err(failed)? {

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use oncue_core::cause;
 use oncue_core::names::QueueName;
 
-use super::{Handle, MAX_DEAD_LETTERS};
+use super::dead_letters::MAX_DEAD_LETTERS;
+use super::handle::DeadLetters;
 use crate::contract::error::ApiError;
 use crate::contract::failures::{FailuresView, LastFailure};
 use crate::queues::failing::Census;
@@ -15,10 +16,11 @@ use crate::queues::failing::Census;
 /// each message that was read.
 const ALWAYS_COUNTED: u64 = 500;
 
-impl Handle {
-    /// The dead-letter and backout queues, of one queue or of all, that are due for a count.
+impl DeadLetters<'_> {
+    /// Returns the dead-letter and backout queues, of one queue or of all, that are due for a
+    /// count.
     #[must_use]
-    pub fn uncounted_holders(&self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
+    pub fn uncounted_holders(self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
         let mut holders = BTreeSet::from([QueueName::dead_letter()]);
         holders.extend(self.shared.failing.censuses.lock().keys().cloned());
         match queue {
@@ -33,7 +35,7 @@ impl Handle {
 
     /// Returns the backout queues that are not empty.
     #[must_use]
-    pub fn backout_queues(&self) -> BTreeSet<QueueName> {
+    pub fn backout_queues(self) -> BTreeSet<QueueName> {
         let censuses = &self.shared.failing.censuses;
         let mut queues: BTreeSet<_> = censuses.lock().keys().cloned().collect();
         self.shared.each_queue_state(|state| {
@@ -44,7 +46,7 @@ impl Handle {
     }
 
     /// What a count would be of, if one is due.
-    fn due_for_count(&self, holder: &QueueName) -> Option<(u64, u64, i64)> {
+    fn due_for_count(self, holder: &QueueName) -> Option<(u64, u64, i64)> {
         let state = self.shared.queue_state(holder)?;
         let depth = state.depth();
         let of = (depth, state.removals(), self.shared.time.skew().0);
@@ -60,7 +62,7 @@ impl Handle {
     ///
     /// # Errors
     /// A failed read.
-    pub fn count_dead_letters(&self, holders: BTreeSet<QueueName>) -> Result<(), ApiError> {
+    pub fn count(self, holders: BTreeSet<QueueName>) -> Result<(), ApiError> {
         let failing = &self.shared.failing;
         let _alone = failing.counting.lock();
         let mut holders = Vec::from_iter(holders);
@@ -72,7 +74,7 @@ impl Handle {
             let Some(of) = self.due_for_count(&holder) else {
                 continue;
             };
-            let view = self.dead_letters(&holder)?;
+            let view = self.summary(&holder, false)?;
             let groups = view.groups.into_iter().map(|group| FailuresView {
                 failing: false,
                 last_hour: 0,

@@ -8,8 +8,8 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
-use super::Handle;
 use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted, is_being_cleared};
+use super::handle::DeadLetters;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
@@ -108,25 +108,13 @@ pub struct DeadLettersDone {
     pub quarantined: Vec<PluginName>,
 }
 
-impl Handle {
-    /// The dead letters of a queue by groups, the largest first. Looks at [`MAX_DEAD_LETTERS`]
-    /// messages at most.
+impl DeadLetters<'_> {
+    /// Groups the dead letters of a queue, largest group first, optionally also by cause. At most
+    /// [`MAX_DEAD_LETTERS`] messages are read.
     ///
     /// # Errors
     /// `unknown-queue`, or a failed read.
-    pub fn dead_letters(&self, queue: &QueueName) -> Result<DeadLettersView, ApiError> {
-        self.grouped(queue, false)
-    }
-
-    /// The same with a group for each cause.
-    ///
-    /// # Errors
-    /// As [`Handle::dead_letters`].
-    pub fn dead_letters_by_cause(&self, queue: &QueueName) -> Result<DeadLettersView, ApiError> {
-        self.grouped(queue, true)
-    }
-
-    fn grouped(&self, queue: &QueueName, by_cause: bool) -> Result<DeadLettersView, ApiError> {
+    pub fn summary(self, queue: &QueueName, by_cause: bool) -> Result<DeadLettersView, ApiError> {
         let mut groups = Groups::default();
         let mut view = DeadLettersView {
             queue: queue.clone(),
@@ -140,7 +128,8 @@ impl Handle {
         let mut cursor = None;
         loop {
             let left = MAX_DEAD_LETTERS - view.scanned as usize;
-            let page = self.browse(queue, cursor, left.min(MAX_PAGE), false)?;
+            let messages = self.handle.messages();
+            let page = messages.browse(queue, cursor, left.min(MAX_PAGE), false)?;
             view.scanned += page.messages.len() as u64;
             for browsed in &page.messages {
                 match &browsed.message.dead_letter {
@@ -168,11 +157,14 @@ impl Handle {
     /// or being cleared stay; so do those that are `not-permitted`, unless reason or id names them,
     /// and those that are marked as expired or resent, unless the filter includes them.
     pub async fn redrive(
-        &self,
+        self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<DeadLettersDone, ApiError> {
-        self.handlers_current(self.origins(queue, filter)).await?;
+        let plugins = self.handle.plugins();
+        plugins
+            .handlers_current(self.origins(queue, filter))
+            .await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
@@ -192,7 +184,7 @@ impl Handle {
         });
         let mut answer = settled.await?;
         // The messages have moved, which must be told even if the manager does not answer.
-        let handlers = self.handlers(Some(origins)).await.unwrap_or_default();
+        let handlers = plugins.handlers(Some(origins)).await.unwrap_or_default();
         for (name, plugin) in handlers.plugins {
             if plugin.awaits_next() {
                 answer.compiling.push(name);
@@ -205,7 +197,7 @@ impl Handle {
 
     /// The queues to which a redrive would put messages.
     async fn origins(
-        &self,
+        self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<BTreeSet<QueueName>, ApiError> {
@@ -220,14 +212,14 @@ impl Handle {
     /// Selects the oldest dead letters that match the filter. The whole queue is scanned, because
     /// a browse is ordered by priority, and a redrive in that order would reorder groups.
     async fn select_dead_letters(
-        &self,
+        self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<Selection, ApiError> {
         let (began, mut selection, mut cursor) = (self.shared.now(), Selection::default(), None);
         for _ in 0..MAX_BULK_PAGES {
-            let page = self.browse(queue, cursor, BULK_PAGE, false)?;
-            let meanwhile = self.wall_period_since(began);
+            let page = self.handle.bulk_page(queue, cursor)?;
+            let meanwhile = self.handle.wall_period_since(began);
             for Browsed { message, .. } in page.messages.iter().filter(|it| filter.wants(it)) {
                 let record = message.dead_letter.as_deref();
                 if let Some(record) = record.filter(|_| !meanwhile.covers(record)) {
@@ -238,7 +230,7 @@ impl Handle {
             if cursor.is_none() {
                 break;
             }
-            self.give_way().await?;
+            self.handle.give_way().await?;
         }
         Ok(selection)
     }
@@ -248,7 +240,7 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`, or a store that does not write.
     pub async fn discard(
-        &self,
+        self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<DeadLettersDone, ApiError> {
@@ -264,7 +256,7 @@ impl Handle {
     /// Settles those that are meant, a unit for each page; `None` leaves one where it is. Those
     /// that fail meanwhile are not meant: nobody has seen them.
     async fn settle_dead_letters(
-        &self,
+        self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
         mut decide: impl FnMut(&DeadLetter) -> Option<Disposition> + Send,
@@ -275,10 +267,10 @@ impl Handle {
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
             let settle = async {
                 if index > 0 {
-                    self.give_way().await?;
+                    self.handle.give_way().await?;
                 }
                 // A message may have been removed, marked or replaced since it was selected.
-                let (mut page, meanwhile) = (Vec::new(), self.wall_period_since(began));
+                let (mut page, meanwhile) = (Vec::new(), self.handle.wall_period_since(began));
                 for id in ids {
                     let found = self.shared.to_wall(self.shared.store.find(queue, *id)?);
                     page.extend(found.filter(|found| filter.wants(found)));
@@ -288,7 +280,7 @@ impl Handle {
                     let has_changed = filter.skips(record) || meanwhile.covers(Some(record));
                     Some((browsed, (!has_changed).then(|| decide(record))??))
                 });
-                let done = self.settle_page(queue, settles).await?;
+                let done = self.handle.settle_page(queue, settles).await?;
                 Ok::<_, ApiError>((done, page.len() as u64 - done))
             };
             let settled = settle.await;

@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::time::Millis;
 use parking_lot::Mutex;
 
-use super::{Handle, stopping};
+use super::handle::{Workers, stopping};
 use crate::contract::error::ApiError;
 use crate::contract::exchange::{
     Entrance, Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response,
@@ -43,35 +43,27 @@ impl Joined {
     }
 }
 
-impl Handle {
+impl Workers<'_> {
     /// Runs the owner's side of all tasks on workers, and notices silence. A manager that takes
     /// exchanges needs one such future polled until it ends, which it does after the cut-off.
-    pub async fn serve_workers(&self) {
-        let (shared, futures) = (Arc::clone(&self.shared), &self.joined.futures);
+    pub async fn serve(self) {
+        let (shared, futures) = (Arc::clone(self.shared), &self.handle.joined.futures);
         futures.add(async move { shared.reached(Phase::Cancelling).await });
         futures.run().await;
     }
 
     /// Answers a worker's request, after at most a fifth of the worker timeout. A request may come
-    /// twice or late, and the future may be dropped.
+    /// twice or late, and the future may be dropped. Without an entrance, tasks get no secrets.
     ///
     /// # Errors
-    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and as [`Self::seat_worker`].
-    pub async fn exchange(&self, rights: WorkerRights, request: Bytes) -> Result<Bytes, ApiError> {
-        self.exchange_by(None, rights, request).await
-    }
-
-    /// The same by an entrance. Without one, tasks are sent no secrets.
-    ///
-    /// # Errors
-    /// As [`Self::exchange`].
-    pub async fn exchange_by(
-        &self,
+    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and as [`Self::register`].
+    pub async fn exchange(
+        self,
         entrance: Option<Arc<dyn Entrance>>,
         rights: WorkerRights,
         request: Bytes,
     ) -> Result<Bytes, ApiError> {
-        self.check_owner()?;
+        self.handle.check_owner()?;
         if self.shared.is_lease_lapsed() {
             // An answer would let the worker run on while another host takes over.
             let fact = "the host has lost touch with the shared store; try again";
@@ -90,20 +82,20 @@ impl Handle {
     }
 
     fn join_worker(
-        &self,
+        self,
         rights: WorkerRights,
         join: Join,
         entrance: Option<Arc<dyn Entrance>>,
     ) -> Result<Response, ApiError> {
         check_protocol(join.protocol)?;
         let (incarnation, term, offer) = (join.incarnation, join.term, join.offer);
-        let (identity, timeout) = (rights.identity.clone(), self.joined.timeout);
+        let (identity, timeout) = (rights.identity.clone(), self.handle.joined.timeout);
         let joined = |seat| Response::Joined {
             seat,
             manager: self.shared.name.clone(),
             timeout,
         };
-        let mut members = self.joined.by_seat.lock();
+        let mut members = self.handle.joined.by_seat.lock();
         members.retain(|_, member| !member.connection.is_lost());
         let is_same = |member: &Member| {
             (
@@ -137,14 +129,14 @@ impl Handle {
         }
         let clock = Arc::clone(&self.shared.clock);
         let connection = Arc::new(Connection::new(offer.name.clone(), timeout, clock));
-        let futures = &self.joined.futures;
+        let futures = &self.handle.joined.futures;
         let host = RemoteHost {
             entrance: entrance.clone(),
             connection: Arc::clone(&connection),
             futures: Arc::downgrade(futures),
         };
-        let seat = self.seat_worker(offer, rights, Arc::new(host))?;
-        futures.add(connection.attach(seat, Arc::clone(&self.shared)));
+        let seat = self.register(offer, rights, Arc::new(host))?;
+        futures.add(connection.attach(seat, Arc::clone(self.shared)));
         let (seat, name) = (self.shared.random.secret() as u64, connection.name.clone());
         let member = Member {
             identity,
@@ -160,8 +152,8 @@ impl Handle {
         Ok(joined(seat))
     }
 
-    async fn answer_poll(&self, rights: &WorkerRights, poll: &Poll) -> Result<Response, ApiError> {
-        let connection = match self.joined.by_seat.lock().get(&poll.seat) {
+    async fn answer_poll(self, rights: &WorkerRights, poll: &Poll) -> Result<Response, ApiError> {
+        let connection = match self.handle.joined.by_seat.lock().get(&poll.seat) {
             Some(member) if member.identity == rights.identity => Arc::clone(&member.connection),
             Some(_) => {
                 let fact = "the worker has joined with the token of another identity; join anew";

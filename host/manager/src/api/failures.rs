@@ -8,7 +8,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 
-use super::Handle;
+use super::handle::Tasks;
 use crate::contract::error::ApiError;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
@@ -26,19 +26,19 @@ pub struct Failure {
     pub others: Vec<MessageId>,
 }
 
-impl Handle {
-    /// The unit of a task that failed last, or the one that held `message`.
+impl Tasks<'_> {
+    /// Returns a task's last failed unit, or the one that held `message`.
     ///
     /// # Errors
     /// `unknown-task`, or `no-case` with what became of the task.
     pub async fn failed_unit(
-        &self,
+        self,
         id: TaskId,
         message: Option<MessageId>,
     ) -> Result<Failure, ApiError> {
         let kept = self.shared.failures.of(id);
         if kept.is_empty() {
-            return Err(nothing_kept(&self.task(id).await?));
+            return Err(nothing_kept(&self.get(id).await?));
         }
         let wanted = |unit: &&Arc<FailedUnit>| message.is_none_or(|message| unit.had(message));
         let Some(unit) = kept.iter().rev().find(wanted) else {
@@ -72,7 +72,7 @@ impl Handle {
 
     /// The whole body of a message that is still somewhere: on its queue, or where the queue's
     /// failures go.
-    pub(super) fn whole_body(&self, queue: &QueueName, id: MessageId) -> Option<KeptBody> {
+    pub(super) fn whole_body(self, queue: &QueueName, id: MessageId) -> Option<KeptBody> {
         let mut places = vec![queue.clone()];
         places.extend(self.shared.backout_queue(queue));
         places.push(QueueName::dead_letter());

@@ -12,8 +12,8 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
-use super::Handle;
 use super::arrivals::Arrivals;
+use super::handle::Homes;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
@@ -26,42 +26,42 @@ use crate::scheduler::homes::mover::call;
 /// How long a client's put waits for the switch of a move.
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
 
-impl Handle {
-    /// False while no queue has a `home`. Costs next to nothing.
+impl Homes<'_> {
+    /// Returns whether any queue has a `home`. This is cheap.
     #[inline]
     #[must_use]
-    pub fn has_homes(&self) -> bool {
+    pub fn in_use(self) -> bool {
         self.shared.homes.is_used()
     }
 
-    /// The manager that answers for the queue's messages, unless this one does.
+    /// Returns the queue's home if that is another manager.
     #[must_use]
-    pub fn home_elsewhere(&self, queue: &QueueName) -> Option<ManagerName> {
+    pub fn elsewhere(self, queue: &QueueName) -> Option<ManagerName> {
         self.shared.home_elsewhere(queue)
     }
 
-    /// The attributes of a queue that has a `home`, as this manager has them.
+    /// Returns this manager's attributes of a queue that has a `home`.
     #[must_use]
-    pub fn queue_with_home(&self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
+    pub fn queue_with_home(self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
         let attributes = self.shared.look_up(queue, |it| it.attributes.load_full());
         attributes.filter(|it| it.home.is_some())
     }
 
-    /// The definition of the channel to a manager.
+    /// Returns the attributes of the channel to a manager.
     #[must_use]
-    pub fn way_to(&self, manager: &ManagerName) -> Option<ChannelAttributes> {
+    pub fn channel_to(self, manager: &ManagerName) -> Option<ChannelAttributes> {
         Some(self.shared.channels.get(manager)?.attributes())
     }
 
-    /// Fact and cure for a manager to which no channel leads.
+    /// Returns the error message for a manager to which no channel leads.
     #[must_use]
-    pub fn no_way_to(&self, manager: &ManagerName) -> String {
+    pub fn no_channel_to(self, manager: &ManagerName) -> String {
         self.shared.no_channel(manager)
     }
 
-    /// The homes to which no channel leads, each with one of its queues.
+    /// Returns the homes to which no channel leads, each with one of its queues.
     #[must_use]
-    pub fn homes_without_a_way(&self) -> BTreeMap<ManagerName, QueueName> {
+    pub fn unreachable(self) -> BTreeMap<ManagerName, QueueName> {
         let mut homes = BTreeMap::new();
         self.shared.each_queue_state(|queue| {
             if let Some(home) = queue.attributes.load().home_elsewhere(&self.shared.name) {
@@ -72,20 +72,21 @@ impl Handle {
         homes
     }
 
-    /// What other managers call a queue that a client names here.
+    /// Returns the name by which other managers know a queue that a client names here.
     #[must_use]
-    pub fn name_abroad(&self, queue: &QueueName) -> QueueName {
+    pub fn remote_name(self, queue: &QueueName) -> QueueName {
         match ManagerName::new(&self.shared.name) {
             Ok(own) if !queue.is_remote() && !self.shared.has_home(queue) => queue.at(&own),
             _ => queue.clone(),
         }
     }
 
-    /// For work on a queue's messages that is not forwarded. Strays may be worked on.
+    /// Checks that an operation which is not forwarded may work on the queue's messages here.
+    /// Strays may be worked on.
     ///
     /// # Errors
     /// `home-elsewhere`.
-    pub fn check_held_here(&self, queue: &QueueName) -> Result<(), ApiError> {
+    pub fn check_held_here(self, queue: &QueueName) -> Result<(), ApiError> {
         let empty = self.shared.queue_state(queue).filter(|it| it.depth() == 0);
         empty.map_or(Ok(()), |it| {
             self.shared.check_home(queue, &it.attributes.load())
@@ -93,7 +94,7 @@ impl Handle {
     }
 
     /// Waits up to [`SWITCH_WAIT`] while a move refuses puts to one of the queues.
-    pub async fn wait_for_switch(&self, queues: &[QueueName]) {
+    pub async fn wait_for_switch(self, queues: &[QueueName]) {
         let homes = &self.shared.homes;
         let is_switching = |queue| self.shared.check_no_switch(queue).is_err();
         let is_held = || queues.iter().any(is_switching);
@@ -111,20 +112,20 @@ impl Handle {
         }
     }
 
-    /// Where a queue lives, and how far its move is.
+    /// Returns where a queue lives, and the progress of its move.
     ///
     /// # Errors
     /// `unknown-queue`.
-    pub fn home(&self, queue: &QueueName) -> Result<HomeView, ApiError> {
-        Ok(self.shared.home_view(&*self.queue_state(queue)?))
+    pub fn get(self, queue: &QueueName) -> Result<HomeView, ApiError> {
+        Ok(self.shared.home_view(&*self.handle.queue_state(queue)?))
     }
 
-    /// Begins a move, and answers once that is durable. Repeating it is harmless.
+    /// Starts a move, and waits until that is durable. Repeating it is harmless.
     ///
     /// # Errors
     /// `unknown-queue`, `unknown-channel`, `home-elsewhere`, `move-refused` with what to do.
     pub async fn move_queue(
-        &self,
+        self,
         queue: QueueName,
         order: MoveOrder,
     ) -> Result<HomeView, ApiError> {
@@ -134,7 +135,7 @@ impl Handle {
             let command = |answer| HomeOrder::Move(queue.clone(), order.clone(), agreed, answer);
             let needs = self.try_ask(|answer| Command::Home(command(answer)));
             let Some(needs) = needs.await? else {
-                return self.home(&queue);
+                return self.get(&queue);
             };
             let asked = self.ask_new_home(&queue, &order.to, needs).await;
             agreement = Some(asked.map_err(|why| {
@@ -145,13 +146,13 @@ impl Handle {
     }
 
     async fn ask_new_home(
-        &self,
+        self,
         queue: &QueueName,
         to: &ManagerName,
         needs: Needs,
     ) -> Result<Agreement, String> {
         let precautions = needs.precautions.clone().unwrap_or_default();
-        let turn = match call(&self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
+        let turn = match call(self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
             HomeAnswer::Fits(_) if precautions.are_essential() => {
                 return Err(format!(
                     "it is paused, turned off, disabled or kept at an earlier plugin version here, \
@@ -168,12 +169,12 @@ impl Handle {
 
     /// Answers a manager whose name has been checked.
     pub(super) async fn answer_home(
-        &self,
+        self,
         rights: &SenderRights,
         from: &ManagerName,
         request: HomeRequest,
     ) -> Result<HomeAnswer, ApiError> {
-        let shared = &self.shared;
+        let shared = self.shared;
         match request {
             HomeRequest::Claims(mut queues) => {
                 queues.retain(|queue| {
@@ -229,7 +230,7 @@ impl Handle {
 
     /// No limit of the queue holds for these messages: they were accepted long ago.
     fn unpack(
-        &self,
+        self,
         arrivals: &Arrivals<'_>,
         queue: &QueueName,
         cargo: Cargo,

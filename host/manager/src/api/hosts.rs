@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oncue_core::code::Code;
 use oncue_store::CommitError;
 
-use super::Handle;
+use super::handle::Handle;
 use crate::contract::cluster::Member;
 use crate::contract::error::ApiError;
 use crate::contract::hosts::HostsView;

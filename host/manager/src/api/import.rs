@@ -11,7 +11,8 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
-use super::{Handle, resend_target};
+use super::handle::DeadLetters;
+use super::resend::resend_target;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::status::VisibleQueues;
@@ -53,22 +54,22 @@ impl ExportedLetter {
     }
 }
 
-impl Handle {
+impl DeadLetters<'_> {
     /// Puts exported dead letters on `queue`, as one unit of work. Imports under different labels
     /// know nothing of each other. The counts depend only on bodies in `browsable` queues, so that
     /// they cannot confirm a guess at another body.
     ///
     /// # Errors
-    /// `invalid-parameter` if one of them does not belong on `queue`; else as [`Handle::put`].
+    /// `invalid-parameter` if one of them does not belong on `queue`; else as [`crate::Handle::put`].
     pub async fn import(
-        &self,
+        self,
         queue: &QueueName,
         letters: Vec<ExportedLetter>,
         label: &str,
         putter: Option<String>,
         browsable: &VisibleQueues,
     ) -> Result<Imported, ApiError> {
-        self.queue_state(queue)?;
+        self.handle.queue_state(queue)?;
         // A key contains the body's digest, so a caller who may not browse gets keys of its own.
         let label = match &putter {
             Some(putter) if !browsable.has(queue) => &format!("{label}:by:{putter}"),
@@ -92,7 +93,7 @@ impl Handle {
                 });
                 new.push(letter);
             }
-            self.give_way().await?;
+            self.handle.give_way().await?;
         }
         let mut new = new.into_iter();
         let restore = |put: &mut Put, _: &mut Unit| {
@@ -100,15 +101,15 @@ impl Handle {
                 self.restore_letter(put, letter, label);
             }
         };
-        let answers = self.put_amended(puts, putter, restore).await?;
+        let answers = self.handle.put_amended(puts, putter, restore).await?;
         counts.repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.imported = answers.len() as u64 - counts.repeated;
         Ok(counts)
     }
 
     /// On an unrelated queue, a dead letter would be taken for work by the wrong handler.
-    fn check_holder(&self, queue: &QueueName, origin: &QueueName) -> Result<(), ApiError> {
-        if self.places_after(origin).contains(queue) {
+    fn check_holder(self, queue: &QueueName, origin: &QueueName) -> Result<(), ApiError> {
+        if self.handle.messages().places_after(origin).contains(queue) {
             return Ok(());
         }
         let text = format!(
@@ -121,7 +122,7 @@ impl Handle {
 
     /// Compares the body too: a copied data directory gives the same ids to other messages.
     fn has_original(
-        &self,
+        self,
         queue: &QueueName,
         letter: &ExportedLetter,
         browsable: &VisibleQueues,
@@ -133,16 +134,21 @@ impl Handle {
             return Ok(*resend_target(queue, &found.message) == letter.record.queue);
         }
         let mut places = vec![queue.clone()];
-        places.extend(self.places_after(&letter.record.queue));
-        let Some((_, found)) = self.find_among(places, letter.id, browsable)? else {
+        places.extend(self.handle.messages().places_after(&letter.record.queue));
+        let Some((_, found)) = self
+            .handle
+            .messages()
+            .find_among(places, letter.id, browsable)?
+        else {
             return Ok(false);
         };
         let body = &found.message.body;
-        Ok(body.len() == letter.body.len() as u64 && self.body(body)? == letter.body)
+        Ok(body.len() == letter.body.len() as u64
+            && self.handle.messages().body(body)? == letter.body)
     }
 
     /// Gives a put what no putter can say.
-    fn restore_letter(&self, put: &mut Put, letter: ExportedLetter, label: &str) {
+    fn restore_letter(self, put: &mut Put, letter: ExportedLetter, label: &str) {
         let (now, skew) = (put.header.put_time, self.shared.time.skew());
         let past = |time| skew.to_steady(time).min(now);
         put.key = Some(IdempotencyKey {

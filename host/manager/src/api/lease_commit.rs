@@ -1,51 +1,12 @@
-//! Commits that give, extend or settle leases. While one is written the store does not find the
-//! lease by its token, so whatever comes next for that lease must wait for the commit's end.
+//! Commits that grant, extend or settle leases. They complete even if their caller has gone.
 
-use std::collections::BTreeSet;
 use std::mem::take;
-use std::sync::Arc;
 
 use oncue_core::unit_of_work::LeaseToken;
 use oncue_store::{Commit, CommitError};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
+use super::lease_locks::LeaseLock;
 use super::messages::ClaimedMessages;
-
-/// The tokens of the leases that are being changed: at most one for each commit under way.
-#[derive(Default)]
-pub(super) struct LeaseLocks {
-    locked: Mutex<BTreeSet<u128>>,
-    unlocked: Notify,
-}
-
-/// The sole right to change a lease, until it is dropped.
-pub(super) struct LeaseLock {
-    locks: Arc<LeaseLocks>,
-    token: LeaseToken,
-}
-
-impl LeaseLocks {
-    pub(super) async fn lock(self: &Arc<Self>, token: LeaseToken) -> LeaseLock {
-        loop {
-            let unlocked = self.unlocked.notified();
-            if self.locked.lock().insert(token.0) {
-                return LeaseLock {
-                    locks: Arc::clone(self),
-                    token,
-                };
-            }
-            unlocked.await;
-        }
-    }
-}
-
-impl Drop for LeaseLock {
-    fn drop(&mut self) {
-        self.locks.locked.lock().remove(&self.token.0);
-        self.locks.unlocked.notify_waiters();
-    }
-}
 
 /// A commit under way. It keeps its messages and its lock to its end, even if its caller leaves.
 pub(super) struct LeaseCommit<'a> {
@@ -75,7 +36,7 @@ impl Drop for LeaseCommit<'_> {
     fn drop(&mut self) {
         let new_leases = take(&mut self.new_leases);
         let Some(commit) = self.commit.take() else {
-            self.held.handle.release_leases(new_leases);
+            self.held.handle.leases().release(new_leases);
             return;
         };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
@@ -88,7 +49,7 @@ impl Drop for LeaseCommit<'_> {
                 handle.shared.store.release(owner, &places);
             }
             drop(lock);
-            handle.release_leases(new_leases);
+            handle.leases().release(new_leases);
         });
     }
 }

@@ -13,7 +13,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle};
 use oncue_store::{Select, Take};
 
-use super::Handle;
+use super::handle::Leases;
 use super::lease_commit::LeaseCommit;
 use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
@@ -86,31 +86,31 @@ impl Drop for OpenInput<'_> {
     }
 }
 
-impl Handle {
+impl<'a> Leases<'a> {
     /// Gets messages under leases; an empty list when none came in time. Dropping the future before
     /// it answers gives taken messages back.
     ///
     /// # Errors
     /// `unknown-queue`, `get-disabled`, `wait-too-long`, a bad lease, or a store that does not
     /// write.
-    pub async fn get(&self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
+    pub async fn get(self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
         self.get_within(request, u64::MAX).await
     }
 
-    /// Gets no more messages than have `max_bytes` of bodies together; a larger one comes alone.
+    /// Gets messages whose bodies total at most `max_bytes`. A larger message is returned alone.
     ///
     /// # Errors
-    /// As [`Handle::get`].
+    /// As [`Leases::get`].
     pub async fn get_within(
-        &self,
+        self,
         request: GetRequest,
         max_bytes: u64,
     ) -> Result<Vec<Leased>, ApiError> {
-        let queue_state = self.queue_state(&request.queue)?;
+        let queue_state = self.handle.queue_state(&request.queue)?;
         check(&request)?;
         let selective = request.id.is_some() || request.correlation_id.is_some();
         let _open =
-            (!selective && request.wait > 0).then(|| OpenInput::new(&self.shared, &queue_state));
+            (!selective && request.wait > 0).then(|| OpenInput::new(self.shared, &queue_state));
         let wait = Duration::from_millis(request.wait);
         let taken = if request.wait == 0 {
             self.try_take(&queue_state, &request, max_bytes)?
@@ -126,11 +126,11 @@ impl Handle {
     }
 
     async fn take_waiting(
-        &self,
+        self,
         queue_state: &Arc<QueueState>,
         request: &GetRequest,
         max_bytes: u64,
-    ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
+    ) -> Result<Option<(ClaimedMessages<'a>, Vec<Message>)>, ApiError> {
         loop {
             let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
@@ -154,12 +154,12 @@ impl Handle {
     }
 
     fn try_take(
-        &self,
+        self,
         queue_state: &QueueState,
         request: &GetRequest,
         max_bytes: u64,
-    ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
-        self.check_owner()?;
+    ) -> Result<Option<(ClaimedMessages<'a>, Vec<Message>)>, ApiError> {
+        self.handle.check_owner()?;
         let attributes = queue_state.attributes.load();
         if attributes.get {
             self.shared.check_home(&queue_state.name, &attributes)?;
@@ -205,7 +205,7 @@ impl Handle {
             self.shared.store.release(owner, &places.split_off(fitting));
         }
         let held = ClaimedMessages {
-            handle: self,
+            handle: self.handle,
             owner,
             places,
         };
@@ -213,7 +213,7 @@ impl Handle {
     }
 
     async fn lease(
-        &self,
+        self,
         held: ClaimedMessages<'_>,
         messages: Vec<Message>,
         request: &GetRequest,
@@ -261,9 +261,9 @@ impl Handle {
                 step: ConsumerAction::Receive,
                 disposition: None,
                 began,
-                caller: self.caller,
+                caller: self.handle.caller,
             };
-            step.emit(&self.shared);
+            step.emit(self.shared);
         }
         Ok(self.shared.to_wall(leased))
     }
@@ -272,7 +272,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-lease` when it was settled or its end has passed and it was taken back.
-    pub async fn ack(&self, token: LeaseToken) -> Result<(), ApiError> {
+    pub async fn ack(self, token: LeaseToken) -> Result<(), ApiError> {
         self.settle_lease(token, Some(ConsumerAction::Ack), |_, _| Disposition::Remove)
             .await
     }
@@ -281,9 +281,9 @@ impl Handle {
     /// or the queue's own retry delay, or moved to the backout queue at the threshold.
     ///
     /// # Errors
-    /// As [`Handle::ack`].
+    /// As [`Leases::ack`].
     pub async fn nack(
-        &self,
+        self,
         token: LeaseToken,
         reason: Option<String>,
         delay: Option<Millis>,
@@ -295,17 +295,17 @@ impl Handle {
         self.settle_lease(token, Some(ConsumerAction::Nack), |queue, message| {
             let why = reason.as_deref().unwrap_or("given back by the consumer");
             let trouble = Trouble::Nack(why[..why.floor_char_boundary(MAX_REASON)].to_owned());
-            consumer_failed(&self.shared, queue, message, &trouble, delay)
+            consumer_failed(self.shared, queue, message, &trouble, delay)
                 .unwrap_or(Disposition::Requeue(message.attempts))
         })
         .await
     }
 
-    /// Prolongs a lease; answers its new end.
+    /// Extends a lease, and returns its new end.
     ///
     /// # Errors
-    /// As [`Handle::ack`], and a bad lease.
-    pub async fn extend(&self, token: LeaseToken, lease: Millis) -> Result<Timestamp, ApiError> {
+    /// As [`Leases::ack`], and a bad lease.
+    pub async fn extend(self, token: LeaseToken, lease: Millis) -> Result<Timestamp, ApiError> {
         check_lease(lease)?;
         let until = self.shared.now().after(lease);
         self.settle_lease(token, None, |_, message| Disposition::Lease {
@@ -318,13 +318,14 @@ impl Handle {
         Ok(self.shared.to_wall(until))
     }
 
-    /// Whether a lease is this manager's although its queue has another home, as after a force.
-    pub async fn holds_lease(&self, queue: &QueueName, token: LeaseToken) -> bool {
+    /// Returns whether this manager has the lease although the queue's home is elsewhere, as after
+    /// a forced move.
+    pub async fn holds(self, queue: &QueueName, token: LeaseToken) -> bool {
         if self.shared.depth(queue) == 0 {
             return false;
         }
         let (store, owner) = (&self.shared.store, self.shared.new_owner());
-        let _lock = self.lease_locks.lock(token).await;
+        let _lock = self.handle.lease_locks.lock(token).await;
         let taken = store.take_leased(owner, token);
         taken.is_ok_and(|(queue, message)| {
             store.release(owner, &[(queue, message.header.id.sequence)]);
@@ -333,19 +334,19 @@ impl Handle {
     }
 
     async fn settle_lease(
-        &self,
+        self,
         token: LeaseToken,
         step: Option<ConsumerAction>,
         decide: impl FnOnce(&QueueName, &Message) -> Disposition,
     ) -> Result<(), ApiError> {
         let began = self.shared.trace_time();
         let owner = self.shared.new_owner();
-        let lock = self.lease_locks.lock(token).await;
+        let lock = self.handle.lease_locks.lock(token).await;
         let taken = self.shared.store.take_leased(owner, token);
         let (queue, message) = taken.map_err(|error| self.refusal(error))?;
         let sequence = message.header.id.sequence;
         let held = ClaimedMessages {
-            handle: self,
+            handle: self.handle,
             owner,
             places: vec![(queue.clone(), sequence)],
         };
@@ -380,19 +381,20 @@ impl Handle {
                 step,
                 disposition: Some(&done),
                 began,
-                caller: self.caller,
+                caller: self.handle.caller,
             };
-            step.emit(&self.shared);
+            step.emit(self.shared);
         }
         Ok(())
     }
 
-    /// Ends leases that their consumer never learned of, in the background and uncharged.
-    pub fn release_leases(&self, tokens: Vec<LeaseToken>) {
+    /// Ends leases that their consumer never received, in the background and without counting a
+    /// failed attempt.
+    pub fn release(self, tokens: Vec<LeaseToken>) {
         if tokens.is_empty() {
             return;
         }
-        let handle = self.clone();
+        let handle = self.handle.clone();
         // Outside a runtime nobody waits for the answer either: the leases then end by themselves.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
@@ -400,7 +402,7 @@ impl Handle {
                     let give_back =
                         |_: &QueueName, message: &Message| Disposition::Requeue(message.attempts);
                     let step = Some(ConsumerAction::Release);
-                    if let Err(error) = handle.settle_lease(token, step, give_back).await {
+                    if let Err(error) = handle.leases().settle_lease(token, step, give_back).await {
                         tracing::debug!(%error, "a lease that nobody learned of ends by itself");
                     }
                 }

@@ -8,7 +8,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::trigger::TaskId;
 use oncue_store::{Browsed, MessageState};
 
-use super::Handle;
+use super::handle::Messages;
 use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
 use crate::observe::history::Entry;
@@ -46,14 +46,14 @@ pub struct Relative {
 
 type Located = Option<(QueueName, Browsed)>;
 
-impl Handle {
+impl Messages<'_> {
     /// Finds a message on whichever visible queue it is. Blocks for at most one read for each queue
     /// that has messages.
     ///
     /// # Errors
     /// `unknown-message`, or a failed read.
     pub fn find(
-        &self,
+        self,
         id: MessageId,
         visible: &VisibleQueues,
     ) -> Result<(QueueName, Browsed), ApiError> {
@@ -63,11 +63,11 @@ impl Handle {
         Ok((queue, self.shared.to_wall(browsed)))
     }
 
-    /// The lineage of a message, through visible queues. Blocks as [`Handle::find`] does.
+    /// Returns a message's lineage through the visible queues. Blocks as [`Self::find`] does.
     ///
     /// # Errors
     /// `unknown-message` when it is neither on a queue nor remembered, or a failed read.
-    pub fn lineage(&self, id: MessageId, visible: &VisibleQueues) -> Result<Lineage, ApiError> {
+    pub fn lineage(self, id: MessageId, visible: &VisibleQueues) -> Result<Lineage, ApiError> {
         let mut asked = self.locate(id, visible)?;
         let shown = |id| self.remembered(id, visible).is_some();
         if asked.is_none() && !shown(id) {
@@ -119,12 +119,12 @@ impl Handle {
         Ok(lineage)
     }
 
-    fn remembered(&self, id: MessageId, visible: &VisibleQueues) -> Option<(Entry, Vec<Event>)> {
+    fn remembered(self, id: MessageId, visible: &VisibleQueues) -> Option<(Entry, Vec<Event>)> {
         let remembered = self.shared.history.of(id);
         remembered.filter(|(entry, _)| visible.has(&entry.queue))
     }
 
-    fn locate(&self, id: MessageId, visible: &VisibleQueues) -> Result<Located, ApiError> {
+    fn locate(self, id: MessageId, visible: &VisibleQueues) -> Result<Located, ApiError> {
         let remembered = self.shared.history.of(id);
         let mut queues =
             remembered.map_or_else(Vec::new, |(entry, _)| self.places_after(&entry.queue));
@@ -139,7 +139,7 @@ impl Handle {
     }
 
     /// A queue, and those to which its failures go.
-    pub(super) fn places_after(&self, queue: &QueueName) -> Vec<QueueName> {
+    pub(super) fn places_after(self, queue: &QueueName) -> Vec<QueueName> {
         const MAX_BACKOUT_QUEUES: usize = 8;
         let backout = |queue: &QueueName| self.shared.backout_queue(queue);
         let chain = std::iter::successors(Some(queue.clone()), backout);
@@ -150,7 +150,7 @@ impl Handle {
     }
 
     pub(super) fn find_among(
-        &self,
+        self,
         queues: Vec<QueueName>,
         id: MessageId,
         visible: &VisibleQueues,
@@ -163,7 +163,7 @@ impl Handle {
         Ok(None)
     }
 
-    fn nowhere(&self, id: MessageId, visible: &VisibleQueues) -> ApiError {
+    fn nowhere(self, id: MessageId, visible: &VisibleQueues) -> ApiError {
         let remembered = self.remembered(id, visible);
         let text = match remembered.and_then(|(entry, _)| Some((entry.queue, entry.end?))) {
             Some((queue, end)) => format!(
@@ -171,7 +171,7 @@ impl Handle {
                  shows what came of it",
                 end.kind.as_str()
             ),
-            _ if self.has_homes() => format!(
+            _ if self.handle.homes().in_use() => format!(
                 "message {id} is on no queue that you may browse here; it was settled, or is at \
                  another queue manager"
             ),

@@ -9,7 +9,7 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Millis;
 use tokio::sync::{oneshot, watch};
 
-use super::{Handle, stopping};
+use super::handle::{Plugins, stopping};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::{Handlers, LoadStage, Loading, PluginCommand};
@@ -30,19 +30,9 @@ const LOOK_WAIT: Duration = Duration::from_secs(20);
 /// Time between two looks for tasks of a replaced version.
 const TASK_LOOK: Duration = Duration::from_millis(50);
 
-impl Handle {
-    /// The same for work that may outlive its client: a wait for plugins fails once `client` is
-    /// closed, so that nothing begins long after it was given up.
-    #[must_use]
-    pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
-        Self {
-            client,
-            ..self.clone()
-        }
-    }
-
-    async fn client_left(&self) -> ApiError {
-        let Some(mut client) = self.client.clone() else {
+impl Plugins<'_> {
+    async fn client_left(self) -> ApiError {
+        let Some(mut client) = self.handle.client.clone() else {
             return std::future::pending().await;
         };
         while client.changed().await.is_ok() {}
@@ -52,13 +42,13 @@ impl Handle {
         )
     }
 
-    /// Waits until the files of one plugin, or of all, serve or are refused; for `wait`
-    /// milliseconds at most. Whatever was written before the call counts.
+    /// Waits up to `wait` milliseconds until the files of one plugin, or of all, serve or are
+    /// refused. This covers every file written before the call.
     ///
     /// # Errors
     /// `plugin-loading` when the time is over, or `draining`.
-    pub async fn plugins_loaded(
-        &self,
+    pub async fn wait_until_loaded(
+        self,
         plugin: Option<&PluginName>,
         wait: Millis,
     ) -> Result<(), ApiError> {
@@ -71,7 +61,7 @@ impl Handle {
     /// Waits until messages put on some queues would go to what the plugins' files hold now, unless
     /// that is refused. `queues` is awaited only while some plugin is being replaced.
     pub(super) async fn handlers_current(
-        &self,
+        self,
         queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,
     ) -> Result<(), ApiError> {
         let mut loading = self.look_at_plugins().await?;
@@ -101,19 +91,19 @@ impl Handle {
     }
 
     pub(super) async fn handlers(
-        &self,
+        self,
         queues: Option<BTreeSet<QueueName>>,
     ) -> Result<Handlers, ApiError> {
         self.ask(|answer| Command::Handlers(queues, answer)).await
     }
 
-    async fn look_at_plugins(&self) -> Result<watch::Receiver<Loading>, ApiError> {
-        if !self.has_directory {
+    async fn look_at_plugins(self) -> Result<watch::Receiver<Loading>, ApiError> {
+        if !self.handle.has_directory {
             return Ok(watch::channel(Loading::new()).1);
         }
-        let (answer, wait) = oneshot::channel();
+        let (directory, (answer, wait)) = (&self.handle.plugins, oneshot::channel());
         let looked = self.shared.clock.timeout(LOOK_WAIT, async {
-            self.plugins.send(PluginCommand::Look(answer)).await.ok()?;
+            directory.send(PluginCommand::Look(answer)).await.ok()?;
             wait.await.ok()
         });
         let hangs = || not_yet("the plugins directory does not answer", "it can be read");
@@ -122,7 +112,7 @@ impl Handle {
     }
 
     async fn until_loaded(
-        &self,
+        self,
         loading: &mut watch::Receiver<Loading>,
         is_meant: impl Fn(&PluginName) -> bool,
         end: Duration,

@@ -11,7 +11,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use oncue_store::{Browse, Browsed, CommitError, MessageState, Page};
 
-use super::Handle;
+use super::handle::{Handle, Messages, stopping};
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
@@ -79,7 +79,7 @@ impl Handle {
             return Err(ApiError::new(Code::UnitTooLarge, text));
         }
         if self.shared.phase() == Phase::Cancelling {
-            return Err(super::stopping());
+            return Err(stopping());
         }
         let now = self.shared.now();
         let mut unit = Unit {
@@ -215,19 +215,21 @@ impl Handle {
             });
         }
     }
+}
 
-    /// Looks at messages without taking them.
+impl Messages<'_> {
+    /// Returns a page of messages without taking them.
     ///
     /// # Errors
     /// `unknown-queue`, a bad cursor, or a failed read.
     pub fn browse(
-        &self,
+        self,
         queue: &QueueName,
         cursor: Option<String>,
         max: usize,
         ready_only: bool,
     ) -> Result<Page, ApiError> {
-        self.queue_state(queue)?;
+        self.handle.queue_state(queue)?;
         let now = self.shared.now();
         let max = max.clamp(1, MAX_PAGE);
         let browse = Browse {
@@ -240,21 +242,21 @@ impl Handle {
         Ok(self.shared.to_wall(self.shared.store.browse(&browse)?))
     }
 
-    /// Looks at one message.
+    /// Returns one message without taking it.
     ///
     /// # Errors
     /// `unknown-queue` or `unknown-message`.
-    pub fn message(&self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
+    pub fn peek(self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
         if queue.is_remote() {
             // It can be seen here until it has been sent.
-            let route = self.route(queue)?;
+            let route = self.handle.route(queue)?;
             let found = self.shared.store.find(&route.queue.name, id)?;
             let is_meant =
                 |it: &Browsed| envelope::target(&it.message.header).as_ref() == route.remote();
             let found = self.shared.to_wall(found.filter(is_meant));
             return found.ok_or_else(|| unknown_message(queue, id));
         }
-        self.queue_state(queue)?;
+        self.handle.queue_state(queue)?;
         let found = self.shared.to_wall(self.shared.store.find(queue, id)?);
         found.ok_or_else(|| unknown_message(queue, id))
     }
@@ -263,15 +265,15 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-message` when it was settled meanwhile.
-    pub fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, ApiError> {
+    pub fn read_body(self, body: &Body, offset: u64, length: u64) -> Result<Bytes, ApiError> {
         Ok(self.shared.store.read_body(body, offset, length)?)
     }
 
     /// Reads a whole body. Without a copy when it is in memory.
     ///
     /// # Errors
-    /// As [`Handle::read_body`].
-    pub fn body(&self, body: &Body) -> Result<Bytes, ApiError> {
+    /// As [`Messages::read_body`].
+    pub fn body(self, body: &Body) -> Result<Bytes, ApiError> {
         match body {
             Body::Whole(bytes) => Ok(bytes.clone()),
             stored @ Body::Stored { size, .. } => self.read_body(stored, 0, *size),
@@ -282,7 +284,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-message`, or `message-in-use` while a task or consumer has it.
-    pub async fn remove(&self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
+    pub async fn remove(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
         self.settle_one(queue, id, |_| Disposition::Remove).await
     }
 
@@ -290,24 +292,24 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-message`, or `message-in-use` while a task or consumer has it.
-    pub async fn release(&self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
+    pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
         let requeue = |browsed: &Browsed| Disposition::Requeue(browsed.message.attempts);
         self.settle_one(queue, id, requeue).await
     }
 
     async fn settle_one(
-        &self,
+        self,
         queue: &QueueName,
         id: MessageId,
         decide: impl FnOnce(&Browsed) -> Disposition,
     ) -> Result<(), ApiError> {
-        self.queue_state(queue)?;
-        let browsed = self.message(queue, id)?;
+        self.handle.queue_state(queue)?;
+        let browsed = self.peek(queue, id)?;
         if is_in_flight(browsed.state) {
             return Err(in_use(queue, id));
         }
         let disposition = decide(&browsed);
-        let mut held = ClaimedMessages::new(self);
+        let mut held = ClaimedMessages::new(self.handle);
         let Some(message) = self.shared.store.take_any(held.owner, queue, id)? else {
             return Err(in_use(queue, id));
         };

@@ -1,20 +1,22 @@
-//! Numbers for a monitoring system.
+//! Metrics and alarms, for a monitoring system.
 
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 
-use super::Handle;
+use super::handle::{Alarms, Metrics};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::numbers::{QueuesView, QueuesWanted};
+use crate::contract::status::AlarmsView;
+use crate::observe::alarm_counts::AlarmCount;
 use crate::observe::snapshot::MetricsView;
 
-impl Handle {
-    /// Sums over all queues, and what was counted since the start; ages are missing.
+impl Metrics<'_> {
+    /// Returns the totals over all queues and the counters, without ages.
     ///
     /// # Errors
     /// Only when the manager has ended.
-    pub async fn metrics(&self) -> Result<MetricsView, ApiError> {
+    pub async fn totals(self) -> Result<MetricsView, ApiError> {
         let state = self.ask(Command::Metrics).await?;
         let store = self.shared.store.status();
         let tracer = self.shared.tracer.as_ref();
@@ -23,31 +25,55 @@ impl Handle {
 
     /// Adds the age of the oldest ready message. Reads the store once for each queue that has any,
     /// so it may wait for the disk.
-    pub fn oldest_ages(&self, view: &mut MetricsView) {
+    pub fn add_oldest_age(self, view: &mut MetricsView) {
         let ready = view.state.ready.iter();
         let oldest = ready.filter_map(|queue| self.oldest(queue)).min();
         let now = self.shared.now();
         view.oldest_age = oldest.map(|oldest| now.since(oldest));
     }
 
-    /// Some queues in numbers, one by one; ages are missing.
+    /// Returns the numbers of individual queues, without ages.
     ///
     /// # Errors
     /// Only when the manager has ended.
-    pub async fn queue_metrics(&self, wanted: QueuesWanted) -> Result<QueuesView, ApiError> {
+    pub async fn by_queue(self, wanted: QueuesWanted) -> Result<QueuesView, ApiError> {
         self.ask(|answer| Command::QueueMetrics(wanted, answer))
             .await
     }
 
-    /// Adds the age of each queue's oldest ready message, as [`Handle::oldest_ages`] does.
-    pub fn ages_of(&self, view: &mut QueuesView) {
+    /// Adds the age of each queue's oldest ready message, as [`Metrics::add_oldest_age`] does.
+    pub fn add_queue_ages(self, view: &mut QueuesView) {
         let now = self.shared.now();
         for queue in view.queues.iter_mut().filter(|queue| queue.ready() > 0) {
             queue.oldest_age = self.oldest(&queue.name).map(|oldest| now.since(oldest));
         }
     }
 
-    fn oldest(&self, queue: &QueueName) -> Option<Timestamp> {
+    fn oldest(self, queue: &QueueName) -> Option<Timestamp> {
         self.shared.store.oldest(queue, 0)
+    }
+}
+
+impl Alarms<'_> {
+    /// Returns the raised alarms, newest first.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn list(self) -> Result<AlarmsView, ApiError> {
+        self.ask(Command::Alarms).await
+    }
+
+    /// Raises the alarm `tokens-unusable` with that reason, or clears it.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn report_tokens(self, fault: Option<String>) -> Result<(), ApiError> {
+        self.ask(|answer| Command::TokensFault(fault, answer)).await
+    }
+
+    /// Returns the counts of every alarm, without involving the loop.
+    #[must_use]
+    pub fn counts(self) -> Vec<AlarmCount> {
+        self.shared.alarm_counts.all()
     }
 }

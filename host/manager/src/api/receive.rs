@@ -14,8 +14,8 @@ use oncue_core::unit_of_work::{Revision, StateRead, Unit};
 use oncue_store::CommitError;
 use serde::{Deserialize, Serialize};
 
-use super::Handle;
 use super::arrivals::Arrivals;
+use super::handle::Channels;
 use super::overflow::Overflowing;
 use crate::contract::channel::{MAX_CHANNELS, SenderRights, SenderView};
 use crate::contract::error::ApiError;
@@ -91,23 +91,13 @@ fn make_persistent(batch: &mut Batch) -> bool {
     has_some
 }
 
-impl Handle {
-    /// This queue manager's name.
-    #[must_use]
-    pub fn manager_name(&self) -> &str {
-        &self.shared.name
-    }
-
+impl Channels<'_> {
     /// Answers a request of another manager's channel. Repeating it is harmless.
     ///
     /// # Errors
     /// `invalid-message` for what no channel sends, `not-permitted` for a name that the token does
     /// not allow, or a store that does not write.
-    pub async fn receive_batch(
-        &self,
-        rights: SenderRights,
-        request: Bytes,
-    ) -> Result<Bytes, ApiError> {
+    pub async fn receive(self, rights: SenderRights, request: Bytes) -> Result<Bytes, ApiError> {
         let invalid = |why| ApiError::new(Code::InvalidMessage, format!("the batch {why}"));
         let mut transfer: Transfer =
             decode(&request).map_err(|error| invalid(format!("cannot be read: {error}")))?;
@@ -127,7 +117,7 @@ impl Handle {
             ));
         }
         for _ in 0..PLANS {
-            self.check_owner()?;
+            self.handle.check_owner()?;
             let answer = self.try_receive(&rights, &transfer).await;
             if matches!(&answer, Err(error) if error.code == Code::StoreFull)
                 && transfer.batch.as_mut().is_some_and(make_persistent)
@@ -146,12 +136,12 @@ impl Handle {
 
     /// `None` when the store has changed under it.
     async fn try_receive(
-        &self,
+        self,
         rights: &SenderRights,
         transfer: &Transfer,
     ) -> Result<Option<TransferAnswer>, ApiError> {
         let (from, to) = (&transfer.from, &transfer.to);
-        let (shared, store) = (&self.shared, self.shared.store.as_ref());
+        let (shared, store) = (self.shared, self.shared.store.as_ref());
         if to.as_str() != shared.name {
             return Ok(Some(TransferAnswer::WrongManager(shared.name.clone())));
         }
@@ -161,7 +151,11 @@ impl Handle {
             return Ok(Some(TransferAnswer::NameTaken));
         }
         if let Some(request) = transfer.home.clone() {
-            let answer = self.answer_home(rights, from, request).await?;
+            let answer = self
+                .handle
+                .homes()
+                .answer_home(rights, from, request)
+                .await?;
             return Ok(Some(TransferAnswer::Home(answer)));
         }
         let origin = store.next_id().origin;
@@ -209,7 +203,7 @@ impl Handle {
 
     /// A sender's row, or an empty one if there is room for another.
     fn received_from(
-        &self,
+        self,
         sender: &ManagerName,
         rights: &SenderRights,
     ) -> Result<(Received, Option<Revision>), ApiError> {
@@ -235,7 +229,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-channel`, or a store that does not write.
-    pub async fn release_sender(&self, name: &ManagerName) -> Result<SenderView, ApiError> {
+    pub async fn release_sender(self, name: &ManagerName) -> Result<SenderView, ApiError> {
         let store = self.shared.store.as_ref();
         let (mut row, revision) =
             read_row::<Received>(store, RECEIVED, name)?.ok_or_else(|| {
@@ -249,7 +243,7 @@ impl Handle {
         Ok(self.sender_view(name.clone(), row))
     }
 
-    pub(super) fn senders(&self) -> Result<Vec<SenderView>, ApiError> {
+    pub(super) fn senders(self) -> Result<Vec<SenderView>, ApiError> {
         let (store, mut views) = (self.shared.store.as_ref(), Vec::new());
         let names = store.state_keys(RECEIVED, None, MAX_CHANNELS)?;
         for name in names.iter().filter_map(|name| ManagerName::new(name).ok()) {
@@ -259,7 +253,7 @@ impl Handle {
         Ok(views)
     }
 
-    fn sender_view(&self, name: ManagerName, row: Received) -> SenderView {
+    fn sender_view(self, name: ManagerName, row: Received) -> SenderView {
         SenderView {
             name,
             identity: row.identity,

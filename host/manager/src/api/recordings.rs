@@ -4,8 +4,8 @@ use oncue_core::code::Code;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::outcome::Outcome;
 
-use super::Handle;
 use super::failures::MAX_FOUND;
+use super::handle::Tasks;
 use crate::contract::error::ApiError;
 use crate::contract::recording::Recording;
 use crate::contract::task::TaskId;
@@ -13,13 +13,13 @@ use crate::contract::task_record::TaskRecord;
 use crate::observe::failed_units::FailedUnit;
 use crate::observe::stored_recordings::{self, MAX_BYTES};
 
-impl Handle {
-    /// The recording of a task's last failure, or of its last one on `message`.
+impl Tasks<'_> {
+    /// Returns the recording of a task's last failure, or of its last failure on `message`.
     ///
     /// # Errors
     /// `unknown-task`, or `no-case` with the reason why there is none.
     pub async fn recording(
-        &self,
+        self,
         id: TaskId,
         message: Option<MessageId>,
     ) -> Result<Recording, ApiError> {
@@ -39,14 +39,14 @@ impl Handle {
             });
         }
         let Some(mut recording) = found else {
-            return Err(not_recorded(&self.task(id).await?, message));
+            return Err(not_recorded(&self.get(id).await?, message));
         };
         self.add_long_bodies(&mut recording, unit.map(|unit| &**unit));
         Ok(recording)
     }
 
     /// Fills in the bodies that were left out, from the failed unit or from where they are now.
-    fn add_long_bodies(&self, recording: &mut Recording, unit: Option<&FailedUnit>) {
+    fn add_long_bodies(self, recording: &mut Recording, unit: Option<&FailedUnit>) {
         let (mut left, mut notes) = (MAX_FOUND, Vec::new());
         let has_secrets = !recording.process.grants.secrets.is_empty();
         for delivered in recording.messages_mut() {

@@ -5,7 +5,7 @@ use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{Put, PutAnswer, Unit};
 use sha2::{Digest as _, Sha256};
 
-use super::Handle;
+use super::handle::Handle;
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put::MAX_TEXT;

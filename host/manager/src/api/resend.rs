@@ -7,7 +7,7 @@ use oncue_core::message::{Header, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 
-use super::Handle;
+use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
 use crate::contract::error::ApiError;
@@ -60,13 +60,14 @@ fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions
     }
 }
 
-impl Handle {
-    /// The put of an edited copy of `original`, which is on `queue`. Blocks while it reads a body.
+impl Messages<'_> {
+    /// Returns the put of an edited copy of `original`, which is on `queue`. Blocks while it reads
+    /// a body.
     ///
     /// # Errors
-    /// As [`Handle::body`].
+    /// As [`Messages::body`].
     pub fn copy_of(
-        &self,
+        self,
         queue: &QueueName,
         original: &Message,
         edit: Edit,
@@ -80,14 +81,14 @@ impl Handle {
         })
     }
 
-    /// Puts what [`Handle::copy_of`] made, as a child of `original` in its lineage. The same unit
+    /// Puts what [`Messages::copy_of`] made, as a child of `original` in its lineage. The same unit
     /// of work removes the original if `remove` is set, and otherwise marks it if it is a dead
     /// letter.
     ///
     /// # Errors
-    /// As [`Handle::put`]; `message-in-use` if the original must change and is in flight.
+    /// As [`crate::Handle::put`]; `message-in-use` if the original must change and is in flight.
     pub async fn resend(
-        &self,
+        self,
         queue: &QueueName,
         original: &Message,
         copy: PutRequest,
@@ -95,7 +96,7 @@ impl Handle {
         putter: Option<String>,
     ) -> Result<PutAnswer, ApiError> {
         let id = original.header.id;
-        let mut held = ClaimedMessages::new(self);
+        let mut held = ClaimedMessages::new(self.handle);
         let mut settle = None;
         if remove || original.dead_letter.is_some() {
             let taken = self.claim_original(&mut held, queue, id)?;
@@ -117,8 +118,8 @@ impl Handle {
                 unit.settles.push(settle);
             }
         };
-        let answers = self.put_amended(vec![copy], putter, amend).await?;
-        let answer = answers.first().copied().ok_or_else(super::stopping)?;
+        let answers = self.handle.put_amended(vec![copy], putter, amend).await?;
+        let answer = answers.first().copied().ok_or_else(stopping)?;
         let note = |kind| {
             let event = Event::once(kind, self.shared.now(), None);
             history.note(queue, original, self.shared.time.skew(), event);
@@ -137,13 +138,13 @@ impl Handle {
 
     /// Takes the original, so that no redrive or handler can while its copy is put.
     fn claim_original(
-        &self,
+        self,
         held: &mut ClaimedMessages<'_>,
         queue: &QueueName,
         id: MessageId,
     ) -> Result<Message, ApiError> {
         self.shared.check_no_move(queue)?;
-        if is_in_flight(self.message(queue, id)?.state) {
+        if is_in_flight(self.peek(queue, id)?.state) {
             return Err(in_use(queue, id));
         }
         let taken = self.shared.store.take_any(held.owner, queue, id)?;

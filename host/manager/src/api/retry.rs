@@ -5,16 +5,16 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
 use oncue_store::{Browsed, MessageState};
 
-use super::Handle;
-use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
+use super::bulk::{MAX_BULK_PAGES, interrupted};
+use super::handle::Messages;
 use crate::contract::error::ApiError;
 use crate::contract::failures::LastFailure;
 
-impl Handle {
+impl Messages<'_> {
     /// Returns why the last attempt on a message failed, if the host still remembers it. A dead
     /// letter has its record instead.
     #[must_use]
-    pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
+    pub fn last_error(self, message: &Message, state: MessageState) -> Option<LastFailure> {
         // A failure during a target's outage is not counted as an attempt.
         let has_failed = message.attempts.backout_count > 0
             || matches!(state, MessageState::Waiting(Wait::Retry, _));
@@ -31,7 +31,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-queue`, `draining`, or a store that does not write.
-    pub async fn retry_now(&self, queue: &QueueName) -> Result<u64, ApiError> {
+    pub async fn retry_now(self, queue: &QueueName) -> Result<u64, ApiError> {
         let mut retried = 0;
         match self.retry_pages(queue, &mut retried).await {
             Ok(()) => Ok(retried),
@@ -39,21 +39,21 @@ impl Handle {
         }
     }
 
-    async fn retry_pages(&self, queue: &QueueName, retried: &mut u64) -> Result<(), ApiError> {
+    async fn retry_pages(self, queue: &QueueName, retried: &mut u64) -> Result<(), ApiError> {
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
-            let page = self.browse(queue, cursor, BULK_PAGE, false)?;
+            let page = self.handle.bulk_page(queue, cursor)?;
             let is_retry =
                 |it: &&Browsed| matches!(it.state, MessageState::Waiting(Wait::Retry, _));
             let waiting = page.messages.iter().filter(is_retry);
             let ready =
                 Vec::from_iter(waiting.map(|it| (it, Disposition::Requeue(it.message.attempts))));
-            *retried += self.settle_page(queue, ready.into_iter()).await?;
+            *retried += self.handle.settle_page(queue, ready.into_iter()).await?;
             cursor = page.next;
             if cursor.is_none() {
                 break;
             }
-            self.give_way().await?;
+            self.handle.give_way().await?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use oncue_core::names::QueueName;
 use oncue_core::search::{self, MAX_SEARCH, PREVIEW_BYTES, SearchText};
 use oncue_store::{Browsed, StoreError};
 
-use super::Handle;
+use super::handle::Messages;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
@@ -77,12 +77,13 @@ impl Search {
     }
 }
 
-impl Handle {
-    /// The next messages that have a text in their body or fields. Blocks while it reads.
+impl Messages<'_> {
+    /// Returns the next messages that contain a text in their body or fields. Blocks while it
+    /// reads.
     ///
     /// # Errors
-    /// As [`Handle::browse`].
-    pub fn search(&self, queue: &QueueName, search: &Search) -> Result<SearchPage, ApiError> {
+    /// As [`Messages::browse`].
+    pub fn search(self, queue: &QueueName, search: &Search) -> Result<SearchPage, ApiError> {
         let mut found = SearchPage {
             next: search.cursor.clone(),
             ..SearchPage::default()
@@ -92,12 +93,12 @@ impl Handle {
     }
 
     /// Searches the visible queues in the order of their names, with the work limits of a single
-    /// [`Handle::search`]. Returns the matches and the queue of each. Blocks while it reads.
+    /// [`Messages::search`]. Returns the matches and the queue of each. Blocks while it reads.
     ///
     /// # Errors
     /// `invalid-cursor`, or a failed read.
     pub fn search_all(
-        &self,
+        self,
         visible: &VisibleQueues,
         search: &Search,
     ) -> Result<(SearchPage, Vec<QueueName>), ApiError> {
@@ -134,7 +135,7 @@ impl Handle {
     /// Adds matches from `found.next` on, and counts the `bytes` that it reads. Returns whether it
     /// reached the end of the queue before a limit.
     fn search_queue(
-        &self,
+        self,
         queue: &QueueName,
         search: &Search,
         found: &mut SearchPage,
@@ -180,7 +181,7 @@ impl Handle {
     }
 
     fn add_match(
-        &self,
+        self,
         browsed: Browsed,
         search: &Search,
         found: &mut SearchPage,
@@ -198,16 +199,16 @@ impl Handle {
         Ok(())
     }
 
-    /// The start of a message's body in one line; `None` when it is binary or cannot be read.
+    /// Returns the start of a message's body in one line, or `None` if it is binary or unreadable.
     #[must_use]
-    pub fn preview(&self, message: &Message) -> Option<String> {
+    pub fn preview(self, message: &Message) -> Option<String> {
         let start = self
             .read_body(&message.body, 0, PREVIEW_BYTES as u64)
             .ok()?;
         search::preview(&start, message.body.len())
     }
 
-    fn find_in_body(&self, body: &Body, text: &SearchText) -> Result<Option<String>, StoreError> {
+    fn find_in_body(self, body: &Body, text: &SearchText) -> Result<Option<String>, StoreError> {
         for offset in (0..body.len()).step_by(PART as usize) {
             let part = self.shared.store.read_body(body, offset, PART + OVERLAP)?;
             if let Some(around) = text.find(&part, offset) {

@@ -2,17 +2,17 @@
 
 use oncue_core::names::TargetName;
 
-use super::Handle;
+use super::handle::Targets;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::target::{CircuitAction, TargetView, TargetsView};
 
-impl Handle {
-    /// The targets that queues name.
+impl Targets<'_> {
+    /// Returns the targets that queues name.
     ///
     /// # Errors
     /// The manager is stopping.
-    pub async fn targets(&self) -> Result<TargetsView, ApiError> {
+    pub async fn list(self) -> Result<TargetsView, ApiError> {
         self.ask(Command::Targets).await
     }
 
@@ -20,8 +20,8 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-target`.
-    pub async fn circuit(
-        &self,
+    pub async fn operate_circuit(
+        self,
         target: TargetName,
         action: CircuitAction,
     ) -> Result<TargetView, ApiError> {

@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 
-use super::Handle;
+use super::handle::Tasks;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
@@ -57,13 +57,13 @@ impl TaskFilter {
     }
 }
 
-impl Handle {
-    /// Task records, newest first: running tasks, recent ones, then failed ones of earlier times.
-    /// Fewer than asked for are all that there are.
+impl Tasks<'_> {
+    /// Returns task records, newest first: running tasks, recent ones, then earlier failures. A
+    /// short page is the last one.
     ///
     /// # Errors
     /// A failed read.
-    pub async fn tasks(&self, filter: TaskFilter) -> Result<Vec<TaskRecord>, ApiError> {
+    pub async fn list(self, filter: TaskFilter) -> Result<Vec<TaskRecord>, ApiError> {
         let max = filter.max();
         let running = self.running_tasks().await?;
         let recent = self.shared.records.newest_first();
@@ -103,17 +103,17 @@ impl Handle {
         Ok(self.shared.to_wall(records))
     }
 
-    /// One task's record.
+    /// Returns one task's record.
     ///
     /// # Errors
     /// `unknown-task`.
-    pub async fn task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
+    pub async fn get(self, id: TaskId) -> Result<TaskRecord, ApiError> {
         let record = self.find_task(id).await?;
         Ok(self.shared.to_wall(record))
     }
 
     /// Each task that was started before is among these, or has its record among the recent ones.
-    async fn running_tasks(&self) -> Result<RunningTasks, ApiError> {
+    async fn running_tasks(self) -> Result<RunningTasks, ApiError> {
         let running = self.ask(Command::Running).await?;
         if running.is_any_ending {
             self.ask(Command::Running).await?;
@@ -121,7 +121,7 @@ impl Handle {
         Ok(running)
     }
 
-    async fn find_task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
+    async fn find_task(self, id: TaskId) -> Result<TaskRecord, ApiError> {
         let recent = || self.shared.records.find(id).map(Arc::unwrap_or_clone);
         if let Some(record) = recent() {
             return Ok(record);

@@ -37,7 +37,7 @@ pub type ChannelTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Carries bytes to other queue managers.
 pub trait ChannelLink: Send + Sync + 'static {
-    /// Brings `request` to `Handle::receive_batch` of that manager. Repeating it is harmless. The
+    /// Brings `request` to `Channels::receive` of that manager. Repeating it is harmless. The
     /// future is dropped at the channel's timeout.
     fn send(&self, to: &ManagerName, channel: &ChannelAttributes, request: Bytes) -> Reply<'_>;
 

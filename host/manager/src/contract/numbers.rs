@@ -111,7 +111,7 @@ pub struct QueueNumbers {
     pub waiting_inputs: u32,
     /// The most messages it takes.
     pub max_depth: u64,
-    /// Age of its oldest ready message; see [`crate::api::Handle::ages_of`].
+    /// Age of its oldest ready message; see [`crate::api::Metrics::add_queue_ages`].
     pub oldest_age: Option<Millis>,
 }
 

@@ -1,5 +1,5 @@
 //! What is counted for monitoring, as it happens: plain counters without a lock, added to by
-//! whoever does the thing, read when somebody asks ([`crate::api::Handle::metrics`]).
+//! whoever does the thing, read when somebody asks ([`crate::api::Metrics::totals`]).
 //!
 //! Only here stands what cannot be read from state. What the loop alone does it counts in
 //! [`LoopCounts`], without atomics. Queues' own numbers are in [`view`]. A count goes up once its

@@ -28,7 +28,7 @@ pub struct MetricsView {
     pub call_times: Distribution,
     /// From the change that made a queue trigger until its guest was entered.
     pub start_times: Distribution,
-    /// Age of the oldest ready message of all queues; see [`crate::api::Handle::oldest_ages`].
+    /// Age of the oldest ready message of all queues; see [`crate::api::Metrics::add_oldest_age`].
     pub oldest_age: Option<Millis>,
     pub store: StoreStatus,
     /// Spans by what became of them.

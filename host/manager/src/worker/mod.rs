@@ -29,7 +29,7 @@ const JOIN_TIMEOUT: Millis = 5_000;
 const FIRST_PAUSE: Millis = 20;
 const LONGEST_PAUSE: Millis = 1_000;
 
-/// Carries a request to the owner's `Handle::exchange`, and the response back.
+/// Carries a request to the owner's `Workers::exchange`, and the response back.
 pub trait OwnerLink: Send + Sync + 'static {
     /// Sends a request. Two may be open at a time. The future is dropped when it times out.
     fn exchange(&self, request: Bytes) -> Reply<'_>;

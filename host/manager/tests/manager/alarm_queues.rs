@@ -85,7 +85,10 @@ fn alarms_whose_commit_is_refused_are_put_later() {
     store.refuse_commit(CommitError::Full);
     rig.advance(2_000);
     assert_eq!(
-        (rig.ask(handle.alarms()).unwrap().active, told(&rig).len()),
+        (
+            rig.ask(handle.alarms().list()).unwrap().active,
+            told(&rig).len()
+        ),
         (1, 0)
     );
     rig.advance(1_000);

@@ -30,7 +30,7 @@ fn reported(events: &mut Receiver<HostEvent>) -> Vec<String> {
 fn raised(rig: &mut Rig) -> Vec<(&'static str, Option<String>)> {
     let handle = rig.handle.clone();
     let view = rig
-        .ask(async move { handle.alarms().await })
+        .ask(async move { handle.alarms().list().await })
         .expect("the alarms");
     assert_eq!(view.active, view.alarms.len() as u64);
     let listed = view.alarms.into_iter().map(|alarm| {
@@ -67,7 +67,7 @@ fn a_message_that_nothing_is_started_for_rings_once_until_it_is_served() {
     assert_eq!(rig.run_all(), ["m"]);
     assert_eq!(reported(&mut events), ["-oldest-waiting"]);
     assert_eq!(raised(&mut rig), []);
-    let count = rig.handle.alarm_counts()[Alarm::OldestWaiting as usize];
+    let count = rig.handle.alarms().counts()[Alarm::OldestWaiting as usize];
     assert_eq!((count.active, count.raised), (0, 1));
 }
 
@@ -101,7 +101,7 @@ fn a_queue_that_nothing_is_got_from_rings_after_its_service_interval() {
     assert_eq!(reported(&mut events), ["service-interval"]);
     let id = rig.browse("q")[0].message.header.id;
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.remove(&name("q"), id).await })
+    rig.ask(async move { handle.messages().remove(&name("q"), id).await })
         .unwrap();
     assert_eq!(reported(&mut events), ["-service-interval"]);
 }
@@ -173,7 +173,7 @@ fn dead_letters_raise_an_alarm_until_none_is_left_and_again_after_a_restart() {
     let of_holder = about("dead-letter", "oncue.dead-letter");
     assert_eq!(both, [of_holder, about("queue-dead-letters", "q")].concat());
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("oncue.dead-letter")).await })
+    rig.ask(async move { handle.messages().clear(&name("oncue.dead-letter")).await })
         .unwrap();
     rig.advance(1_000);
     let (holder, origin) = ("dead-letter", "queue-dead-letters");
@@ -208,7 +208,7 @@ fn a_parked_message_rings() {
     rig.run(|_| retry());
     assert_eq!(reported(&mut events), ["dead-letter", "parked-message"]);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("oncue.dead-letter")).await })
+    rig.ask(async move { handle.messages().clear(&name("oncue.dead-letter")).await })
         .unwrap();
     assert_eq!(reported(&mut events), ["-parked-message", "-dead-letter"]);
 }
@@ -261,7 +261,7 @@ fn a_queue_that_is_deleted_takes_its_alarms_along() {
     assert_eq!(reported(&mut events), ["service-interval"]);
     rig.put("q", "n");
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.delete_queue(name("q"), true).await })
+    rig.ask(async move { handle.queues().delete(name("q"), true).await })
         .unwrap();
     assert_eq!(reported(&mut events), ["-service-interval"]);
     assert_eq!(raised(&mut rig), []);
@@ -296,7 +296,7 @@ fn a_unit_of_work_that_finds_no_room_at_its_commit_rings() {
     assert_eq!(raised(&mut rig), about("queue-full", "out"));
     rig.end(&task, CallEnd::Ok);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("out")).await })
+    rig.ask(async move { handle.messages().clear(&name("out")).await })
         .unwrap();
     assert_eq!(reported(&mut events), ["-queue-full"]);
 }
@@ -322,7 +322,7 @@ fn a_full_queue_rings_again_after_a_kill_and_once() {
 /// Alters the queue `q`.
 fn alter(rig: &mut Rig, attributes: Pairs<'_>) {
     let (handle, patch) = (rig.handle.clone(), queue_patch(attributes));
-    rig.ask(async move { handle.alter_queue(name("q"), patch).await })
+    rig.ask(async move { handle.queues().alter(name("q"), patch).await })
         .expect("the queue is valid");
 }
 

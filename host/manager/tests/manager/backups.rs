@@ -23,25 +23,31 @@ fn two_backups_are_held_until_they_end_or_nobody_reads_them() {
     let unused = Arc::new(MemoryStore::new(1, 0));
     let mut rig = Rig::over(ManagerConfig::default(), store, unused, clock);
     let handle = rig.handle.clone();
-    let begin = || handle.begin_backup().map(|it| it.id).map_err(|it| it.code);
+    let begin = || {
+        handle
+            .backups()
+            .begin()
+            .map(|it| it.id)
+            .map_err(|it| it.code)
+    };
     let (read, idle) = (begin().unwrap(), begin().unwrap());
     for _ in 0..2 {
         assert_eq!(begin(), Err(Code::TooManyBackups));
         rig.advance(6 * 60_000);
-        handle.read_backup(&read, 0).unwrap();
+        handle.backups().read(&read, 0).unwrap();
     }
     assert_eq!(
-        handle.read_backup(&idle, 0).unwrap_err().code,
+        handle.backups().read(&idle, 0).unwrap_err().code,
         Code::UnknownBackup
     );
-    handle.end_backup(&read).unwrap();
+    handle.backups().end(&read).unwrap();
     assert!(begin().is_ok() && begin().is_ok());
 }
 
 #[test]
 fn a_volatile_host_says_that_it_has_nothing_to_back_up() {
     assert_eq!(
-        Rig::new().handle.begin_backup().unwrap_err().code,
+        Rig::new().handle.backups().begin().unwrap_err().code,
         Code::NotSupported
     );
 }

@@ -95,7 +95,7 @@ fn a_bad_drop_over_a_good_version_changes_nothing() {
     assert_eq!(rig.run_all(), ["one"]);
     let handle = rig.handle.clone();
     let view = rig
-        .ask(async move { handle.plugins().await })
+        .ask(async move { handle.plugins().list(None, usize::MAX).await })
         .unwrap()
         .remove(0);
     assert_eq!(
@@ -220,7 +220,7 @@ fn a_removed_plugin_takes_its_process_along_and_leaves_its_queues() {
     };
     rig.update(gone).unwrap();
     let handle = rig.handle.clone();
-    let none = rig.ask(async move { handle.process(process_name("echo")).await });
+    let none = rig.ask(async move { handle.processes().get(process_name("echo")).await });
     assert!(none.unwrap_err().message.ends_with("[unknown-process]"));
     rig.drive(task.commit()).unwrap();
     assert!(matches!(rig.get(&task), Got::Stop));
@@ -237,7 +237,7 @@ fn a_removed_plugin_takes_its_process_along_and_leaves_its_queues() {
 fn a_paused_process_stays_paused_when_its_plugin_is_removed_and_dropped_again() {
     let mut rig = echo(&[]);
     let handle = rig.handle.clone();
-    rig.ask(handle.pause_process(process_name("echo"), true))
+    rig.ask(handle.processes().pause(process_name("echo"), true))
         .unwrap();
     rig.put("echo", "one");
     rig.update(update("echo", PluginState::Removed, &[], &[]))
@@ -256,17 +256,17 @@ fn pauses_hold_at_three_levels_and_each_is_resumed_alone() {
             .unwrap();
         if paused {
             rig.put("echo", "one");
-            rig.ask(async move { two.pause_queue(name("echo"), true).await })
+            rig.ask(async move { two.queues().pause(name("echo"), true).await })
                 .unwrap();
             let process = process_name("echo");
-            rig.ask(async move { three.pause_process(process, true).await })
+            rig.ask(async move { three.processes().pause(process, true).await })
                 .unwrap();
             assert!(rig.explain("echo").sentence.contains("the host is paused"));
         }
     }
     assert!(rig.explain("echo").sentence.contains("the queue is paused"));
     let one = handle.clone();
-    rig.ask(async move { one.pause_queue(name("echo"), false).await })
+    rig.ask(async move { one.queues().pause(name("echo"), false).await })
         .unwrap();
     assert!(
         rig.explain("echo")
@@ -274,7 +274,7 @@ fn pauses_hold_at_three_levels_and_each_is_resumed_alone() {
             .contains("the process is paused")
     );
     assert_eq!((rig.waiting(), rig.reason("echo")), (0, Some("paused")));
-    rig.ask(async move { handle.pause_process(process_name("echo"), false).await })
+    rig.ask(async move { handle.processes().pause(process_name("echo"), false).await })
         .unwrap();
     assert_eq!(rig.run_all(), ["one"]);
 }
@@ -297,7 +297,7 @@ fn a_get_that_waits_is_woken_by_a_stop() {
         match stop {
             "pause" => {
                 let handle = rig.handle.clone();
-                rig.ask(async move { handle.pause_queue(name("echo"), true).await })
+                rig.ask(async move { handle.queues().pause(name("echo"), true).await })
                     .unwrap();
             }
             "drain" => {
@@ -332,7 +332,7 @@ fn the_second_plugin_that_claims_a_queue_is_refused_with_both_files_named() {
     assert_eq!(task.spec().component.digest, "one-1");
     rig.run_session(&task, |_, _| CallEnd::Ok);
     let handle = rig.handle.clone();
-    let none = rig.ask(async move { handle.process(process_name("two")).await });
+    let none = rig.ask(async move { handle.processes().get(process_name("two")).await });
     assert!(none.is_err(), "nothing of the refused one is left");
 }
 
@@ -361,7 +361,7 @@ fn a_queue_is_deleted_only_when_it_is_empty_and_no_task_is_in_process() {
     let handle = rig.handle.clone();
     let delete = |force| {
         let handle = handle.clone();
-        async move { handle.delete_queue(name("echo"), force).await }
+        async move { handle.queues().delete(name("echo"), force).await }
     };
     let busy = rig.ask(delete(false)).unwrap_err();
     assert!(busy.message.ends_with("[queue-in-use]"), "{busy}");
@@ -374,6 +374,6 @@ fn a_queue_is_deleted_only_when_it_is_empty_and_no_task_is_in_process() {
     let gone = rig.put_all(vec![plain("echo", "two")]).unwrap_err();
     assert!(gone.message.ends_with("[unknown-queue]"), "{gone}");
     let own = handle.clone();
-    let own = rig.ask(async move { own.delete_queue(name("oncue.dead-letter"), false).await });
+    let own = rig.ask(async move { own.queues().delete(name("oncue.dead-letter"), false).await });
     assert!(own.unwrap_err().message.ends_with("[reserved-name]"));
 }

@@ -166,8 +166,12 @@ fn an_operator_probes_now_closes_the_circuit_or_turns_the_breaker_off() {
     let mut rig = outage(&[], 20);
     let handle = rig.handle.clone();
     for (action, tried) in [(CircuitAction::Probe, 1), (CircuitAction::Close, 5)] {
-        rig.ask(handle.circuit("bank".parse().unwrap(), action))
-            .unwrap();
+        rig.ask(
+            handle
+                .targets()
+                .operate_circuit("bank".parse().unwrap(), action),
+        )
+        .unwrap();
         assert_eq!(run(&mut rig, down).len(), tried);
     }
     assert_eq!(targets(&mut rig)[0].opened, 2);

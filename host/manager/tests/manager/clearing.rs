@@ -25,6 +25,7 @@ fn clear(rig: &Rig) -> std::pin::Pin<Box<impl Future<Output = Result<u64, String
     let handle = rig.handle.clone();
     Box::pin(async move {
         handle
+            .messages()
             .clear(&name("q"))
             .await
             .map_err(|error| error.message)
@@ -109,8 +110,9 @@ fn fail_next(rig: &mut Rig, queue: &str) {
         max: 1,
         ..outside_get(queue)
     };
-    let leased = rig.ask(handle.get(get)).unwrap();
-    rig.ask(handle.nack(leased[0].token, None, None)).unwrap();
+    let leased = rig.ask(handle.leases().get(get)).unwrap();
+    rig.ask(handle.leases().nack(leased[0].token, None, None))
+        .unwrap();
 }
 
 #[test]
@@ -135,7 +137,7 @@ fn a_discard_keeps_a_message_that_fails_meanwhile() {
     rig.put("work", "unseen");
     fail_next(&mut rig, "work");
     let (handle, queue, all) = (rig.handle.clone(), name("q"), DeadLetterFilter::default());
-    let mut discarding = Box::pin(handle.discard(&queue, &all));
+    let mut discarding = Box::pin(handle.dead_letters().discard(&queue, &all));
     assert!(rig.poll(&mut discarding).is_none());
     fail_next(&mut rig, "work");
     assert_eq!(rig.ask(discarding).unwrap().done, 1);
@@ -155,8 +157,14 @@ fn dead_letters_stay_while_the_queue_they_came_from_is_cleared() {
         name("failed"),
         DeadLetterFilter::default(),
     );
-    assert_eq!(rig.ask(handle.redrive(&failed, &all)).unwrap().stayed, 1);
+    assert_eq!(
+        rig.ask(handle.dead_letters().redrive(&failed, &all))
+            .unwrap()
+            .stayed,
+        1
+    );
     assert_eq!(rig.ask(clearing), Ok(MANY));
-    rig.ask(handle.redrive(&failed, &all)).unwrap();
+    rig.ask(handle.dead_letters().redrive(&failed, &all))
+        .unwrap();
     assert_eq!(rig.bodies("q"), ["wanted"]);
 }

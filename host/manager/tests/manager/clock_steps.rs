@@ -63,7 +63,7 @@ fn lease(rig: &mut Rig) -> Leased {
         lease: MINUTE,
         ..outside_get("q")
     };
-    rig.ask(handle.get(request)).unwrap().remove(0)
+    rig.ask(handle.leases().get(request)).unwrap().remove(0)
 }
 
 /// A lease, a delay, a life and a key of a minute each end after a minute, of which `disturb` takes
@@ -202,9 +202,15 @@ fn applications_see_moments_by_the_clock_as_it_is_set() {
         assert_eq!((message.header.put_time, until), (now, now.after(MINUTE)));
         assert_eq!(message.header.expires, Some(now.after(HOUR)));
         assert_eq!(rig.browse("q")[0].state, MessageState::Leased(until));
-        let found = handle.message(&name("q"), message.header.id).unwrap();
+        let found = handle
+            .messages()
+            .peek(&name("q"), message.header.id)
+            .unwrap();
         assert_eq!(found.message.header, message.header);
-        assert_eq!(rig.ask(handle.extend(token, MINUTE)).unwrap(), until);
+        assert_eq!(
+            rig.ask(handle.leases().extend(token, MINUTE)).unwrap(),
+            until
+        );
         assert_eq!(rig.ask(handle.status()).unwrap().now, now);
         assert_eq!(rig.explain("q").now, now);
     }

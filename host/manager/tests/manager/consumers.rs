@@ -16,7 +16,8 @@ fn queue(attributes: Pairs<'_>) -> Rig {
 
 fn get(rig: &mut Rig, request: GetRequest) -> Vec<Leased> {
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.get(request).await }).unwrap()
+    rig.ask(async move { handle.leases().get(request).await })
+        .unwrap()
 }
 
 fn no_wait() -> GetRequest {
@@ -36,7 +37,7 @@ fn a_lease_is_settled_once_by_its_token() {
     let handle = rig.handle.clone();
     let ack = |token| {
         let handle = handle.clone();
-        async move { handle.ack(token).await }
+        async move { handle.leases().ack(token).await }
     };
     rig.ask(ack(leased.token)).unwrap();
     assert_eq!(rig.depth("in"), 0);
@@ -52,7 +53,7 @@ fn a_nack_is_an_attempt_and_waits_as_long_as_it_says() {
         let leased = get(&mut rig, no_wait()).remove(0);
         let handle = rig.handle.clone();
         let why = Some("busy".to_owned());
-        rig.ask(async move { handle.nack(leased.token, why, Some(delay)).await })
+        rig.ask(async move { handle.leases().nack(leased.token, why, Some(delay)).await })
             .unwrap();
         if delay > 0 {
             assert_eq!(rig.attempts("in"), (1, 0));
@@ -80,7 +81,7 @@ fn an_expired_lease_is_an_attempt_and_the_message_is_back_at_once() {
     assert_eq!(rig.attempts("in"), (1, 0));
     let handle = rig.handle.clone();
     assert!(
-        rig.ask(async move { handle.ack(leased.token).await })
+        rig.ask(async move { handle.leases().ack(leased.token).await })
             .is_err()
     );
     assert_eq!(get(&mut rig, no_wait()).len(), 1);
@@ -102,7 +103,7 @@ fn an_extended_lease_lives_longer_and_stays_as_selective_as_it_was() {
         rig.advance(20_000);
         let handle = rig.handle.clone();
         let until = rig
-            .ask(async move { handle.extend(leased.token, 60_000).await })
+            .ask(async move { handle.leases().extend(leased.token, 60_000).await })
             .unwrap();
         assert_eq!(until, leased.until.after(50_000));
         rig.advance(59_999);
@@ -132,7 +133,7 @@ fn an_unsettled_lease_holds_the_queue_open_and_lingers() {
         (0, Some("consumer-open"))
     );
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.ack(leased.token).await })
+    rig.ask(async move { handle.leases().ack(leased.token).await })
         .unwrap();
     assert_eq!(
         (rig.waiting(), rig.reason("in")),
@@ -150,7 +151,7 @@ fn a_get_that_is_dropped_gives_its_messages_back_uncharged() {
     // The lease cannot become durable yet, and the consumer goes away meanwhile.
     faulty.stall();
     let handle = rig.handle.clone();
-    let mut waiting = Box::pin(handle.get(no_wait()));
+    let mut waiting = Box::pin(handle.leases().get(no_wait()));
     assert!(rig.poll(&mut waiting).is_none());
     assert_eq!(rig.queue("in").counts.in_unit, 1);
     rig.in_runtime(|| drop(waiting));
@@ -165,7 +166,7 @@ fn a_get_that_is_dropped_gives_its_messages_back_uncharged() {
 fn a_get_that_waits_is_answered_by_a_put() {
     let mut rig = queue(&[]);
     let handle = rig.handle.clone();
-    let mut waiting = Box::pin(handle.get(outside_get("in")));
+    let mut waiting = Box::pin(handle.leases().get(outside_get("in")));
     assert!(rig.poll(&mut waiting).is_none());
     rig.put("in", "one");
     let leased = rig.poll(&mut waiting).expect("answered").unwrap();
@@ -182,7 +183,7 @@ fn dead_letters_are_redriven_with_attempts_at_zero() {
     assert_eq!(rig.depth("oncue.dead-letter"), 1);
     let mut redrive = |filter: DeadLetterFilter| {
         let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
-        let done = rig.ask(async move { handle.redrive(&dead, &filter).await });
+        let done = rig.ask(async move { handle.dead_letters().redrive(&dead, &filter).await });
         let done = done.unwrap();
         (done.done, done.stayed)
     };
@@ -221,7 +222,7 @@ fn dead_letters_come_in_groups_and_go_when_they_are_discarded() {
         rig.run(|_| retry());
     }
     let dead = name("oncue.dead-letter");
-    let view = rig.handle.dead_letters(&dead).unwrap();
+    let view = rig.handle.dead_letters().summary(&dead, false).unwrap();
     let groups: Vec<_> = view
         .groups
         .iter()
@@ -248,18 +249,18 @@ fn dead_letters_come_in_groups_and_go_when_they_are_discarded() {
 
     // Of a queue that is gone, nothing goes back; what was put there by hand is no dead letter.
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.delete_queue(name("also"), false).await })
+    rig.ask(async move { handle.queues().delete(name("also"), false).await })
         .unwrap();
     let (handle, from) = (rig.handle.clone(), dead.clone());
     let all = DeadLetterFilter::default();
     let done = rig
-        .ask(async move { handle.redrive(&from, &all).await })
+        .ask(async move { handle.dead_letters().redrive(&from, &all).await })
         .unwrap();
     assert_eq!((done.done, done.stayed), (2, 1));
     let (handle, from) = (rig.handle.clone(), dead.clone());
     let all = DeadLetterFilter::default();
     let done = rig
-        .ask(async move { handle.discard(&from, &all).await })
+        .ask(async move { handle.dead_letters().discard(&from, &all).await })
         .unwrap();
     assert_eq!((done.done, done.stayed), (1, 0));
     assert_eq!(rig.depth("oncue.dead-letter"), 1);
@@ -293,7 +294,7 @@ fn a_parked_message_holds_nothing_else_and_moves_when_something_can_take_it() {
     rig.advance(5_000);
     assert_eq!(rig.queue("oncue.dead-letter").counts.parked, 1);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("poison")).await })
+    rig.ask(async move { handle.messages().clear(&name("poison")).await })
         .unwrap();
     rig.advance(1_000);
     let moved = rig.browse("poison").remove(0).message;
@@ -303,7 +304,7 @@ fn a_parked_message_holds_nothing_else_and_moves_when_something_can_take_it() {
     );
     assert_eq!(rig.depth("oncue.dead-letter"), 0);
     let handle = rig.handle.clone();
-    let view = rig.ask(async move { handle.process(process_name("mortician")).await });
+    let view = rig.ask(async move { handle.processes().get(process_name("mortician")).await });
     assert_eq!(view.unwrap().queues, [name("oncue.dead-letter")]);
 }
 
@@ -340,11 +341,11 @@ fn clear_removes_what_nobody_holds() {
     }
     let leased = get(&mut rig, no_wait()).remove(0);
     let handle = rig.handle.clone();
-    let cleared = rig.ask(async move { handle.clear(&name("in")).await });
+    let cleared = rig.ask(async move { handle.messages().clear(&name("in")).await });
     assert_eq!(cleared.unwrap(), 2);
     assert_eq!(rig.bodies("in"), ["1"]);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.ack(leased.token).await })
+    rig.ask(async move { handle.leases().ack(leased.token).await })
         .unwrap();
     assert_eq!(rig.depth("in"), 0);
 }

@@ -14,8 +14,9 @@ fn deleted() -> Rig {
         &[("bills", &[("max-depth", "40")])],
     );
     let handle = rig.handle.clone();
-    rig.ask(handle.delete_queue(name("bills"), false)).unwrap();
-    rig.ask(handle.delete_process(process_name("billing")))
+    rig.ask(handle.queues().delete(name("bills"), false))
+        .unwrap();
+    rig.ask(handle.processes().delete(process_name("billing")))
         .unwrap();
     rig
 }
@@ -24,7 +25,9 @@ fn check_both_layers_hold(rig: &mut Rig) {
     let queue = rig.queue("bills").attributes;
     assert_eq!((queue.max_depth, queue.hop_limit), (40, 3));
     let handle = rig.handle.clone();
-    let process = rig.ask(handle.process(process_name("billing"))).unwrap();
+    let process = rig
+        .ask(handle.processes().get(process_name("billing")))
+        .unwrap();
     assert_eq!(process.attributes.batch, 7);
     rig.put("bills", "one");
     assert_eq!(rig.run_all(), ["one"]);

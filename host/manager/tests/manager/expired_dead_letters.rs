@@ -27,7 +27,8 @@ fn redrive(rig: &mut Rig, holder: &str, include_expired: bool) -> DeadLettersDon
         ..DeadLetterFilter::default()
     };
     let handle = rig.handle.clone();
-    rig.ask(handle.redrive(&name(holder), &filter)).unwrap()
+    rig.ask(handle.dead_letters().redrive(&name(holder), &filter))
+        .unwrap()
 }
 
 #[test]

@@ -90,7 +90,8 @@ fn leased() -> Rig {
         id: Some(id),
         ..outside_get("q")
     };
-    rig.ask(async move { handle.get(request).await }).unwrap();
+    rig.ask(async move { handle.leases().get(request).await })
+        .unwrap();
     rig.trigger("q", true);
     rig
 }
@@ -121,7 +122,7 @@ fn in_open_unit(group: Option<&str>) -> Rig {
 fn consumer() -> Rig {
     let mut rig = served(&[]);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(async move { handle.get(outside_get("q")).await });
+    let mut get = Box::pin(async move { handle.leases().get(outside_get("q")).await });
     assert!(rig.poll(&mut get).is_none());
     std::mem::forget(get);
     rig.put("q", "m");
@@ -132,7 +133,7 @@ fn consumer() -> Rig {
 fn lingering() -> Rig {
     let mut rig = served(&[]);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(async move { handle.get(outside_get("q")).await });
+    let mut get = Box::pin(async move { handle.leases().get(outside_get("q")).await });
     assert!(rig.poll(&mut get).is_none());
     rig.in_runtime(|| drop(get));
     rig.put("q", "m");
@@ -151,10 +152,11 @@ fn paused(level: u8) -> Rig {
     let handle = rig.handle.clone();
     rig.ask(async move {
         match level {
-            0 => handle.pause_queue(name("q"), true).await,
+            0 => handle.queues().pause(name("q"), true).await,
             1 => {
                 handle
-                    .pause_process(crate::values::process_name("q"), true)
+                    .processes()
+                    .pause(crate::values::process_name("q"), true)
                     .await
             }
             _ => handle.pause_host(true).await,

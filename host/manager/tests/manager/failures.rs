@@ -37,7 +37,7 @@ fn get(task: &TaskSession, key: &str) -> Option<Bytes> {
 
 fn failed(rig: &mut Rig, task: TaskId, message: Option<MessageId>) -> Result<Failure, ApiError> {
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.failed_unit(task, message).await })
+    rig.ask(async move { handle.tasks().failed_unit(task, message).await })
 }
 
 /// The state that a unit read, as texts.
@@ -141,6 +141,7 @@ fn a_long_body_is_found_where_the_failure_moved_it() {
     let handle = rig.handle.clone();
     rig.ask(async move {
         handle
+            .messages()
             .clear(&crate::values::name("oncue.dead-letter"))
             .await
     })

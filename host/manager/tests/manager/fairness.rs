@@ -107,7 +107,7 @@ fn explain_names_who_holds_the_slots_or_the_memory_as_far_as_the_asker_may_see()
             VisibleQueues::by(|queue| queue.as_str() == "pay"),
         );
         let said = rig
-            .ask(handle.explain_to(name("pay"), own))
+            .ask(handle.queues().explain(name("pay"), own))
             .unwrap()
             .sentence;
         assert!(

@@ -19,15 +19,17 @@ fn a_queue_defined_again_starts_from_nothing() {
         wait: 0,
         ..outside_get("in")
     };
-    let leased = rig.ask(async move { handle.get(get).await }).unwrap();
+    let leased = rig
+        .ask(async move { handle.leases().get(get).await })
+        .unwrap();
     assert_eq!(rig.queue("in").counts.leased, 1);
 
     faulty.stall();
     let handle = rig.handle.clone();
-    let mut ack = Box::pin(handle.ack(leased[0].token));
-    let mut delete = Box::pin(handle.delete_queue(name("in"), false));
+    let mut ack = Box::pin(handle.leases().ack(leased[0].token));
+    let mut delete = Box::pin(handle.queues().delete(name("in"), false));
     let patch = queue_patch(&[("trigger-control", "on"), ("process", "in")]);
-    let mut define = Box::pin(handle.define_queue(name("in"), patch));
+    let mut define = Box::pin(handle.queues().define(name("in"), patch));
     assert!(rig.poll(&mut ack).is_none(), "the store stalls");
     assert!(rig.poll(&mut delete).is_none(), "the loop has not turned");
     assert!(rig.poll(&mut define).is_none(), "the loop has not turned");
@@ -57,9 +59,9 @@ fn a_waiting_get_learns_that_its_queue_is_gone() {
     let mut rig = Rig::new();
     rig.define("in", &[]);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(handle.get(outside_get("in")));
+    let mut get = Box::pin(handle.leases().get(outside_get("in")));
     assert!(rig.poll(&mut get).is_none(), "nothing is there");
-    rig.ask(handle.delete_queue(name("in"), false)).unwrap();
+    rig.ask(handle.queues().delete(name("in"), false)).unwrap();
     rig.define("in", &[]);
     rig.put("in", "new");
     let answer = rig.poll(&mut get).expect("it waits no longer");
@@ -74,8 +76,8 @@ fn a_nack_waits_a_year_at_most() {
     rig.define("in", &[]);
     rig.put("in", "one");
     let handle = rig.handle.clone();
-    let leased = rig.ask(handle.get(outside_get("in"))).unwrap();
-    let nack = |delay| handle.nack(leased[0].token, None, Some(delay));
+    let leased = rig.ask(handle.leases().get(outside_get("in"))).unwrap();
+    let nack = |delay| handle.leases().nack(leased[0].token, None, Some(delay));
     let year = 366 * 24 * 3_600_000;
     let error = rig.ask(nack(year + 1)).unwrap_err();
     assert!(error.message.contains("at most 31622400000 ms"), "{error}");
@@ -89,7 +91,7 @@ fn a_refused_deletion_removes_no_message() {
     let mut rig = Rig::new();
     rig.plugin("busy", &[], &[("busy", &[])]);
     let handle = rig.handle.clone();
-    let delete = |queue: &str| handle.delete_queue(name(queue), true);
+    let delete = |queue: &str| handle.queues().delete(name(queue), true);
 
     rig.put("busy", "one");
     rig.put("busy", "two");
@@ -100,11 +102,11 @@ fn a_refused_deletion_removes_no_message() {
     rig.define("leased", &[]);
     rig.put("leased", "one");
     rig.put("leased", "two");
-    let leased = rig.ask(handle.get(outside_get("leased"))).unwrap();
+    let leased = rig.ask(handle.leases().get(outside_get("leased"))).unwrap();
     let error = rig.ask(delete("leased")).unwrap_err();
     assert!(error.message.ends_with("[queue-in-use]"), "{error}");
     assert_eq!(rig.depth("leased"), 2);
-    rig.ask(handle.ack(leased[0].token)).unwrap();
+    rig.ask(handle.leases().ack(leased[0].token)).unwrap();
     rig.ask(delete("leased")).unwrap();
 
     rig.put("oncue.dead-letter", "one");

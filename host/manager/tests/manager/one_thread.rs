@@ -45,7 +45,7 @@ async fn client(handle: Handle) -> Vec<String> {
     let parallel: Pairs<'_> = &[("max-tasks", "3")];
     let queues = [("a", parallel), ("b", &[]), ("out", &[("trigger", "none")])];
     let plugin = update("p", ready("p", "1"), &[("grants.put", "out")], &queues);
-    handle.plugin_changed(plugin).await.unwrap();
+    handle.plugins().update(plugin).await.unwrap();
     for number in 0..MESSAGES {
         let options = PutOptions {
             group: (number % 5 < 2).then(|| format!("group {}", number % 3)),
@@ -56,7 +56,8 @@ async fn client(handle: Handle) -> Vec<String> {
         handle.put(vec![put], None).await.unwrap();
         if number % 10 == 0 {
             handle
-                .pause_queue(name("a"), number % 20 == 0)
+                .queues()
+                .pause(name("a"), number % 20 == 0)
                 .await
                 .unwrap();
         }
@@ -71,8 +72,8 @@ async fn client(handle: Handle) -> Vec<String> {
     };
     let mut got = Vec::new();
     // The last get ends by its timer.
-    while let Some(leased) = handle.get(get.clone()).await.unwrap().pop() {
-        handle.ack(leased.token).await.unwrap();
+    while let Some(leased) = handle.leases().get(get.clone()).await.unwrap().pop() {
+        handle.leases().ack(leased.token).await.unwrap();
         got.push(format!("{leased:?}"));
     }
     got

@@ -13,8 +13,8 @@ fn the_loop_answers_during_a_write_and_orders_keep_their_order() {
     rig.define("q", &[]);
     let handle = rig.handle.clone();
     store.stall();
-    let mut pause = Box::pin(handle.pause_queue(name("q"), true));
-    let mut resume = Box::pin(handle.pause_queue(name("q"), false));
+    let mut pause = Box::pin(handle.queues().pause(name("q"), true));
+    let mut resume = Box::pin(handle.queues().pause(name("q"), false));
     assert!(rig.poll(&mut pause).is_none() && rig.poll(&mut resume).is_none());
     assert!(!rig.queue("q").paused, "not in force before it is durable");
     assert_eq!(store.stalled(), 1, "one at a time");
@@ -32,7 +32,7 @@ fn a_put_that_becomes_durable_with_its_queue_is_counted() {
     let (mut rig, store) = Rig::faulty();
     let handle = rig.handle.clone();
     store.stall();
-    let mut define = Box::pin(handle.define_queue(name("q"), QueuePatch::default()));
+    let mut define = Box::pin(handle.queues().define(name("q"), QueuePatch::default()));
     assert!(rig.poll(&mut define).is_none());
     rig.settle();
     let mut put = Box::pin(handle.put(vec![plain("q", "early")], None));
@@ -50,9 +50,12 @@ fn a_trigger_starts_nothing_until_its_switch_is_durable() {
     rig.put("q", "waits");
     let handle = rig.handle.clone();
     store.refuse_commit(CommitError::Full);
-    assert!(rig.ask(handle.trigger(name("q"), true)).is_err());
+    assert!(
+        rig.ask(handle.queues().set_trigger(name("q"), true))
+            .is_err()
+    );
     store.stall();
-    let mut on = Box::pin(handle.trigger(name("q"), true));
+    let mut on = Box::pin(handle.queues().set_trigger(name("q"), true));
     assert!(rig.poll(&mut on).is_none());
     rig.advance(2_000);
     assert_eq!(rig.waiting(), 0);
@@ -70,7 +73,7 @@ fn an_answered_change_of_trigger_control_survives_a_kill() {
     let handle = rig.handle.clone();
     store.stall();
     let off = queue_patch(&[("trigger-control", "off")]);
-    let mut alter = Box::pin(handle.alter_queue(name("q"), off));
+    let mut alter = Box::pin(handle.queues().alter(name("q"), off));
     assert!(rig.poll(&mut alter).is_none());
     rig.settle();
     store.resume_one();
@@ -86,7 +89,7 @@ fn a_schedule_that_is_being_replaced_puts_nothing() {
     let handle = rig.handle.clone();
     store.stall();
     let yearly = queue_patch(&[("schedule", "0 0 1 6 *")]);
-    let mut alter = Box::pin(handle.alter_queue(name("q"), yearly));
+    let mut alter = Box::pin(handle.queues().alter(name("q"), yearly));
     assert!(rig.poll(&mut alter).is_none());
     rig.advance(61_000);
     store.resume();
@@ -101,8 +104,8 @@ fn a_queue_is_served_between_two_orders_that_freeze_it() {
     rig.put("q", "waits");
     let handle = rig.handle.clone();
     store.stall();
-    let mut on = Box::pin(handle.trigger(name("q"), true));
-    let mut delete = Box::pin(handle.delete_queue(name("q"), false));
+    let mut on = Box::pin(handle.queues().set_trigger(name("q"), true));
+    let mut delete = Box::pin(handle.queues().delete(name("q"), false));
     assert!(rig.poll(&mut on).is_none() && rig.poll(&mut delete).is_none());
     rig.settle();
     store.resume_one();

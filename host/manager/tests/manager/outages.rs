@@ -36,7 +36,7 @@ fn pass(rig: &mut Rig, steps: usize, step: &mut impl FnMut(&mut Rig)) {
 }
 
 fn active(rig: &Rig, alarm: &str) -> u64 {
-    let mut counts = rig.handle.alarm_counts().into_iter();
+    let mut counts = rig.handle.alarms().counts().into_iter();
     let count = counts.find(|count| count.alarm.as_str() == alarm);
     count.unwrap().active
 }
@@ -94,13 +94,13 @@ fn get(rig: &mut Rig) -> Vec<Leased> {
         ..outside_get("q")
     };
     let handle = rig.handle.clone();
-    rig.ask(handle.get(request)).unwrap()
+    rig.ask(handle.leases().get(request)).unwrap()
 }
 
 fn consume(rig: &mut Rig) {
     let handle = rig.handle.clone();
     while let Some(leased) = get(rig).pop() {
-        rig.ask(handle.ack(leased.token)).unwrap();
+        rig.ask(handle.leases().ack(leased.token)).unwrap();
     }
 }
 
@@ -110,16 +110,17 @@ fn redrive(rig: &mut Rig, holder: &str, from: &str) {
         ..DeadLetterFilter::default()
     };
     let handle = rig.handle.clone();
-    rig.ask(handle.redrive(&name(holder), &filter)).unwrap();
+    rig.ask(handle.dead_letters().redrive(&name(holder), &filter))
+        .unwrap();
 }
 
 #[test]
 fn a_forgotten_pause_raises_an_alarm() {
     let mut rig = served(&[]);
     let handle = rig.handle.clone();
-    rig.ask(handle.pause_queue(name("q"), true)).unwrap();
+    rig.ask(handle.queues().pause(name("q"), true)).unwrap();
     check_hold(rig, "oldest-waiting", |rig| {
-        rig.ask(handle.pause_queue(name("q"), false)).unwrap();
+        rig.ask(handle.queues().pause(name("q"), false)).unwrap();
     });
     let mut rig = served(&[]);
     let handle = rig.handle.clone();
@@ -210,7 +211,7 @@ fn messages_that_all_wait_for_a_retry_raise_an_alarm() {
     let handle = rig.handle.clone();
     let fix = |rig: &mut Rig| {
         assert!(rig.queue("q").stalled_for.unwrap() > 600_000);
-        rig.ask(handle.retry_now(&name("q"))).unwrap();
+        rig.ask(handle.messages().retry_now(&name("q"))).unwrap();
     };
     check_outage(&mut rig, ("queue-failing", "q"), |_| {}, fix);
 }
@@ -243,7 +244,8 @@ fn a_consumer_that_fails_on_every_message_raises_an_alarm() {
     let step = |rig: &mut Rig| {
         rig.put("q", "m");
         while let Some(leased) = get(rig).pop() {
-            rig.ask(handle.nack(leased.token, None, None)).unwrap();
+            rig.ask(handle.leases().nack(leased.token, None, None))
+                .unwrap();
         }
     };
     check_outage(&mut rig, ("queue-failing", "q"), step, |rig| {
@@ -259,10 +261,10 @@ fn a_consumer_that_holds_a_message_for_ever_raises_an_alarm() {
     rig.put("q", "m");
     let (handle, token) = (rig.handle.clone(), get(&mut rig)[0].token);
     let step = |rig: &mut Rig| {
-        rig.ask(handle.extend(token, 2 * STEP)).unwrap();
+        rig.ask(handle.leases().extend(token, 2 * STEP)).unwrap();
     };
     check_outage(&mut rig, ("no-progress", "q"), step, |rig| {
-        rig.ask(handle.ack(token)).unwrap();
+        rig.ask(handle.leases().ack(token)).unwrap();
     });
 }
 
@@ -372,7 +374,7 @@ fn failures_among_successes_raise_no_alarm() {
             rig.run(|body| if body == "bad" { retry() } else { CallEnd::Ok });
         }
     });
-    let counts = rig.handle.alarm_counts();
+    let counts = rig.handle.alarms().counts();
     assert_eq!(counts.iter().map(|count| count.raised).sum::<u64>(), 0);
 }
 
@@ -390,7 +392,7 @@ fn hiding_empty_queues_keeps_one_whose_messages_are_all_dead_letters() {
         ..QueueFilter::default()
     };
     let handle = rig.handle.clone();
-    let page = rig.ask(handle.queue_page(filter)).unwrap();
+    let page = rig.ask(handle.queues().list(filter)).unwrap();
     let names: Vec<_> = page.queues.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["q"]);
 }

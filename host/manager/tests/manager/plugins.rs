@@ -34,7 +34,7 @@ fn a_component_that_may_be_there_is_not_missing_before_the_directory_was_read() 
         (0, Some("component-compiling"))
     );
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.plugins_read().await })
+    rig.ask(async move { handle.plugins().mark_read().await })
         .expect("it runs");
     assert_eq!(rig.reason("echo"), Some("component-missing"));
     rig.plugin("echo", &[], &[("echo", &[])]);
@@ -76,7 +76,7 @@ fn a_redrive_tells_that_the_next_version_is_not_ready_yet() {
         }
         let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
         let filter = DeadLetterFilter::default();
-        let done = rig.ask(async move { handle.redrive(&dead, &filter).await });
+        let done = rig.ask(async move { handle.dead_letters().redrive(&dead, &filter).await });
         rig.run_all();
         let done = done.expect("done");
         assert_eq!((done.done, done.stayed), (1, 0));
@@ -146,7 +146,7 @@ fn a_redrive_waits_for_the_open_unit_of_a_replaced_version() {
         .expect("taken");
     let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
     let all = DeadLetterFilter::default();
-    let mut redrive = Box::pin(handle.redrive(&dead, &all));
+    let mut redrive = Box::pin(handle.dead_letters().redrive(&dead, &all));
     for _ in 0..10 {
         assert!(rig.poll(&mut redrive).is_none());
         rig.settle();
@@ -154,7 +154,12 @@ fn a_redrive_waits_for_the_open_unit_of_a_replaced_version() {
     drop(redrive);
     assert_eq!(rig.bodies("oncue.dead-letter"), ["failed"]);
     rig.end(&old, oncue_core::outcome::CallEnd::Ok);
-    assert_eq!(rig.ask(handle.redrive(&dead, &all)).expect("done").done, 1);
+    assert_eq!(
+        rig.ask(handle.dead_letters().redrive(&dead, &all))
+            .expect("done")
+            .done,
+        1
+    );
 }
 
 #[test]
@@ -164,7 +169,7 @@ fn an_operators_style_that_has_no_effect_is_warned_of() {
     let handle = rig.handle.clone();
     for (style, warnings) in [("trigger", 1), ("message", 0), ("auto", 0)] {
         rig.process("echo", &[("style", style)]);
-        let view = rig.ask(handle.process(crate::values::process_name("echo")));
+        let view = rig.ask(handle.processes().get(crate::values::process_name("echo")));
         assert_eq!(view.unwrap().warnings.len(), warnings, "{style}");
     }
 }

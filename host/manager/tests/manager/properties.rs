@@ -165,8 +165,8 @@ fn happen(mut rig: Rig, happening: &Happening, puts: &mut Vec<String>) -> Rig {
             let (level, queue, paused) = (*level, queue_name(*queue), *paused);
             rig.ask(async move {
                 match level {
-                    0 => handle.pause_queue(queue, paused).await,
-                    1 => handle.pause_process(process_name("work"), paused).await,
+                    0 => handle.queues().pause(queue, paused).await,
+                    1 => handle.processes().pause(process_name("work"), paused).await,
                     _ => handle.pause_host(paused).await,
                 }
             })
@@ -191,12 +191,12 @@ fn quiesce(rig: &mut Rig) {
     let handle = rig.handle.clone();
     rig.ask(async move {
         handle.pause_host(false).await?;
-        handle.pause_process(process_name("work"), false).await
+        handle.processes().pause(process_name("work"), false).await
     })
     .expect("resumed");
     for (queue, _) in QUEUES {
         let handle = rig.handle.clone();
-        rig.ask(async move { handle.pause_queue(name(queue), false).await })
+        rig.ask(async move { handle.queues().pause(name(queue), false).await })
             .expect("resumed");
         rig.define(
             queue,

@@ -200,12 +200,15 @@ fn a_consumer_that_waits_behind_a_suspect_gets_it_when_its_turn_comes() {
     let directory = tempfile::tempdir().unwrap();
     let (mut rig, east) = killed_at_work(&directory);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(handle.get(outside_get("west")));
+    let mut get = Box::pin(handle.leases().get(outside_get("west")));
     assert!(rig.poll(&mut get).is_none());
     rig.drive(east.commit()).unwrap();
     rig.advance(1_000);
     let leased = rig.poll(&mut get).expect("it was woken").unwrap();
-    assert_eq!(handle.body(&leased[0].message.body).unwrap(), "1");
+    assert_eq!(
+        handle.messages().body(&leased[0].message.body).unwrap(),
+        "1"
+    );
 }
 
 #[test]
@@ -347,8 +350,13 @@ fn a_depth_start_that_is_owed_is_owed_after_a_restart() {
     // One is removed: fewer than the depth, and the start is owed all the same.
     let id = rig.browse("echo")[0].message.header.id;
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.remove(&crate::values::name("echo"), id).await })
-        .unwrap();
+    rig.ask(async move {
+        handle
+            .messages()
+            .remove(&crate::values::name("echo"), id)
+            .await
+    })
+    .unwrap();
     serve(&mut rig, depth);
     assert_eq!(rig.run_all(), ["2"]);
     assert_eq!(rig.queue("echo").control, "on");

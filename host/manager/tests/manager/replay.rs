@@ -34,7 +34,7 @@ fn recording_of(rig: &mut Rig, task: TaskId, message: Option<&str>) -> Option<Re
         rig.handle.clone(),
         message.map(|id| id.parse().expect("an id")),
     );
-    rig.ask(handle.recording(task, message)).ok()
+    rig.ask(handle.tasks().recording(task, message)).ok()
 }
 
 fn recorded(bodies: &[&str], handler: fn(&TaskSession) -> CallEnd) -> Recording {

@@ -117,7 +117,7 @@ fn records_of_earlier_times_are_found_behind_many_others() {
             max,
             ..TaskFilter::default()
         };
-        rig.ask(async move { handle.tasks(filter).await })
+        rig.ask(async move { handle.tasks().list(filter).await })
             .expect("the records")
     };
     let of_r = list(Some("r"), None, 5);
@@ -148,9 +148,9 @@ fn a_short_age_also_applies_to_the_message_bodies_that_are_kept_in_memory() {
     fail(&mut rig);
     let (handle, id) = (rig.handle.clone(), rig.records()[0].id);
     rig.advance(4_000);
-    assert!(rig.ask(handle.failed_unit(id, None)).is_ok());
+    assert!(rig.ask(handle.tasks().failed_unit(id, None)).is_ok());
     rig.advance(2_000);
     assert!(rig.records().is_empty());
-    assert!(rig.ask(handle.failed_unit(id, None)).is_err());
-    assert!(rig.ask(handle.recording(id, None)).is_err());
+    assert!(rig.ask(handle.tasks().failed_unit(id, None)).is_err());
+    assert!(rig.ask(handle.tasks().recording(id, None)).is_err());
 }

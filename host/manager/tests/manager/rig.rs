@@ -274,7 +274,7 @@ impl Rig {
     ) -> Result<QueueView, ApiError> {
         let handle = self.handle.clone();
         let patch = queue_patch(attributes);
-        self.ask(async move { handle.define_queue(name(queue), patch).await })
+        self.ask(async move { handle.queues().define(name(queue), patch).await })
             .map(|(view, _)| view)
     }
 
@@ -282,7 +282,7 @@ impl Rig {
         let handle = self.handle.clone();
         let name = process_name(process);
         let patch = process_patch(attributes);
-        self.ask(async move { handle.define_process(name, patch).await })
+        self.ask(async move { handle.processes().define(name, patch).await })
             .expect("the process is valid");
     }
 
@@ -315,7 +315,7 @@ impl Rig {
 
     pub(crate) fn update(&mut self, update: PluginUpdate) -> Result<(), String> {
         let handle = self.handle.clone();
-        self.ask(async move { handle.plugin_changed(update).await })
+        self.ask(async move { handle.plugins().update(update).await })
             .map_err(|refusal| refusal.0)
     }
 
@@ -338,7 +338,7 @@ impl Rig {
 
     pub(crate) fn trigger(&mut self, queue: &str, on: bool) {
         let handle = self.handle.clone();
-        self.ask(async move { handle.trigger(name(queue), on).await })
+        self.ask(async move { handle.queues().set_trigger(name(queue), on).await })
             .expect("the queue is there");
     }
 
@@ -432,20 +432,25 @@ impl Rig {
 
     pub(crate) fn queue(&mut self, queue: &str) -> QueueView {
         let handle = self.handle.clone();
-        self.ask(async move { handle.queue(name(queue)).await })
+        self.ask(async move { handle.queues().get(name(queue)).await })
             .expect("the queue is there")
     }
 
     pub(crate) fn explain(&mut self, queue: &str) -> Explanation {
         let handle = self.handle.clone();
-        self.ask(async move { handle.explain(name(queue)).await })
-            .expect("the queue is there")
+        self.ask(async move {
+            handle
+                .queues()
+                .explain(name(queue), Default::default())
+                .await
+        })
+        .expect("the queue is there")
     }
 
     /// The alarm of that name, if it is raised.
     pub(crate) fn alarm(&mut self, alarm: &str) -> Option<AlarmView> {
         let handle = self.handle.clone();
-        let view = self.ask(handle.alarms()).expect("the alarms");
+        let view = self.ask(handle.alarms().list()).expect("the alarms");
         view.alarms.into_iter().find(|one| one.alarm == alarm)
     }
 
@@ -461,13 +466,14 @@ impl Rig {
     /// The task records, newest first.
     pub(crate) fn records(&mut self) -> Vec<TaskRecord> {
         let handle = self.handle.clone();
-        self.ask(async move { handle.tasks(TaskFilter::default()).await })
+        self.ask(async move { handle.tasks().list(TaskFilter::default()).await })
             .expect("the records")
     }
 
     /// Every message of a queue, by browsing.
     pub(crate) fn browse(&self, queue: &str) -> Vec<Browsed> {
         self.handle
+            .messages()
             .browse(&name(queue), None, 1000, false)
             .expect("a page")
             .messages
@@ -475,7 +481,12 @@ impl Rig {
 
     /// The bodies of a queue's messages, in their order.
     pub(crate) fn bodies(&self, queue: &str) -> Vec<String> {
-        let body = |browsed: &Browsed| self.handle.body(&browsed.message.body).expect("a body");
+        let body = |browsed: &Browsed| {
+            self.handle
+                .messages()
+                .body(&browsed.message.body)
+                .expect("a body")
+        };
         let texts = self.browse(queue).into_iter().map(|browsed| body(&browsed));
         texts
             .map(|body| String::from_utf8(body.to_vec()).expect("text"))

@@ -95,7 +95,9 @@ fn run(
 
 fn view(rig: &mut Rig) -> RolloutView {
     let handle = rig.handle.clone();
-    let mut plugins = rig.ask(handle.plugins()).expect("plugins");
+    let mut plugins = rig
+        .ask(handle.plugins().list(None, usize::MAX))
+        .expect("plugins");
     plugins.remove(0).rollout.expect("a rollout")
 }
 
@@ -144,7 +146,9 @@ fn a_regression_is_kept_for_export_under_the_version_that_failed() {
     });
     let task = view(&mut rig).last_regression.expect("one").task;
     let handle = rig.handle.clone();
-    let failure = rig.ask(handle.failed_unit(task, None)).expect("kept");
+    let failure = rig
+        .ask(handle.tasks().failed_unit(task, None))
+        .expect("kept");
     assert_eq!(failure.unit.component.digest, "p-2");
 }
 

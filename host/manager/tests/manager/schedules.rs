@@ -48,20 +48,22 @@ fn hourly(more: crate::values::Pairs<'_>) -> Rig {
 fn alter(rig: &mut Rig, attributes: crate::values::Pairs<'_>) {
     let handle = rig.handle.clone();
     let patch = queue_patch(attributes);
-    rig.ask(async move { handle.alter_queue(name("q"), patch).await })
+    rig.ask(async move { handle.queues().alter(name("q"), patch).await })
         .expect("the queue is valid");
 }
 
 /// Removes all messages.
 fn clear(rig: &mut Rig) {
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("q")).await })
+    rig.ask(async move { handle.messages().clear(&name("q")).await })
         .unwrap();
 }
 
 fn alarms(rig: &mut Rig) -> Vec<&'static str> {
     let handle = rig.handle.clone();
-    let view = rig.ask(async move { handle.alarms().await }).unwrap();
+    let view = rig
+        .ask(async move { handle.alarms().list().await })
+        .unwrap();
     view.alarms.iter().map(|alarm| alarm.alarm).collect()
 }
 
@@ -116,7 +118,7 @@ fn what_was_missed_while_the_host_was_down_is_one_message_or_none() {
         let patch =
             oncue_core::definition::QueuePatch::parse(&serde_json::from_str(&table).unwrap());
         let handle = rig.handle.clone();
-        rig.ask(async move { handle.alter_queue(name("q"), patch.unwrap()).await })
+        rig.ask(async move { handle.queues().alter(name("q"), patch.unwrap()).await })
             .unwrap();
         rig.clock.advance(5 * HOUR - 5 * MINUTE);
         let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
@@ -135,7 +137,7 @@ fn a_start_soon_after_a_skipped_time_is_in_time() {
     let table = r#"{"trigger": "none", "schedule": {"cron": "0 * * * *", "missed": "skip"}}"#;
     let patch = oncue_core::definition::QueuePatch::parse(&serde_json::from_str(table).unwrap());
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.define_queue(name("q"), patch.unwrap()).await })
+    rig.ask(async move { handle.queues().define(name("q"), patch.unwrap()).await })
         .unwrap();
     let now = oncue_manager::Clock::now(rig.clock.as_ref()).0;
     rig.clock.advance(HOUR - now % HOUR + MINUTE);
@@ -148,7 +150,7 @@ fn a_pause_holds_puts_back_and_its_end_makes_up_for_them() {
     let mut rig = hourly(&[]);
     let pause = |rig: &mut Rig, paused| {
         let handle = rig.handle.clone();
-        rig.ask(async move { handle.pause_queue(name("q"), paused).await })
+        rig.ask(async move { handle.queues().pause(name("q"), paused).await })
             .unwrap();
     };
     pause(&mut rig, true);
@@ -227,7 +229,7 @@ fn an_altered_schedule_begins_anew_and_one_that_is_taken_away_ends() {
 fn a_deleted_queue_leaves_no_schedule_behind() {
     let mut rig = hourly(&[]);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.delete_queue(name("q"), true).await })
+    rig.ask(async move { handle.queues().delete(name("q"), true).await })
         .unwrap();
     rig.advance(3 * HOUR);
     rig.define("q", &[("trigger", "none")]);
@@ -259,7 +261,7 @@ fn a_queue_that_is_deleted_while_a_put_is_refused_leaves_neither_alarm_nor_put()
     rig.advance(31 * MINUTE);
     assert_eq!(alarms(&mut rig), ["schedule-refused"]);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.delete_queue(name("q"), true).await })
+    rig.ask(async move { handle.queues().delete(name("q"), true).await })
         .unwrap();
     assert_eq!(alarms(&mut rig), [""; 0]);
     rig.define("q", &[("trigger", "none")]);
@@ -291,7 +293,7 @@ fn a_time_is_skipped_while_the_last_run_waits_also_after_a_restart() {
     let mut rig = hourly(&[]);
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "overlap": "skip"}});
     let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
-    rig.ask(handle.alter_queue(name("q"), patch)).unwrap();
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     rig.advance(HOUR);
     rig.advance(HOUR);
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
@@ -309,7 +311,7 @@ fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
     let mut rig = hourly(&[("max-depth", "2")]);
     let handle = rig.handle.clone();
     let codes = [(); 3].map(|()| {
-        rig.ask(handle.run_schedule(name("q")))
+        rig.ask(handle.queues().run_schedule(name("q")))
             .err()
             .map(|it| it.code)
     });
@@ -317,6 +319,8 @@ fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
     assert_eq!(times(&rig, "q"), ["1970-01-01T00:30:00+00:00+0"; 2]);
     assert_eq!(rig.queue("q").next_scheduled, Some(Timestamp(HOUR)));
     alter(&mut rig, &[("schedule", "")]);
-    let refusal = rig.ask(handle.run_schedule(name("q"))).unwrap_err();
+    let refusal = rig
+        .ask(handle.queues().run_schedule(name("q")))
+        .unwrap_err();
     assert_eq!(refusal.code, Code::NotFound);
 }

@@ -133,7 +133,11 @@ fn a_trigger_style_unit_that_is_too_large_for_the_store_is_a_failed_attempt() {
     store.refuse_commit(TOO_LARGE);
     rig.end(&task, CallEnd::Ok);
     let dead_letters = crate::values::name("oncue.dead-letter");
-    let page = rig.handle.browse(&dead_letters, None, 1, false).unwrap();
+    let page = rig
+        .handle
+        .messages()
+        .browse(&dead_letters, None, 1, false)
+        .unwrap();
     let record = page.messages[0].message.dead_letter.as_ref().unwrap();
     assert_eq!(record.reason.words().1, Some("output-limit"));
 }

@@ -108,7 +108,10 @@ fn check_whole(home: TempDir) {
     ));
     assert_eq!(orders[5].state, MessageState::GroupHeld);
     assert!(orders[2].message.header.expires.is_some());
-    let large = handle.body(&rig.browse("large")[0].message.body).unwrap();
+    let large = handle
+        .messages()
+        .body(&rig.browse("large")[0].message.body)
+        .unwrap();
     assert!(large == vec![b'x'; 1_500_000]);
     assert_eq!(
         store
@@ -135,7 +138,7 @@ fn check_whole(home: TempDir) {
         served["origins"]["backout-threshold"]
     );
     let process = rig
-        .ask(handle.process(process_name("running-total")))
+        .ask(handle.processes().get(process_name("running-total")))
         .unwrap();
     assert_eq!(json!(process)["attributes"]["user-data"], "altered");
 
@@ -152,13 +155,17 @@ fn check_whole(home: TempDir) {
     assert_eq!(answers.unwrap()[0].id, keyed.id);
     let lease = read(&home, "lease.json");
     let token = u128::from_str_radix(lease["lease"]["token"].as_str().unwrap(), 16).unwrap();
-    rig.drive(handle.ack(LeaseToken(token))).unwrap();
+    rig.drive(handle.leases().ack(LeaseToken(token))).unwrap();
     let rejected = DeadLetterFilter {
         from: Some(name("running-total")),
         reason: Some("rejected".to_owned()),
         ..DeadLetterFilter::default()
     };
-    let discarded = rig.drive(handle.discard(&name("oncue.dead-letter"), &rejected));
+    let discarded = rig.drive(
+        handle
+            .dead_letters()
+            .discard(&name("oncue.dead-letter"), &rejected),
+    );
     assert_eq!(discarded.unwrap().done, 1);
 
     // Tables of the older version under a log of this one.

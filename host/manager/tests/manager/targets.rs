@@ -28,7 +28,7 @@ pub(crate) fn fill(rig: &mut Rig, queue: &str, count: usize) {
 
 pub(crate) fn targets(rig: &mut Rig) -> Vec<TargetView> {
     let handle = rig.handle.clone();
-    rig.ask(handle.targets()).unwrap().targets
+    rig.ask(handle.targets().list()).unwrap().targets
 }
 
 #[test]
@@ -142,7 +142,8 @@ fn the_strictest_limits_hold_over_a_restart_and_leave_with_their_queue() {
             (bank.rate.as_deref(), bank.max_tasks),
             (Some(rate), Some(3))
         );
-        rig.ask(handle.delete_queue(name(leaves), false)).unwrap();
+        rig.ask(handle.queues().delete(name(leaves), false))
+            .unwrap();
     }
     assert!(targets(&mut rig).is_empty());
 }

@@ -34,7 +34,7 @@ fn failed(rig: &mut Rig) -> Vec<TaskRecord> {
         failed: true,
         ..TaskFilter::default()
     };
-    rig.ask(handle.tasks(filter)).expect("the records")
+    rig.ask(handle.tasks().list(filter)).expect("the records")
 }
 
 /// Goes on at the moment at which it is woken, as a thread beside the loop may.
@@ -75,7 +75,7 @@ fn ask_while_it_ends<T: Send + 'static>(
 fn a_task_that_is_just_ending_is_listed_with_its_cost() {
     let (mut rig, session) = failed_task();
     let handle = rig.handle.clone();
-    let question = async move { handle.tasks(TaskFilter::default()).await };
+    let question = async move { handle.tasks().list(TaskFilter::default()).await };
     let records = ask_while_it_ends(&mut rig, session, question).expect("the records");
     let peaks: Vec<u64> = records.iter().map(|it| it.cost.peak_memory).collect();
     assert_eq!(peaks, [PEAK]);
@@ -85,7 +85,11 @@ fn a_task_that_is_just_ending_is_listed_with_its_cost() {
 fn a_task_that_is_just_ending_is_shown_with_its_cost() {
     let (mut rig, session) = failed_task();
     let (handle, id) = (rig.handle.clone(), session.spec().id);
-    let record = ask_while_it_ends(&mut rig, session, async move { handle.task(id).await });
+    let record = ask_while_it_ends(
+        &mut rig,
+        session,
+        async move { handle.tasks().get(id).await },
+    );
     assert_eq!(record.expect("its record").cost.peak_memory, PEAK);
 }
 

@@ -179,7 +179,7 @@ fn every_starts_one_task_for_each_message() {
 fn every_starts_while_a_consumer_has_the_queue_open() {
     let mut rig = echo(&[("trigger", "every")]);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(handle.get(outside_get("echo")));
+    let mut get = Box::pin(handle.leases().get(outside_get("echo")));
     assert!(rig.poll(&mut get).is_none());
     rig.put("echo", "one");
     assert_eq!(rig.queue("echo").waiting_inputs, 1);
@@ -190,7 +190,7 @@ fn every_starts_while_a_consumer_has_the_queue_open() {
 fn first_leaves_the_queue_to_a_consumer_until_it_is_gone() {
     let mut rig = echo(&[]);
     let handle = rig.handle.clone();
-    let mut get = Box::pin(handle.get(outside_get("echo")));
+    let mut get = Box::pin(handle.leases().get(outside_get("echo")));
     assert!(rig.poll(&mut get).is_none());
     rig.put("echo", "one");
     assert_eq!(
@@ -292,7 +292,7 @@ fn an_owed_start_lapses_when_the_queue_is_emptied() {
     rig.settle();
     assert!(rig.queue("echo").start_owed);
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.clear(&name("echo")).await })
+    rig.ask(async move { handle.messages().clear(&name("echo")).await })
         .unwrap();
     let queue = rig.queue("echo");
     assert_eq!((queue.control, queue.start_owed), ("on", false));

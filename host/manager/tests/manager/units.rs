@@ -199,7 +199,7 @@ fn an_operators_removal_ends_the_limit_of_a_failed_unit() {
     for browsed in rig.browse("in").into_iter().take(2) {
         let handle = rig.handle.clone();
         let id = browsed.message.header.id;
-        rig.ask(async move { handle.remove(&name("in"), id).await })
+        rig.ask(async move { handle.messages().remove(&name("in"), id).await })
             .unwrap();
     }
     rig.advance(100);

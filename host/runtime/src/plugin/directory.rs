@@ -454,16 +454,16 @@ impl Thread {
     ) {
         if schedule.begin_look() {
             // The first failure was logged.
-            let _ = handle.save_plugin_pins().await;
+            let _ = handle.plugins().save_pins().await;
             keeper.retry(schedule.now()).await;
         }
         keeper.look(schedule.now()).await;
-        handle.set_ignored_files(keeper.ignored());
+        handle.plugins().set_ignored_files(keeper.ignored());
         // Do not wait for a slow writer. Its plugin is published when the file is complete.
         if !self.is_read && (keeper.has_settled() || schedule.now() >= SLOW_FILE) {
             self.is_read = true;
             // This fails only if the manager has stopped.
-            let _ = handle.plugins_read().await;
+            let _ = handle.plugins().mark_read().await;
         }
     }
 
@@ -495,17 +495,19 @@ impl Thread {
 async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
     let pin = update.pin.as_ref();
     let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
-    handle.set_plugin_pin(&update.plugin, pin.map(Into::into));
-    if let Err(error) = handle.save_plugin_pins().await {
+    handle
+        .plugins()
+        .set_pin(&update.plugin, pin.map(Into::into));
+    if let Err(error) = handle.plugins().save_pins().await {
         warn!(%error, "a rollback or rollout is not stored yet, so backups lack it; retrying");
     }
-    let changed = handle.plugin_changed(seam::update(directory, &update));
+    let changed = handle.plugins().update(seam::update(directory, &update));
     changed.await.map_err(|refusal| refusal.to_string())
 }
 
 fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     let mut pins = BTreeMap::new();
-    for (plugin, bytes) in handle.plugin_pins() {
+    for (plugin, bytes) in handle.plugins().pins() {
         match serde_json::from_slice(&bytes) {
             Ok(pin) => drop(pins.insert(plugin, pin)),
             Err(error) => warn!(%plugin, %error, "the stored rollback or rollout cannot be read"),
@@ -524,7 +526,7 @@ async fn overriding_share(
     if !config.rollouts {
         return Ok(Some(0));
     }
-    let process = match handle.process(plugin.into()).await {
+    let process = match handle.processes().get(plugin.into()).await {
         Ok(process) => process,
         Err(error) if error.code == Code::UnknownProcess => return Ok(None),
         Err(error) => return Err(NotPassed::Host(error.message)),

@@ -92,7 +92,7 @@ impl Host {
         let name = PluginName::new("orders").expect("a name");
         let waiting = async {
             loop {
-                let view = handle.plugin(name.clone()).await.ok();
+                let view = handle.plugins().get(name.clone()).await.ok();
                 if is_so(view.as_ref()) {
                     return view;
                 }
@@ -108,7 +108,7 @@ impl Host {
 
     fn now(&self) -> Vec<PluginView> {
         self.runtime
-            .block_on(self.manager.handle().plugins())
+            .block_on(self.manager.handle().plugins().list(None, usize::MAX))
             .expect("plugins")
     }
 
@@ -169,7 +169,7 @@ fn a_dropped_component_is_live_and_goes_with_its_file() {
     let orders = PluginName::new("orders").expect("a name");
     let back = host
         .runtime
-        .block_on(host.manager.handle().rollback(orders))
+        .block_on(host.manager.handle().plugins().rollback(orders))
         .expect("rolled back");
     assert_eq!(back, first);
     host.wait_for(|view| view.is_some_and(|view| view.digest.as_ref() == Some(&first)));
@@ -178,7 +178,7 @@ fn a_dropped_component_is_live_and_goes_with_its_file() {
     host.wait_for(|view| view.is_none());
     let queue = oncue_core::names::QueueName::new("orders").expect("a name");
     host.runtime
-        .block_on(host.manager.handle().queue(queue))
+        .block_on(host.manager.handle().queues().get(queue))
         .expect("the queue stays");
     host.end();
 }
@@ -190,7 +190,7 @@ fn an_unknown_plugin_cannot_be_rolled_back() {
     let orders = PluginName::new("orders").expect("a name");
     let refused = host
         .runtime
-        .block_on(host.manager.handle().rollback(orders));
+        .block_on(host.manager.handle().plugins().rollback(orders));
     let refused = refused.expect_err("refused").to_string();
     assert!(refused.ends_with("[unknown-plugin]"), "{refused}");
     host.end();

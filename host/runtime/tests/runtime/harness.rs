@@ -147,7 +147,7 @@ impl Host {
             previous: Vec::new(),
             facts: Vec::new(),
         };
-        let applied = self.runtime.block_on(self.handle.plugin_changed(update));
+        let applied = self.runtime.block_on(self.handle.plugins().update(update));
         applied.expect("the plugin is accepted");
     }
 
@@ -156,7 +156,8 @@ impl Host {
         for name in queues {
             let made = self
                 .handle
-                .define_queue(queue_name(name), QueuePatch::default());
+                .queues()
+                .define(queue_name(name), QueuePatch::default());
             self.runtime.block_on(made).expect("the queue is defined");
         }
     }
@@ -195,7 +196,7 @@ impl Host {
             }
         });
         self.runtime
-            .block_on(self.handle.task(task))
+            .block_on(self.handle.tasks().get(task))
             .expect("the record is kept")
     }
 
@@ -210,10 +211,15 @@ impl Host {
     pub(crate) fn bodies(&self, queue: &str) -> Vec<String> {
         let page = self
             .handle
+            .messages()
             .browse(&queue_name(queue), None, 1000, false)
             .expect("a page");
         let body = |found: &oncue_store::Browsed| {
-            let body = self.handle.body(&found.message.body).expect("a body");
+            let body = self
+                .handle
+                .messages()
+                .body(&found.message.body)
+                .expect("a body");
             String::from_utf8_lossy(&body).into_owned()
         };
         page.messages.iter().map(body).collect()
@@ -223,7 +229,9 @@ impl Host {
     pub(crate) fn await_in_unit(&self, queue: &str, count: i64) {
         let begun = Instant::now();
         loop {
-            let view = self.runtime.block_on(self.handle.queue(queue_name(queue)));
+            let view = self
+                .runtime
+                .block_on(self.handle.queues().get(queue_name(queue)));
             let now = view.expect("the queue is defined").counts.in_unit;
             if now == count {
                 return;

@@ -230,7 +230,7 @@ fn a_trigger_style_panic_before_the_first_get_charges_nobody() {
     let record = host.handle_one("traps-before-get", b"x");
     assert_eq!(record.outcome, Some(Outcome::Trapped), "{record:#?}");
     assert!(record.detail.expect("a detail").contains("no wish to work"));
-    let page = host.handle.browse(
+    let page = host.handle.messages().browse(
         &crate::harness::queue_name("traps-before-get"),
         None,
         10,

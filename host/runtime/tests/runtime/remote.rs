@@ -19,7 +19,10 @@ struct Direct(Handle);
 
 impl OwnerLink for Direct {
     fn exchange(&self, request: Bytes) -> Reply<'_> {
-        let response = self.0.exchange(WorkerRights::all("tester"), request);
+        let response = self
+            .0
+            .workers()
+            .exchange(None, WorkerRights::all("tester"), request);
         Box::pin(async {
             response
                 .await
@@ -51,10 +54,10 @@ fn with_worker(name: &str) -> Host {
     let worker = Worker::new(offer, tasks, link, Arc::new(SystemClock), Random::default());
     worker.set_component(digest, Ok(()));
     host.runtime
-        .block_on(handle.drain_machine("host".to_owned(), true))
+        .block_on(handle.workers().drain("host".to_owned(), true))
         .expect("drained");
     host.runtime
-        .spawn(async move { handle.serve_workers().await });
+        .spawn(async move { handle.workers().serve().await });
     host.runtime.spawn(async move { worker.run().await });
     host
 }

@@ -36,6 +36,7 @@ fn a_guest_that_is_cut_off_charges_nobody() {
     assert!(!host.stop(Duration::ZERO), "it was cut off");
     let page = host
         .handle
+        .messages()
         .browse(&crate::harness::queue_name("spins"), None, 10, false);
     let page = page.expect("a page");
     assert_eq!(page.messages.len(), 1);

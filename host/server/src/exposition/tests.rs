@@ -45,7 +45,8 @@ async fn define(manager: &oncue_manager::QueueManager, name: &str) {
     let name = QueueName::new(name).expect("a name");
     let defined = manager
         .handle()
-        .define_queue(name, QueuePatch::default())
+        .queues()
+        .define(name, QueuePatch::default())
         .await;
     defined.expect("it is defined");
 }

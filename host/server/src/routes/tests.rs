@@ -159,7 +159,8 @@ async fn what_waits_ends_when_the_server_stops() {
     let patch = oncue_core::definition::QueuePatch::default();
     manager
         .handle()
-        .define_queue(queue, patch)
+        .queues()
+        .define(queue, patch)
         .await
         .expect("a queue");
     let router = api_of(app.clone());
@@ -213,7 +214,8 @@ async fn each_check_of_the_health_answers_for_itself() {
     let patch = oncue_core::definition::QueuePatch::parse_flags(&closed).expect("a patch");
     manager
         .handle()
-        .alter_queue(name, patch)
+        .queues()
+        .alter(name, patch)
         .await
         .expect("it is altered");
     let response = ask("/v1/health/checks/dlq").await;

@@ -24,9 +24,11 @@ fn seat(server: &Server, name: &str) -> WorkerSeat {
         ManagerConfig::default().capacity,
         4,
     );
-    let seat = server
-        .handle
-        .seat_worker(offer, WorkerRights::all("farm"), Arc::new(Refusing));
+    let seat =
+        server
+            .handle
+            .workers()
+            .register(offer, WorkerRights::all("farm"), Arc::new(Refusing));
     seat.expect("a seat")
 }
 

@@ -30,7 +30,12 @@ pub(crate) async fn plugin(server: &Server) {
         previous: vec!["e".repeat(64)],
         facts: vec![("size".to_owned(), "1 KiB".to_owned())],
     };
-    server.handle.plugin_changed(update).await.expect("applied");
+    server
+        .handle
+        .plugins()
+        .update(update)
+        .await
+        .expect("applied");
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use oncue_core::time::Millis;
-use oncue_manager::Handle;
 use oncue_store::backup::Summary;
 
 use super::facet::facet;
@@ -15,26 +14,26 @@ facet!(Backups, backups, "backups");
 impl Backups<'_> {
     /// Returns the open backups, each with the time since it was last read.
     pub async fn list(self) -> Result<Vec<(Summary, Millis)>> {
-        let work = async { Ok(self.handle().backups()) };
+        let work = async { Ok(self.handle().backups().list()) };
         self.perform(ListBackups, OnHost, work).await
     }
 
     /// Begins a backup of everything that is durable now.
     pub async fn begin(self) -> Result<Summary> {
-        let work = self.blocking(Handle::begin_backup);
+        let work = self.blocking(|handle| handle.backups().begin());
         self.perform(BeginBackup, OnHost, work).await
     }
 
     /// Returns the piece of a backup's file that starts at `offset`.
     pub async fn read(self, id: String, offset: u64) -> Result<Bytes> {
-        let work = self.blocking(move |handle| handle.read_backup(&id, offset));
+        let work = self.blocking(move |handle| handle.backups().read(&id, offset));
         self.perform(ReadBackup, OnHost, work).await
     }
 
     /// Ends a backup.
     pub async fn end(self, id: &str) -> Result<()> {
         let owned = id.to_owned();
-        let work = self.blocking(move |handle| handle.end_backup(&owned));
+        let work = self.blocking(move |handle| handle.backups().end(&owned));
         self.perform(EndBackup, OnObject(id), work).await
     }
 }

@@ -8,7 +8,6 @@ use oncue_access::identity::Right;
 use oncue_api_types::ResetView;
 use oncue_core::definition::ChannelPatch;
 use oncue_core::names::ManagerName;
-use oncue_manager::Handle;
 use oncue_manager::contract::channel::{
     ChannelView, ChannelsView, PingView, ResetChoice, SenderRights, SenderView,
 };
@@ -25,13 +24,13 @@ facet!(Channels, channels, "channels");
 impl Channels<'_> {
     /// Returns the channels, and the managers that send to this one.
     pub async fn list(self) -> Result<ChannelsView> {
-        let work = self.blocking(Handle::channels);
+        let work = self.blocking(|handle| handle.channels().list());
         self.perform(ListChannels, OnHost, work).await
     }
 
     /// Returns one channel.
     pub async fn show(self, name: ManagerName) -> Result<ChannelView> {
-        let work = self.blocking(move |handle| handle.channel(&name));
+        let work = self.blocking(move |handle| handle.channels().get(&name));
         self.perform(ShowChannel, OnHost, work).await
     }
 
@@ -41,28 +40,28 @@ impl Channels<'_> {
         name: &ManagerName,
         patch: ChannelPatch,
     ) -> Result<(ChannelView, bool)> {
-        let work = self.handle().define_channel(name.clone(), patch);
+        let work = self.handle().channels().define(name.clone(), patch);
         self.perform(DefineChannel, OnObject(name.as_str()), work)
             .await
     }
 
     /// Patches an existing channel.
     pub async fn alter(self, name: &ManagerName, patch: ChannelPatch) -> Result<ChannelView> {
-        let work = self.handle().alter_channel(name.clone(), patch);
+        let work = self.handle().channels().alter(name.clone(), patch);
         self.perform(AlterChannel, OnObject(name.as_str()), work)
             .await
     }
 
     /// Deletes a channel and its transmission queue.
     pub async fn delete(self, name: &ManagerName) -> Result<()> {
-        let work = self.handle().delete_channel(name.clone());
+        let work = self.handle().channels().delete(name.clone());
         self.perform(DeleteChannel, OnObject(name.as_str()), work)
             .await
     }
 
     /// Stops a channel.
     pub async fn stop(self, name: &ManagerName) -> Result<ChannelView> {
-        let work = self.handle().stop_channel(name.clone());
+        let work = self.handle().channels().stop(name.clone());
         let view = self
             .perform(StopChannel, OnObject(name.as_str()), work)
             .await?;
@@ -71,7 +70,7 @@ impl Channels<'_> {
 
     /// Starts a channel.
     pub async fn start(self, name: &ManagerName) -> Result<ChannelView> {
-        let work = self.handle().start_channel(name.clone());
+        let work = self.handle().channels().start(name.clone());
         let view = self
             .perform(StartChannel, OnObject(name.as_str()), work)
             .await?;
@@ -80,7 +79,7 @@ impl Channels<'_> {
 
     /// Makes a stopped channel continue from the receiver's sequence number.
     pub async fn reset(self, name: &ManagerName, choice: ResetChoice) -> Result<ResetView> {
-        let work = self.handle().reset_channel(name.clone(), choice);
+        let work = self.handle().channels().reset(name.clone(), choice);
         let count = |view: &ResetView, entry: &mut Entry| {
             entry.messages = matches!(choice, ResetChoice::SetAside).then_some(view.set_aside);
         };
@@ -94,14 +93,14 @@ impl Channels<'_> {
 
     /// Tests a channel without sending a message.
     pub async fn ping(self, name: &ManagerName) -> Result<PingView> {
-        let work = self.unless_stopping(self.handle().ping_channel(name.clone()));
+        let work = self.unless_stopping(self.handle().channels().ping(name.clone()));
         self.perform(PingChannel, OnObject(name.as_str()), work)
             .await
     }
 
     /// Unbinds a sending manager's name from its token.
     pub async fn release_sender(self, name: &ManagerName) -> Result<SenderView> {
-        let work = self.handle().release_sender(name);
+        let work = self.handle().channels().release_sender(name);
         self.perform(ReleaseSender, OnObject(name.as_str()), work)
             .await
     }
@@ -118,7 +117,7 @@ impl Channels<'_> {
             }),
             queues: self.queues_with(Right::Transfer),
         };
-        let work = self.handle().receive_batch(rights, batch);
+        let work = self.handle().channels().receive(rights, batch);
         self.perform(ReceiveBatch, OnHost, work).await
     }
 }

@@ -26,12 +26,14 @@ pub struct DeadLetterReader {
 impl DeadLetterReader {
     /// Groups the dead letters by origin, reason and cause.
     pub fn by_cause(&self) -> Result<DeadLettersView> {
-        self.handle.dead_letters_by_cause(&self.queue)
+        self.handle.dead_letters().summary(&self.queue, true)
     }
 
     /// Reads up to `max` messages after `cursor`.
     pub fn page(&self, cursor: Option<String>, max: usize) -> Result<Page> {
-        self.handle.browse(&self.queue, cursor, max, false)
+        self.handle
+            .messages()
+            .browse(&self.queue, cursor, max, false)
     }
 }
 
@@ -42,10 +44,10 @@ fn count(done: &DeadLettersDone, entry: &mut Entry) {
 impl DeadLetters<'_> {
     /// Returns a queue's dead letters in groups, and the names of all backout queues.
     pub async fn summary(self, queue: QueueName) -> Result<DeadLettersView> {
-        let work = self.blocking(move |handle| handle.dead_letters(&queue));
+        let work = self.blocking(move |handle| handle.dead_letters().summary(&queue, false));
         let mut view = self.perform(ShowDeadLetters, OnHost, work).await?;
         sight::dead_letters(self.identity(), &mut view);
-        view.backout_queues = self.handle().backout_queues();
+        view.backout_queues = self.handle().dead_letters().backout_queues();
         Ok(view)
     }
 
@@ -54,7 +56,7 @@ impl DeadLetters<'_> {
         let work = async {
             // A grant of all queues does not reach the manager's own.
             self.require(Right::Browse, queue)?;
-            self.handle().queue(queue.clone()).await?;
+            self.handle().queues().get(queue.clone()).await?;
             Ok(DeadLetterReader {
                 handle: self.handle().clone(),
                 queue: queue.clone(),
@@ -75,6 +77,7 @@ impl DeadLetters<'_> {
             self.check_filter(queue, filter)?;
             self.handle()
                 .awaited_by(client)
+                .dead_letters()
                 .redrive(queue, filter)
                 .await
         };
@@ -90,7 +93,7 @@ impl DeadLetters<'_> {
     ) -> Result<DeadLettersDone> {
         let work = async {
             self.check_filter(queue, filter)?;
-            self.handle().discard(queue, filter).await
+            self.handle().dead_letters().discard(queue, filter).await
         };
         self.perform_with(DiscardMessages, OnQueue(queue), work, count)
             .await
@@ -110,6 +113,7 @@ impl DeadLetters<'_> {
             }
             let browsable = self.queues_with(Right::Browse);
             self.handle()
+                .dead_letters()
                 .import(queue, letters, label, self.putter(), &browsable)
                 .await
         };

@@ -28,7 +28,7 @@ fn queue_name(text: &str) -> Result<QueueName> {
 impl Definitions<'_> {
     /// Returns a queue whose definition the caller may change.
     pub async fn prepare(self, queue: &QueueName) -> Result<QueueView> {
-        let work = self.handle().queue(queue.clone());
+        let work = self.handle().queues().get(queue.clone());
         self.perform(PrepareDefinition, OnQueue(queue), work).await
     }
 
@@ -41,7 +41,7 @@ impl Definitions<'_> {
         let work = async {
             self.check_patch(queue, &patch)?;
             let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
-            self.handle().define_queue(queue.clone(), patch).await
+            self.handle().queues().define(queue.clone(), patch).await
         };
         self.perform(DefineQueue, OnQueue(queue), work).await
     }
@@ -50,7 +50,7 @@ impl Definitions<'_> {
     pub async fn alter_queue(self, queue: &QueueName, patch: QueuePatch) -> Result<QueueView> {
         let work = async {
             self.check_patch(queue, &patch)?;
-            self.handle().alter_queue(queue.clone(), patch).await
+            self.handle().queues().alter(queue.clone(), patch).await
         };
         self.perform(AlterQueue, OnQueue(queue), work).await
     }
@@ -79,12 +79,12 @@ impl Definitions<'_> {
     pub async fn delete_queue(self, queue: &QueueName, force: bool) -> Result<u64> {
         let work = async {
             // Deleting resets every attribute, and these two affect more than this queue.
-            if let Ok(view) = self.handle().queue(queue.clone()).await
+            if let Ok(view) = self.handle().queues().get(queue.clone()).await
                 && (view.attributes.target.is_set() || view.attributes.home.is_some())
             {
                 self.require_everywhere(Right::Define)?;
             }
-            self.handle().delete_queue(queue.clone(), force).await
+            self.handle().queues().delete(queue.clone(), force).await
         };
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(DeleteQueue, OnQueue(queue), work, count)
@@ -140,7 +140,7 @@ impl Definitions<'_> {
         }
         let guard = limits.defining.lock().await;
         let (mut own, mut left) = (0, limits.bounds.queues);
-        for flow in self.handle().flows() {
+        for flow in self.handle().queues().flows() {
             new.remove(&flow.queue);
             if identity.may_on(Right::Define, &flow.queue) {
                 own += 1;

@@ -75,7 +75,7 @@ async fn triggers(handle: &Handle) -> Option<String> {
 }
 
 async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
-    let parked = handle.metrics().await?.state.counts.parked;
+    let parked = handle.metrics().totals().await?.state.counts.parked;
     if parked > 0 {
         return Ok(Some(format!(
             "{} parked, because nothing could take them; make room in their backout queue or in \
@@ -88,7 +88,7 @@ async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
         )));
     }
     let name = QueueName::dead_letter();
-    let queue = handle.queue(name.clone()).await?;
+    let queue = handle.queues().get(name.clone()).await?;
     let max = queue.attributes.max_depth;
     Ok(if !queue.attributes.put {
         Some(format!("put is disabled for queue \"{name}\"; enable it"))

@@ -104,13 +104,13 @@ impl Host<'_> {
 
     /// Returns the raised alarms.
     pub async fn alarms(self) -> Result<AlarmsView> {
-        let work = self.handle().alarms();
+        let work = self.handle().alarms().list();
         self.perform(ShowAlarms, OnHost, work).await
     }
 
     /// Returns the targets with their limits and circuits.
     pub async fn targets(self) -> Result<TargetsView> {
-        let work = self.handle().targets();
+        let work = self.handle().targets().list();
         self.perform(ListTargets, OnHost, work).await
     }
 
@@ -126,7 +126,10 @@ impl Host<'_> {
             CircuitAction::Probe => ProbeTarget,
             CircuitAction::Close => CloseTarget,
         };
-        let work = self.handle().circuit(name.clone(), action);
+        let work = self
+            .handle()
+            .targets()
+            .operate_circuit(name.clone(), action);
         let mut view = self
             .perform(operation, OnObject(name.as_str()), work)
             .await?;
@@ -161,14 +164,14 @@ impl Host<'_> {
         F: Send + 'static,
     {
         self.authorize(Metrics, OnHost)?;
-        let mut view = self.handle().metrics().await?;
+        let mut view = self.handle().metrics().totals().await?;
         self.blocking(move |handle| {
-            handle.oldest_ages(&mut view);
+            handle.metrics().add_oldest_age(&mut view);
             let member = handle.member().map(AsRef::as_ref);
             Ok(encode(
                 view,
-                handle.channels().ok(),
-                handle.alarm_counts(),
+                handle.channels().list().ok(),
+                handle.alarms().counts(),
                 member,
             ))
         })
@@ -178,10 +181,10 @@ impl Host<'_> {
     /// Reads the metrics of single queues, with the ages of their oldest messages if `ages` is set.
     pub async fn queue_metrics(self, wanted: QueuesWanted, ages: bool) -> Result<QueuesView> {
         self.authorize(MetricsDetailed, OnHost)?;
-        let mut view = self.handle().queue_metrics(wanted).await?;
+        let mut view = self.handle().metrics().by_queue(wanted).await?;
         self.blocking(move |handle| {
             if ages {
-                handle.ages_of(&mut view);
+                handle.metrics().add_queue_ages(&mut view);
             }
             Ok(view)
         })

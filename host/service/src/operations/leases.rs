@@ -34,7 +34,8 @@ impl Got {
 impl Drop for Got {
     fn drop(&mut self) {
         self.handle
-            .release_leases(self.leased.iter().map(|one| one.token).collect());
+            .leases()
+            .release(self.leased.iter().map(|one| one.token).collect());
     }
 }
 
@@ -49,7 +50,8 @@ impl Leases<'_> {
     ) -> Result<Got> {
         self.authorize(GetMessages, OnQueue(&request.queue))?;
         let handle = self.handle().called_from(caller);
-        let has_home = handle.has_homes() && handle.queue_with_home(&request.queue).is_some();
+        let has_home =
+            handle.homes().in_use() && handle.homes().queue_with_home(&request.queue).is_some();
         let permit = (request.wait > 0).then(|| self.limits().waiting.take_one(self.holder()));
         let permit = permit.transpose();
         if permit.is_err() {
@@ -57,10 +59,11 @@ impl Leases<'_> {
             request.wait = 0;
         }
         let credentials = self.waiting_caller();
+        let get = handle.leases().get_within(request, max_bytes);
         let leased = tokio::select! {
             // First, so that messages that are already leased are not dropped for a stop.
             biased;
-            got = handle.get_within(request, max_bytes) => got.map_err(|it| self.redact(it))?,
+            got = get => got.map_err(|it| self.redact(it))?,
             () = self.service.stopped() => Vec::new(),
             () = credentials.lost() => return Err(WaitingCaller::error()),
         };
@@ -77,7 +80,8 @@ impl Leases<'_> {
     /// Removes a leased message for good.
     pub async fn ack(self, token: LeaseToken, caller: Option<TraceContext>) -> Result<()> {
         let handle = self.handle().called_from(caller);
-        self.perform(AckLease, OnHost, handle.ack(token)).await
+        self.perform(AckLease, OnHost, handle.leases().ack(token))
+            .await
     }
 
     /// Gives a leased message back, which counts as a failed attempt.
@@ -89,13 +93,13 @@ impl Leases<'_> {
         caller: Option<TraceContext>,
     ) -> Result<()> {
         let handle = self.handle().called_from(caller);
-        let work = handle.nack(token, reason, delay);
+        let work = handle.leases().nack(token, reason, delay);
         self.perform(NackLease, OnHost, work).await
     }
 
     /// Extends a lease from now, and returns its new end.
     pub async fn extend(self, token: LeaseToken, lease: Millis) -> Result<Timestamp> {
-        let work = self.handle().extend(token, lease);
+        let work = self.handle().leases().extend(token, lease);
         self.perform(ExtendLease, OnHost, work).await
     }
 }

@@ -30,17 +30,17 @@ pub struct Contents(Handle);
 impl Contents {
     /// Reads a whole body. It may block.
     pub fn body(&self, body: &Body) -> Result<Bytes> {
-        self.0.body(body)
+        self.0.messages().body(body)
     }
 
     /// Reads a part of a body. It may block.
     pub fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes> {
-        self.0.read_body(body, offset, length)
+        self.0.messages().read_body(body, offset, length)
     }
 
     /// Returns why the last attempt on a message failed, if it waits for a retry.
     pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
-        self.0.last_error(message, state)
+        self.0.messages().last_error(message, state)
     }
 }
 
@@ -93,15 +93,15 @@ impl Messages<'_> {
     ) -> Result<(Vec<PutAnswer>, Vec<String>)> {
         self.authorize(PutUnit, OnHost)?;
         let (handle, mut transmitted) = (self.0.handle(), Vec::new());
-        if handle.has_homes() {
+        if handle.homes().in_use() {
             let queues = Vec::from_iter(BTreeSet::from_iter(
                 puts.iter().map(|put| put.queue.clone()),
             ));
             queues
                 .iter()
                 .try_for_each(|queue| self.require(Right::Put, queue))?;
-            handle.wait_for_switch(&queues).await;
-            let at_home = |queue| Some(format!("{queue}@{}", handle.home_elsewhere(queue)?));
+            handle.homes().wait_for_switch(&queues).await;
+            let at_home = |queue| Some(format!("{queue}@{}", handle.homes().elsewhere(queue)?));
             transmitted.extend(queues.iter().filter_map(at_home));
         }
         Ok((self.put_here(puts, repeatable).await?, transmitted))
@@ -111,7 +111,7 @@ impl Messages<'_> {
     pub async fn prepare_put(self, queue: &QueueName) -> Result<()> {
         let work = async {
             if !queue.is_remote() {
-                self.handle().queue(queue.clone()).await?;
+                self.handle().queues().get(queue.clone()).await?;
             }
             Ok(())
         };
@@ -130,9 +130,12 @@ impl Messages<'_> {
         let name = queue.clone();
         let work = self.scanning(move |handle| {
             if reads_bodies {
-                return handle.search(&name, &search).map(encode);
+                return handle.messages().search(&name, &search).map(encode);
             }
-            let page = handle.browse(&name, search.cursor, search.max, search.ready_only)?;
+            let page =
+                handle
+                    .messages()
+                    .browse(&name, search.cursor, search.max, search.ready_only)?;
             Ok(encode(SearchPage {
                 scanned: page.messages.len(),
                 messages: page.messages.into_iter().map(|one| (one, None)).collect(),
@@ -151,7 +154,7 @@ impl Messages<'_> {
     ) -> Result<T> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| {
-            let (page, queues) = handle.search_all(&browsable, &search)?;
+            let (page, queues) = handle.messages().search_all(&browsable, &search)?;
             Ok(encode(page, queues))
         });
         self.perform(SearchMessages, OnHost, work).await
@@ -162,8 +165,8 @@ impl Messages<'_> {
     pub async fn find(self, id: MessageId) -> Result<(QueueName, Browsed, Option<String>)> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| {
-            let (queue, found) = handle.find(id, &browsable)?;
-            let preview = handle.preview(&found.message);
+            let (queue, found) = handle.messages().find(id, &browsable)?;
+            let preview = handle.messages().preview(&found.message);
             Ok((queue, found, preview))
         });
         self.perform(FindMessage, OnHost, work).await
@@ -172,34 +175,34 @@ impl Messages<'_> {
     /// Returns a message's lineage, as far as the caller may browse its queues.
     pub async fn lineage(self, id: MessageId) -> Result<Lineage> {
         let browsable = self.queues_with(Right::Browse);
-        let work = self.scanning(move |handle| handle.lineage(id, &browsable));
+        let work = self.scanning(move |handle| handle.messages().lineage(id, &browsable));
         self.perform(ShowLineage, OnHost, work).await
     }
 
     /// Returns one message without taking it.
     pub async fn show(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
         let name = queue.clone();
-        let work = self.blocking(move |handle| handle.message(&name, id));
+        let work = self.blocking(move |handle| handle.messages().peek(&name, id));
         self.perform(ShowMessage, OnQueue(queue), work).await
     }
 
     /// Removes a message for good.
     pub async fn remove(self, queue: &QueueName, id: MessageId) -> Result<()> {
-        let work = self.handle().remove(queue, id);
+        let work = self.handle().messages().remove(queue, id);
         self.perform(RemoveMessage, OnMessage(queue, id), work)
             .await
     }
 
     /// Makes a parked or waiting message available at once.
     pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<()> {
-        let work = self.handle().release(queue, id);
+        let work = self.handle().messages().release(queue, id);
         self.perform(ReleaseMessage, OnMessage(queue, id), work)
             .await
     }
 
     /// Ends the retry delays of a queue's messages, and returns how many there were.
     pub async fn retry(self, queue: &QueueName) -> Result<u64> {
-        let work = self.handle().retry_now(queue);
+        let work = self.handle().messages().retry_now(queue);
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(RetryMessages, OnQueue(queue), work, count)
             .await
@@ -243,11 +246,12 @@ impl Messages<'_> {
         }
         let (name, source) = (queue.clone(), original.clone());
         let copy = self
-            .blocking(move |it| it.copy_of(&name, &source, edit))
+            .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
         let to = copy.queue.clone();
         let answer = self
             .handle()
+            .messages()
             .resend(queue, &original, copy, remove, self.putter());
         Ok((to, answer.await?))
     }

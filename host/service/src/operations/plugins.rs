@@ -36,20 +36,20 @@ impl Plugins<'_> {
     ) -> Result<(Vec<PluginView>, Vec<IgnoredFile>)> {
         let work = async {
             self.recount(None).await;
-            self.handle().plugins_after(after, max).await
+            self.handle().plugins().list(after, max).await
         };
         let mut plugins = self.perform(ListPlugins, OnHost, work).await?;
         for plugin in &mut plugins {
             sight::reveal_cause(self.identity(), plugin.failures.as_mut());
         }
-        Ok((plugins, self.handle().ignored_files()))
+        Ok((plugins, self.handle().plugins().ignored_files()))
     }
 
     /// Returns one plugin.
     pub async fn show(self, name: PluginName) -> Result<PluginView> {
         let work = async {
             self.recount(None).await;
-            self.handle().plugin(name).await
+            self.handle().plugins().get(name).await
         };
         let mut view = self.perform(ShowPlugin, OnHost, work).await?;
         sight::reveal_cause(self.identity(), view.failures.as_mut());
@@ -62,12 +62,19 @@ impl Plugins<'_> {
             // Without a permit, only the waiting is refused.
             let _permit = match self.limits().waiting.take_one(self.holder()) {
                 Ok(permit) => permit,
-                Err(full) => return self.handle().plugins_loaded(name, 0).await.or(Err(full)),
+                Err(full) => {
+                    return self
+                        .handle()
+                        .plugins()
+                        .wait_until_loaded(name, 0)
+                        .await
+                        .or(Err(full));
+                }
             };
             let credentials = self.waiting_caller();
             tokio::select! {
                 biased;
-                loaded = self.handle().plugins_loaded(name, wait) => loaded,
+                loaded = self.handle().plugins().wait_until_loaded(name, wait) => loaded,
                 () = credentials.lost() => Err(WaitingCaller::error()),
             }
         };
@@ -79,13 +86,13 @@ impl Plugins<'_> {
     pub async fn roll_back(self, name: &PluginName, expected: Option<&str>) -> Result<String> {
         let work = async {
             if let Some(expected) = expected
-                && versions_of(&self.handle().plugin(name.clone()).await?) != expected
+                && versions_of(&self.handle().plugins().get(name.clone()).await?) != expected
             {
                 let detail =
                     "nothing was taken back: the versions have changed meanwhile; look again";
                 return Err(ApiError::new(Code::DefinitionsChanged, detail));
             }
-            self.handle().rollback(name.clone()).await
+            self.handle().plugins().rollback(name.clone()).await
         };
         self.perform(RollBackPlugin, OnObject(name.as_str()), work)
             .await
@@ -93,7 +100,7 @@ impl Plugins<'_> {
 
     /// Gives all messages to the next version if its digest starts with `digest`.
     pub async fn promote(self, name: &PluginName, digest: String) -> Result<String> {
-        let work = self.handle().promote(name.clone(), digest);
+        let work = self.handle().plugins().promote(name.clone(), digest);
         self.perform(PromotePlugin, OnObject(name.as_str()), work)
             .await
     }

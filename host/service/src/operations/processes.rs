@@ -15,13 +15,13 @@ facet!(Processes, processes, "process definitions");
 impl Processes<'_> {
     /// Returns up to `max` process definitions, by name, starting after `after`.
     pub async fn list(self, after: Option<ProcessName>, max: usize) -> Result<Vec<ProcessView>> {
-        let work = self.handle().processes_after(after, max);
+        let work = self.handle().processes().list(after, max);
         self.perform(ListProcesses, OnHost, work).await
     }
 
     /// Returns one process definition.
     pub async fn show(self, name: ProcessName) -> Result<ProcessView> {
-        let work = self.handle().process(name);
+        let work = self.handle().processes().get(name);
         self.perform(ShowProcess, OnHost, work).await
     }
 
@@ -31,21 +31,21 @@ impl Processes<'_> {
         name: &ProcessName,
         patch: ProcessPatch,
     ) -> Result<(ProcessView, bool)> {
-        let work = self.handle().define_process(name.clone(), patch);
+        let work = self.handle().processes().define(name.clone(), patch);
         self.perform(DefineProcess, OnObject(name.as_str()), work)
             .await
     }
 
     /// Patches an existing process definition.
     pub async fn alter(self, name: &ProcessName, patch: ProcessPatch) -> Result<ProcessView> {
-        let work = self.handle().alter_process(name.clone(), patch);
+        let work = self.handle().processes().alter(name.clone(), patch);
         self.perform(AlterProcess, OnObject(name.as_str()), work)
             .await
     }
 
     /// Deletes a process definition.
     pub async fn delete(self, name: &ProcessName) -> Result<()> {
-        let work = self.handle().delete_process(name.clone());
+        let work = self.handle().processes().delete(name.clone());
         self.perform(DeleteProcess, OnObject(name.as_str()), work)
             .await
     }
@@ -54,8 +54,11 @@ impl Processes<'_> {
     pub async fn pause(self, name: &ProcessName, paused: bool) -> Result<ProcessView> {
         let operation = if paused { PauseProcess } else { ResumeProcess };
         let work = async {
-            self.handle().pause_process(name.clone(), paused).await?;
-            self.handle().process(name.clone()).await
+            self.handle()
+                .processes()
+                .pause(name.clone(), paused)
+                .await?;
+            self.handle().processes().get(name.clone()).await
         };
         let view = self
             .perform(operation, OnObject(name.as_str()), work)

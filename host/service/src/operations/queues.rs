@@ -25,7 +25,7 @@ impl Queues<'_> {
         filter.seen = self.visible();
         let work = async {
             self.recount(None).await;
-            self.handle().queue_page(filter).await
+            self.handle().queues().list(filter).await
         };
         let mut page = self.perform(ListQueues, OnHost, work).await?;
         for queue in &mut page.queues {
@@ -36,7 +36,7 @@ impl Queues<'_> {
 
     /// Returns the counters of all queues that the caller may see.
     pub fn flows(self) -> Vec<QueueFlow> {
-        let mut flows = self.handle().flows();
+        let mut flows = self.handle().queues().flows();
         flows.retain(|flow| self.identity().sees(&flow.queue));
         flows
     }
@@ -45,7 +45,7 @@ impl Queues<'_> {
     pub async fn show(self, queue: &QueueName) -> Result<QueueView> {
         let work = async {
             self.recount(Some(queue)).await;
-            self.handle().queue(queue.clone()).await
+            self.handle().queues().get(queue.clone()).await
         };
         let mut view = self.perform(ShowQueue, OnQueue(queue), work).await?;
         sight::reveal_cause(self.identity(), view.failures.as_mut());
@@ -65,7 +65,7 @@ impl Queues<'_> {
         let work = async {
             let channel = queue
                 .manager()
-                .and_then(|to| self.handle().channel(&to).ok());
+                .and_then(|to| self.handle().channels().get(&to).ok());
             let way_out = channel.map(|channel| channel.transmission_queue);
             let way_out = way_out.filter(|it| self.identity().sees(it));
             let queue = way_out.unwrap_or_else(|| queue.clone());
@@ -74,7 +74,7 @@ impl Queues<'_> {
                 true => VisibleQueues::by(move |other| *other == only),
                 false => self.visible(),
             };
-            self.handle().explain_to(queue, seen).await
+            self.handle().queues().explain(queue, seen).await
         };
         let mut view = self.perform(ExplainQueue, OnQueue(queue), work).await?;
         view.cause = view.cause.filter(|_| with_cause);
@@ -89,7 +89,7 @@ impl Queues<'_> {
 
     /// Removes a queue's messages, and returns how many there were.
     pub async fn clear(self, queue: &QueueName) -> Result<u64> {
-        let work = self.handle().clear(queue);
+        let work = self.handle().messages().clear(queue);
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(ClearQueue, OnQueue(queue), work, count)
             .await
@@ -97,7 +97,7 @@ impl Queues<'_> {
 
     /// Turns a queue's trigger on or off.
     pub async fn trigger(self, queue: &QueueName, on: bool) -> Result<QueueView> {
-        let work = self.handle().trigger(queue.clone(), on);
+        let work = self.handle().queues().set_trigger(queue.clone(), on);
         self.perform(TriggerQueue, OnQueue(queue), work).await
     }
 
@@ -105,35 +105,35 @@ impl Queues<'_> {
     pub async fn pause(self, queue: &QueueName, paused: bool) -> Result<QueueView> {
         let operation = if paused { PauseQueue } else { ResumeQueue };
         let work = async {
-            self.handle().pause_queue(queue.clone(), paused).await?;
-            self.handle().queue(queue.clone()).await
+            self.handle().queues().pause(queue.clone(), paused).await?;
+            self.handle().queues().get(queue.clone()).await
         };
         self.perform(operation, OnQueue(queue), work).await
     }
 
     /// Puts the message of a queue's schedule now.
     pub async fn run_schedule(self, queue: &QueueName) -> Result<MessageId> {
-        let work = self.handle().run_schedule(queue.clone());
+        let work = self.handle().queues().run_schedule(queue.clone());
         self.perform(RunSchedule, OnQueue(queue), work).await
     }
 
     /// Returns where a queue lives.
     pub async fn home(self, queue: &QueueName) -> Result<HomeView> {
-        let work = async { self.handle().home(queue) };
+        let work = async { self.handle().homes().get(queue) };
         self.perform(ShowHome, OnQueue(queue), work).await
     }
 
     /// Returns the managers to which the caller could move a queue.
     pub fn possible_homes(self) -> Result<Vec<ManagerName>> {
         self.authorize(MoveQueue, OnHost)?;
-        let channels = self.handle().channels()?.channels;
+        let channels = self.handle().channels().list()?.channels;
         Ok(channels.into_iter().map(|channel| channel.name).collect())
     }
 
     /// Begins or cancels a move to another home.
     pub async fn move_home(self, queue: &QueueName, order: MoveOrder) -> Result<HomeView> {
         let destination = format!("{queue}@{}", order.to);
-        let work = self.handle().move_queue(queue.clone(), order);
+        let work = self.handle().homes().move_queue(queue.clone(), order);
         let describe = |_: &HomeView, entry: &mut Entry| entry.object = destination;
         self.perform_with(MoveQueue, OnQueue(queue), work, describe)
             .await

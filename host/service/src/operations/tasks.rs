@@ -21,14 +21,14 @@ impl Tasks<'_> {
     /// Returns tasks of the queues that the caller may see. The filter's `seen` is ignored.
     pub async fn list(self, mut filter: TaskFilter) -> Result<Vec<TaskRecord>> {
         filter.seen = self.visible();
-        let work = self.handle().tasks(filter);
+        let work = self.handle().tasks().list(filter);
         let records = self.perform(ListTasks, OnHost, work).await?;
         Ok(sight::tasks(self.identity(), records))
     }
 
     /// Returns one task. A task of a queue that the caller may not see is reported as unknown.
     pub async fn show(self, task: TaskId) -> Result<TaskRecord> {
-        let work = self.handle().task(task);
+        let work = self.handle().tasks().get(task);
         let record = self.perform(ShowTask, OnHost, work).await?;
         sight::task(self.identity(), record).ok_or_else(|| {
             let detail = format!("task {task} is not known, or of a queue that you do not see");
@@ -44,7 +44,7 @@ impl Tasks<'_> {
     ) -> Result<(Failure, Vec<String>)> {
         let work = async {
             self.require(Right::Browse, &self.show(task).await?.queue)?;
-            self.handle().failed_unit(task, message).await
+            self.handle().tasks().failed_unit(task, message).await
         };
         let mut failure = self.perform(ShowCase, OnHost, work).await?;
         let withheld = sight::failed_unit(self.identity(), &mut failure.unit);
@@ -56,7 +56,7 @@ impl Tasks<'_> {
     pub async fn recording(self, task: TaskId, message: Option<MessageId>) -> Result<Recording> {
         let work = async {
             self.require_everywhere(Right::Observe)?;
-            let recording = self.handle().recording(task, message).await?;
+            let recording = self.handle().tasks().recording(task, message).await?;
             // A grant of all queues does not reach the manager's own.
             self.require(Right::Browse, &recording.trigger.queue)?;
             for entry in &recording.calls {

@@ -30,14 +30,14 @@ fn rights(identity: &Identity) -> WorkerRights {
 impl Workers<'_> {
     /// Returns the machines that run tasks.
     pub async fn list(self) -> Result<WorkersView> {
-        let work = self.handle().workers();
+        let work = self.handle().workers().list();
         self.perform(ListWorkers, OnHost, work).await
     }
 
     /// Takes a machine out of service, or returns it to service.
     pub async fn drain(self, machine: &str, drain: bool) -> Result<WorkersView> {
         let operation = if drain { DrainMachine } else { UndoDrain };
-        let work = self.handle().drain_machine(machine.to_owned(), drain);
+        let work = self.handle().workers().drain(machine.to_owned(), drain);
         self.perform(operation, OnObject(machine), work).await
     }
 
@@ -47,14 +47,14 @@ impl Workers<'_> {
         let work = async {
             self.service.0.serving_workers.call_once(|| {
                 let handle = self.handle().clone();
-                tokio::spawn(async move { handle.serve_workers().await });
+                tokio::spawn(async move { handle.workers().serve().await });
             });
             let mut credentials = self.waiting_caller();
             let mut worker = Arc::clone(&self.principal.identity);
             loop {
                 let entrance =
                     AuditedEntrance::new(&self.service, Arc::clone(&worker), self.address);
-                let exchange = self.handle().exchange_by(
+                let exchange = self.handle().workers().exchange(
                     Some(Arc::new(entrance)),
                     rights(&worker),
                     request.clone(),
@@ -100,7 +100,8 @@ impl Workers<'_> {
         let unknown = |detail| ApiError::new(Code::UnknownPlugin, detail);
         let version = self
             .handle()
-            .worker_component(rights(self.identity()), digest)
+            .workers()
+            .component(rights(self.identity()), digest)
             .await?;
         let detail = "no task that this token may run has a component of that digest";
         let supplies = self.config().supplies.clone();

@@ -155,12 +155,13 @@ impl Host {
             }
         };
         handle
-            .define_queue(
+            .queues()
+            .define(
                 name(OUT),
                 patch(&[("trigger", "none"), ("max-depth", "100000000")])?,
             )
             .await?;
-        handle.plugin_changed(definitions(shape)?).await?;
+        handle.plugins().update(definitions(shape)?).await?;
         Ok(Self {
             manager,
             handle,
@@ -174,7 +175,7 @@ impl Host {
     #[cfg(feature = "peers")]
     pub(crate) async fn keep(&self, queue: &QueueName) -> anyhow::Result<()> {
         let patch = patch(&[("trigger", "none"), ("max-depth", "100000000")])?;
-        self.handle.define_queue(queue.clone(), patch).await?;
+        self.handle.queues().define(queue.clone(), patch).await?;
         Ok(())
     }
 
@@ -189,7 +190,8 @@ impl Host {
         match &self.classic {
             Some(classic) => Ok(classic
                 .initiation
-                .queue(name(INITIATION_QUEUE))
+                .queues()
+                .get(name(INITIATION_QUEUE))
                 .await?
                 .depth),
             None => Ok(0),
@@ -198,11 +200,11 @@ impl Host {
 
     /// Fails unless so many messages were handled and none is left or dead.
     pub(crate) async fn check(&self, put: u64) -> anyhow::Result<()> {
-        let out = self.handle.queue(name(OUT)).await?.depth;
+        let out = self.handle.queues().get(name(OUT)).await?.depth;
         let dead = self.handle.status().await?.dead_letters;
         let mut left = 0;
         for queue in &self.queues {
-            left += self.handle.queue(queue.clone()).await?.depth;
+            left += self.handle.queues().get(queue.clone()).await?.depth;
         }
         anyhow::ensure!(
             out == put && left == 0 && dead == 0,
@@ -234,7 +236,8 @@ impl Classic {
             ("max-depth", "100000000"),
         ];
         initiation
-            .define_queue(name(INITIATION_QUEUE), patch(&settings)?)
+            .queues()
+            .define(name(INITIATION_QUEUE), patch(&settings)?)
             .await?;
         let _ = tasks.initiation.set(initiation.clone());
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;

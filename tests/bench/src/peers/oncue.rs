@@ -218,7 +218,13 @@ impl Contender for InProcess {
     }
 
     async fn kept(&mut self) -> anyhow::Result<u64> {
-        let kept = self.host.handle.queue(self.kept_queue()).await?.depth;
+        let kept = self
+            .host
+            .handle
+            .queues()
+            .get(self.kept_queue())
+            .await?
+            .depth;
         self.round += 1;
         self.host.keep(&self.kept_queue()).await?;
         Ok(kept)

@@ -138,7 +138,7 @@ async fn latency(
         for number in first..size.min(first + DEFINING) {
             let (handle, patch) = (handle.clone(), patch.clone());
             let queue = host::name(&format!("idle-{number:06}"));
-            defining.spawn(async move { handle.define_queue(queue, patch).await });
+            defining.spawn(async move { handle.queues().define(queue, patch).await });
         }
         while let Some(defined) = defining.join_next().await {
             defined??;

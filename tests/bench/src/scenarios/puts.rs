@@ -149,7 +149,10 @@ impl<'a> Sides<'a> {
             .await?;
         let patch = QueuePatch::parse_flags(&[("trigger".to_owned(), "none".to_owned())])
             .map_err(|faults| anyhow::anyhow!("{faults:?}"))?;
-        self.handle.define_queue(host::name(queue), patch).await?;
+        self.handle
+            .queues()
+            .define(host::name(queue), patch)
+            .await?;
         Ok(client)
     }
 
@@ -197,7 +200,7 @@ impl<'a> Sides<'a> {
         }
         let depth = client.depth(&queue).await?;
         checked("depth after puts over HTTP", depth, put[0])?;
-        let depth = self.handle.queue(host::name(&queue)).await?.depth;
+        let depth = self.handle.queues().get(host::name(&queue)).await?.depth;
         checked("depth after puts in process", depth, put[1])?;
 
         let mut gets = Vec::new();
@@ -211,7 +214,7 @@ impl<'a> Sides<'a> {
         let gets = (0..callers).map(|_| self.get(&queue)).collect();
         let mut load = closed(gets, self.time).await?;
         sample(run, &format!("get-process-{cell}"), &mut load);
-        let depth = self.handle.queue(host::name(&queue)).await?.depth;
+        let depth = self.handle.queues().get(host::name(&queue)).await?.depth;
         checked("depth after gets in process", depth, put[1] - load.done)
     }
 
@@ -314,7 +317,7 @@ impl<'a> Sides<'a> {
                 let getters = (0..BOTH).map(|_| self.get(BOTH_QUEUE).patient()).collect();
                 (puts, gets) =
                     tokio::try_join!(closed(putters, self.time), closed(getters, self.time))?;
-                let view = self.handle.queue(host::name(BOTH_QUEUE)).await?;
+                let view = self.handle.queues().get(host::name(BOTH_QUEUE)).await?;
                 (depth, side) = (view.depth, "process");
             }
             checked("depth after puts and gets", depth, puts.done - gets.done)?;
@@ -455,7 +458,7 @@ impl Caller for ProcessGet {
             id: None,
             correlation_id: None,
         };
-        let leased = self.handle.get(request).await?;
+        let leased = self.handle.leases().get(request).await?;
         let Some(one) = leased.first() else {
             let again = if self.is_patient {
                 Called::Refused
@@ -464,9 +467,9 @@ impl Caller for ProcessGet {
             };
             return Ok(again);
         };
-        let body = self.handle.body(&one.message.body)?;
+        let body = self.handle.messages().body(&one.message.body)?;
         anyhow::ensure!(!body.is_empty(), "a body is empty");
-        self.handle.ack(one.token).await?;
+        self.handle.leases().ack(one.token).await?;
         Ok(Called::Done)
     }
 }

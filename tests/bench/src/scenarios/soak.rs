@@ -164,8 +164,8 @@ async fn settled(
         );
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    handle.clear(&letters).await?;
-    handle.clear(&host::name("echo.out")).await?;
+    handle.messages().clear(&letters).await?;
+    handle.messages().clear(&host::name("echo.out")).await?;
     let left = handle.status().await?.depth;
     anyhow::ensure!(left == 0, "{left} messages are left on some queue");
     resident()

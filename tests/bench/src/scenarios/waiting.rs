@@ -111,11 +111,11 @@ async fn start_waiters(handle: &Handle, setup: &Setup, waiters: u32) -> anyhow::
         .collect();
     for queue in &queues {
         let patch = host::queue_patch(setup, &[("process", "sleeps")])?;
-        handle.define_queue(host::name(queue), patch).await?;
+        handle.queues().define(host::name(queue), patch).await?;
         host::put_all(handle, queue, 1, LENGTH, 1).await?;
     }
     for queue in &queues {
-        while handle.queue(host::name(queue)).await?.counts.in_unit == 0 {
+        while handle.queues().get(host::name(queue)).await?.counts.in_unit == 0 {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }

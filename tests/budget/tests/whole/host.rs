@@ -115,7 +115,7 @@ impl Host {
             previous: Vec::new(),
             facts: Vec::new(),
         };
-        let taken = self.handle.plugin_changed(update).await;
+        let taken = self.handle.plugins().update(update).await;
         taken.expect("the plugin is taken");
     }
 

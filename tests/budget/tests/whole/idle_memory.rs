@@ -64,7 +64,7 @@ fn open(path: &Path) -> (Arc<EmbeddedStore>, Manager, Handle) {
 /// Defines so many queues in a store, and leaves it as a crash would.
 fn define(path: &Path, queues: u32) {
     let (store, mut manager, handle) = open(path);
-    let defined = drive(handle.plugin_changed(plugin(queues as usize)), || {
+    let defined = drive(handle.plugins().update(plugin(queues as usize)), || {
         manager.turn();
         store.step_committer()
     });

@@ -56,7 +56,7 @@ impl ManagerProcess {
         let (main_loop, handle, _) = drive(opening, || while watched.store.step_committer() {})?;
         let serving = handle.clone();
         site.spawner
-            .spawn(async move { serving.serve_workers().await });
+            .spawn(async move { serving.workers().serve().await });
         Ok(Self {
             next_turn: main_loop.now(),
             main_loop,
@@ -101,13 +101,13 @@ impl ManagerProcess {
                 if layout.is_restricted(from) {
                     rights.queues = UNRESTRICTED.into_iter().flat_map(Pattern::new).collect();
                 }
-                return handle.exchange(rights, bytes).await;
+                return handle.workers().exchange(None, rights, bytes).await;
             }
             let rights = SenderRights {
                 identity: Some(identity),
                 ..SenderRights::default()
             };
-            handle.receive_batch(rights, bytes).await
+            handle.channels().receive(rights, bytes).await
         };
         self.spawn(|handle| request.serve(network, route(handle)));
     }

@@ -92,8 +92,8 @@ async fn carry_out(handle: &Handle, auditor: &SharedAuditor, wish: Wish) -> Resu
             id,
             correlation_id: None,
         };
-        for leased in handle.get(request).await? {
-            let body = handle.body(&leased.message.body)?;
+        for leased in handle.leases().get(request).await? {
+            let body = handle.messages().body(&leased.message.body)?;
             auditor
                 .lock()
                 .lease_told(leased.token, leased.message.header.id.sequence, &body);
@@ -109,13 +109,22 @@ async fn carry_out(handle: &Handle, auditor: &SharedAuditor, wish: Wish) -> Resu
         }
         Wish::Get { queue, max, wait } => get(queue, max, wait, None).await,
         Wish::GetById(entry) => get(entry.standing.queue, 1, 0, Some(entry.id)).await,
-        Wish::Ack(lease) => handle.ack(token(lease)).await,
-        Wish::Nack(lease) => handle.nack(token(lease), None, None).await,
-        Wish::Extend(lease) => handle.extend(token(lease), LEASE).await.map(drop),
-        Wish::Remove(entry) => handle.remove(&name(entry.standing.queue), entry.id).await,
+        Wish::Ack(lease) => handle.leases().ack(token(lease)).await,
+        Wish::Nack(lease) => handle.leases().nack(token(lease), None, None).await,
+        Wish::Extend(lease) => handle.leases().extend(token(lease), LEASE).await.map(drop),
+        Wish::Remove(entry) => {
+            handle
+                .messages()
+                .remove(&name(entry.standing.queue), entry.id)
+                .await
+        }
         Wish::Redrive => {
             let all = DeadLetterFilter::default();
-            handle.redrive(&name(DEAD_LETTERS), &all).await.map(drop)
+            handle
+                .dead_letters()
+                .redrive(&name(DEAD_LETTERS), &all)
+                .await
+                .map(drop)
         }
     }
 }

@@ -80,11 +80,13 @@ pub(super) async fn give(
     version: usize,
 ) -> Result<(), ApiError> {
     let flags = match order {
-        Order::Pause(paused) => return handle.pause_queue(name(queue), paused).await,
-        Order::TriggerOn(on) => return handle.trigger(name(queue), on).await.map(drop),
+        Order::Pause(paused) => return handle.queues().pause(name(queue), paused).await,
+        Order::TriggerOn(on) => {
+            return handle.queues().set_trigger(name(queue), on).await.map(drop);
+        }
         Order::Component(is_there) => {
             let update = plugin(setup, queue, is_there.then_some(version));
-            let answer = handle.plugin_changed(update).await;
+            let answer = handle.plugins().update(update).await;
             return answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0));
         }
         Order::Trigger(TriggerType::Depth) => {
@@ -98,7 +100,8 @@ pub(super) async fn give(
         Order::GetEnabled(false) => "get=disabled".to_owned(),
     };
     handle
-        .alter_queue(name(queue), patch(&flags))
+        .queues()
+        .alter(name(queue), patch(&flags))
         .await
         .map(drop)
 }

@@ -134,15 +134,16 @@ impl Host {
     pub(crate) fn load_plugins(&self) -> Result<(), ApiError> {
         let (handle, setup) = (&self.handle, &self.setup);
         let loading = async {
-            if handle.queue(name(OUT)).await.is_err() {
+            if handle.queues().get(name(OUT)).await.is_err() {
                 handle
-                    .define_queue(name(OUT), definitions::queue_patch(setup, OUT))
+                    .queues()
+                    .define(name(OUT), definitions::queue_patch(setup, OUT))
                     .await?;
             }
             for queue in SERVED {
                 let order = Order::Component(self.auditor.lock().has_component(queue));
                 definitions::give(handle, setup, (queue, order), 0).await?;
-                let view = handle.queue(name(queue)).await?;
+                let view = handle.queues().get(name(queue)).await?;
                 self.auditor.lock().check_definition(queue, &view);
             }
             Ok(())
@@ -193,12 +194,15 @@ impl Host {
             let ledger = handle.ledger().await?;
             auditor.lock().check_ledger(ledger.reserved.slots);
             for queue in QUEUES {
-                let view = handle.queue(name(queue)).await?;
+                let view = handle.queues().get(name(queue)).await?;
                 if store_writes {
                     auditor.lock().check_counts(queue, &view);
                 }
                 if SERVED.contains(&queue) {
-                    let explanation = handle.explain(name(queue)).await?;
+                    let explanation = handle
+                        .queues()
+                        .explain(name(queue), Default::default())
+                        .await?;
                     auditor
                         .lock()
                         .check_explanation(queue, &view, &explanation, store_writes);

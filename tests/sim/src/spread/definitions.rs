@@ -34,7 +34,8 @@ pub(crate) async fn define_channels(
     for peer in layout.peers(at) {
         let patch = ChannelPatch::parse_flags(&flags).expect("valid attributes");
         handle
-            .define_channel(manager_name(layout, peer), patch)
+            .channels()
+            .define(manager_name(layout, peer), patch)
             .await?;
     }
     Ok(())
@@ -43,12 +44,14 @@ pub(crate) async fn define_channels(
 pub(super) async fn define_queues(handle: &Handle, layout: Layout) -> Result<(), ApiError> {
     for queue in [OUT, RECEIPTS] {
         handle
-            .define_queue(name(queue), patch("trigger=none"))
+            .queues()
+            .define(name(queue), patch("trigger=none"))
             .await?;
     }
     if layout.managers > 1 {
         handle
-            .alter_queue(name(HOMED), patch(&format!("home={}", layout.name(0))))
+            .queues()
+            .alter(name(HOMED), patch(&format!("home={}", layout.name(0))))
             .await?;
     }
     Ok(())
@@ -65,7 +68,7 @@ pub(crate) async fn load_plugin(
 }
 
 pub(super) async fn announce(handle: &Handle, update: PluginUpdate) -> Result<(), ApiError> {
-    let answer = handle.plugin_changed(update).await;
+    let answer = handle.plugins().update(update).await;
     answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0))
 }
 

@@ -24,12 +24,16 @@ impl Spread {
         for at in self.layout.managers() {
             self.visit(at, |handle, _| async move {
                 for queue in PROTECTED {
-                    handle.alter_queue(name(queue), patch(BREAKER)).await?;
+                    handle.queues().alter(name(queue), patch(BREAKER)).await?;
                 }
                 let flags = [("trigger", "none"), ("schedule", "* * * * * *")];
                 let flags = flags.map(|(name, value)| (name.to_owned(), value.to_owned()));
                 let schedule = QueuePatch::parse_flags(&flags).expect("valid attributes");
-                handle.define_queue(name(TICKS), schedule).await.map(drop)
+                handle
+                    .queues()
+                    .define(name(TICKS), schedule)
+                    .await
+                    .map(drop)
             });
         }
     }
@@ -59,8 +63,8 @@ impl Spread {
         self.paused.insert((at, queue.clone()));
         self.visit(at, |handle, ledger| async move {
             let order = ledger.lock().pause_begins(at, &queue);
-            handle.pause_queue(queue.clone(), true).await?;
-            let home = handle.home(&queue)?;
+            handle.queues().pause(queue.clone(), true).await?;
+            let home = handle.homes().get(&queue)?;
             let is_home = home.is_here && home.moving.is_none();
             let mut ledger = ledger.lock();
             ledger.pause_is_confirmed((at, queue), order, handle.now(), is_home);
@@ -73,7 +77,7 @@ impl Spread {
         for (at, queue) in self.paused.clone() {
             self.visit(at, |handle, ledger| async move {
                 ledger.lock().resume_begins(at, &queue);
-                handle.pause_queue(queue, false).await
+                handle.queues().pause(queue, false).await
             });
         }
         Ok(())
@@ -89,7 +93,7 @@ impl Spread {
                 continue;
             }
             let manager = self.fleet.manager(home);
-            let view = manager.ask(async |it| it.queue(name(HOMED)).await);
+            let view = manager.ask(async |it| it.queues().get(name(HOMED)).await);
             if !self.expect(home, view)?.paused {
                 let detail = format!(
                     "{HOMED} was paused at manager{paused_at}, and is not at its home manager{home}"
@@ -110,7 +114,13 @@ impl Spread {
                 reason: Some("undeliverable".to_owned()),
                 ..DeadLetterFilter::default()
             };
-            if handle.redrive(&name(DEAD_LETTERS), &filter).await?.done > 0 {
+            if handle
+                .dead_letters()
+                .redrive(&name(DEAD_LETTERS), &filter)
+                .await?
+                .done
+                > 0
+            {
                 ledger.lock().reach("redriven");
             }
             Ok(())
@@ -122,12 +132,12 @@ impl Spread {
     pub(super) fn turn_off_open_breakers(&mut self) {
         for at in self.layout.managers() {
             self.visit(at, |handle, ledger| async move {
-                let targets = handle.targets().await?.targets;
+                let targets = handle.targets().list().await?.targets;
                 for target in targets.into_iter().filter(|it| it.is_open()) {
                     ledger.lock().reach("circuit opened");
                     for queue in target.queues {
                         let off = patch("target.breaker=off");
-                        handle.alter_queue(queue, off).await?;
+                        handle.queues().alter(queue, off).await?;
                     }
                 }
                 Ok(())
@@ -138,7 +148,10 @@ impl Spread {
     /// Notes whether some circuit has opened.
     pub(super) fn note_circuits(&mut self) -> Checked {
         for at in self.layout.managers() {
-            let view = self.fleet.manager(at).ask(async |it| it.targets().await);
+            let view = self
+                .fleet
+                .manager(at)
+                .ask(async |it| it.targets().list().await);
             if self
                 .expect(at, view)?
                 .targets

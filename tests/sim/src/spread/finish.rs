@@ -166,20 +166,24 @@ async fn unfinished_at(
     machines: usize,
 ) -> Result<Option<String>, ApiError> {
     for queue in queues {
-        let view = handle.queue(queue.clone()).await?;
+        let view = handle.queues().get(queue.clone()).await?;
         if view.depth > 0 || view.running > 0 {
-            let why = handle.explain(queue).await?.sentence;
+            let why = handle
+                .queues()
+                .explain(queue, Default::default())
+                .await?
+                .sentence;
             return Ok(Some(format!(
                 "{} has {} messages: {why}",
                 view.name, view.depth
             )));
         }
     }
-    let mut channels = handle.channels()?.channels.into_iter();
+    let mut channels = handle.channels().list()?.channels.into_iter();
     if let Some(busy) = channels.find(|it| it.state != "idle" || it.in_doubt.is_some()) {
         return Ok(Some(format!("{busy:?}")));
     }
-    let workers = handle.workers().await?.workers;
+    let workers = handle.workers().list().await?.workers;
     let free = workers
         .iter()
         .filter(|it| it.state == WorkerState::Ready && it.reserved.slots == 0);

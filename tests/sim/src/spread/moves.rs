@@ -13,7 +13,8 @@ impl Spread {
         self.fleet.nodes[at]
             .manager()?
             .handle
-            .home(&name(HOMED))
+            .homes()
+            .get(&name(HOMED))
             .ok()
     }
 
@@ -52,7 +53,7 @@ impl Spread {
             let told = self
                 .fleet
                 .manager(to)
-                .ask(async |it| it.alter_queue(name(HOMED), home).await);
+                .ask(async |it| it.queues().alter(name(HOMED), home).await);
             self.ledger
                 .lock()
                 .note(to, format_args!("is told the home: {:?}", told.map(drop)));
@@ -88,7 +89,7 @@ impl Spread {
         };
         self.visit(home, |handle, ledger| async move {
             ledger.lock().move_order_begins(home);
-            let view = handle.move_queue(name(HOMED), order).await;
+            let view = handle.homes().move_queue(name(HOMED), order).await;
             ledger.lock().move_order_ends(home);
             let view = view?;
             let ledger = ledger.lock();

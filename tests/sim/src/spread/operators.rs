@@ -55,7 +55,7 @@ impl Spread {
         };
         self.visit(self.layout.owner(machine), |handle, ledger| async move {
             let order = ledger.lock().drain_begins(machine);
-            handle.drain_machine(name, on).await?;
+            handle.workers().drain(name, on).await?;
             if on {
                 ledger
                     .lock()
@@ -77,9 +77,10 @@ impl Spread {
     pub(super) fn leave_room(&mut self, at: Address, room: Option<u64>) {
         self.ledger.lock().limited.extend(room.map(|_| at));
         self.visit(at, |handle, _| async move {
-            let depth = handle.queue(name(OUT)).await?.depth + room.unwrap_or(DEEP);
+            let depth = handle.queues().get(name(OUT)).await?.depth + room.unwrap_or(DEEP);
             handle
-                .alter_queue(name(OUT), patch(&format!("max-depth={depth}")))
+                .queues()
+                .alter(name(OUT), patch(&format!("max-depth={depth}")))
                 .await
                 .map(drop)
         });
@@ -89,14 +90,15 @@ impl Spread {
         self.fleet.nodes[from]
             .manager()?
             .handle
-            .channel(&manager_name(self.layout, to))
+            .channels()
+            .get(&manager_name(self.layout, to))
             .ok()
     }
 
     pub(super) fn stop_channel(&mut self, from: Address, to: Address) {
         let name = manager_name(self.layout, to);
         self.visit(from, |handle, _| async move {
-            handle.stop_channel(name).await.map(drop)
+            handle.channels().stop(name).await.map(drop)
         });
     }
 
@@ -104,16 +106,16 @@ impl Spread {
         for (from, to) in self.layout.channels() {
             let name = manager_name(self.layout, to);
             self.visit(from, |handle, ledger| async move {
-                let view = handle.channel(&name)?;
+                let view = handle.channels().get(&name)?;
                 let Some(cause) = view.cause else {
                     return Ok(());
                 };
                 ledger.lock().check_stop((from, to), &view, cause);
                 let Some(choice) = choice else {
-                    return handle.start_channel(name).await.map(drop);
+                    return handle.channels().start(name).await.map(drop);
                 };
                 ledger.lock().reset_begins((from, to), choice);
-                handle.reset_channel(name, choice).await.map(drop)
+                handle.channels().reset(name, choice).await.map(drop)
             });
         }
     }

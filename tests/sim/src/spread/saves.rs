@@ -13,11 +13,11 @@ pub(super) enum Save {
 }
 
 fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
-    let (id, mut file) = (handle.begin_backup()?.id, Vec::new());
+    let (id, mut file) = (handle.backups().begin()?.id, Vec::new());
     loop {
-        let piece = handle.read_backup(&id, file.len() as u64)?;
+        let piece = handle.backups().read(&id, file.len() as u64)?;
         if piece.is_empty() {
-            return handle.end_backup(&id).map(|()| file);
+            return handle.backups().end(&id).map(|()| file);
         }
         file.extend_from_slice(&piece);
     }

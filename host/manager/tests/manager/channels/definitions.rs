@@ -109,7 +109,7 @@ fn only_an_empty_channel_is_deleted_and_its_numbers_outlive_it() {
     assert_eq!(
         paris
             .rig
-            .ask(handle.delete_channel(super::berlin()))
+            .ask(handle.channels().delete(super::berlin()))
             .unwrap_err()
             .code,
         Code::QueueNotEmpty
@@ -117,7 +117,7 @@ fn only_an_empty_channel_is_deleted_and_its_numbers_outlive_it() {
     assert_eq!(
         paris
             .rig
-            .ask(handle.delete_queue(name("to.berlin"), true))
+            .ask(handle.queues().delete(name("to.berlin"), true))
             .unwrap_err()
             .code,
         Code::QueueInUse
@@ -126,10 +126,19 @@ fn only_an_empty_channel_is_deleted_and_its_numbers_outlive_it() {
     paris.send_to(&mut berlin);
     paris
         .rig
-        .ask(handle.delete_channel(super::berlin()))
+        .ask(handle.channels().delete(super::berlin()))
         .unwrap();
     let mut paris = paris.restart();
-    assert!(paris.rig.handle.channels().unwrap().channels.is_empty());
+    assert!(
+        paris
+            .rig
+            .handle
+            .channels()
+            .list()
+            .unwrap()
+            .channels
+            .is_empty()
+    );
     define(&mut paris.rig, "berlin", &[URL]).unwrap();
     paris.order("two", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);

@@ -28,7 +28,10 @@ fn a_put_to_a_remote_queue_triggers_the_channel_and_arrives_once() {
     );
     let steps = paris.rig.explain("to.berlin").last_trace;
     assert_eq!(steps, [10, 12, 14, 50, 54, 58, 60, 62, 64, 66, 68]);
-    assert_eq!(berlin.rig.handle.channels().unwrap().senders[0].messages, 1);
+    assert_eq!(
+        berlin.rig.handle.channels().list().unwrap().senders[0].messages,
+        1
+    );
 }
 
 #[test]
@@ -92,7 +95,13 @@ fn a_batch_in_doubt_arrives_once_through_restarts_clears_and_late_copies() {
         );
         let (mut paris, mut berlin) = (paris.restart(), berlin.restart());
         let handle = paris.rig.handle.clone();
-        assert_eq!(paris.rig.ask(handle.clear(&name("to.berlin"))).unwrap(), 0);
+        assert_eq!(
+            paris
+                .rig
+                .ask(handle.messages().clear(&name("to.berlin")))
+                .unwrap(),
+            0
+        );
         paris.send_to(&mut berlin);
         assert_eq!(paris.channel().depth, 0, "without a new put");
         paris.order("three", &mut berlin);
@@ -123,8 +132,13 @@ fn two_copies_of_a_batch_at_the_same_time_commit_once() {
     paris.order("one", &mut berlin);
     paris.rig.put("orders@berlin", "two");
     let (batch, handle) = (paris.cut(), berlin.rig.handle.clone());
-    let mut copies =
-        [(); 2].map(|()| Box::pin(handle.receive_batch(SenderRights::default(), batch.clone())));
+    let mut copies = [(); 2].map(|()| {
+        Box::pin(
+            handle
+                .channels()
+                .receive(SenderRights::default(), batch.clone()),
+        )
+    });
     berlin.store.stall();
     assert!(
         copies
@@ -135,7 +149,9 @@ fn two_copies_of_a_batch_at_the_same_time_commit_once() {
     let [first, second] = copies.map(|copy| berlin.rig.drive(copy).unwrap());
     assert_eq!(first, second);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);
-    let damaged = handle.receive_batch(SenderRights::default(), batch.slice(1..));
+    let damaged = handle
+        .channels()
+        .receive(SenderRights::default(), batch.slice(1..));
     assert_eq!(
         berlin.rig.drive(damaged).unwrap_err().code,
         Code::InvalidMessage

@@ -27,7 +27,7 @@ fn send(from: &mut Site, body: &str, group: &str, berlin: &mut Site) {
 /// The bodies on a queue, in the order of arrival.
 pub(super) fn arrived(site: &Site, queue: &str) -> Vec<String> {
     let messages = site.store.earliest(&name(queue), 1_000, 1 << 20).unwrap();
-    let body = |body| site.rig.handle.body(body).unwrap().to_vec();
+    let body = |body| site.rig.handle.messages().body(body).unwrap().to_vec();
     let bodies = messages.iter().map(|it| body(&it.message.body));
     bodies.map(|it| String::from_utf8(it).unwrap()).collect()
 }
@@ -68,7 +68,10 @@ fn a_long_group_stays_blocked_until_its_last_dead_letter_is_redriven() {
         ..DeadLetterFilter::default()
     };
     let handle = berlin.rig.handle.clone();
-    berlin.rig.ask(handle.redrive(&name(DEAD), &some)).unwrap();
+    berlin
+        .rig
+        .ask(handle.dead_letters().redrive(&name(DEAD), &some))
+        .unwrap();
     send(&mut paris, "late", "g", &mut berlin);
     assert_eq!(berlin.rig.depth(DEAD), 11);
 }
@@ -175,7 +178,10 @@ fn a_redrive_of_several_pages_takes_the_oldest_first_whatever_their_priorities()
         ..DeadLetterFilter::default()
     };
     let handle = berlin.rig.handle.clone();
-    berlin.rig.ask(handle.redrive(&name(DEAD), &some)).unwrap();
+    berlin
+        .rig
+        .ask(handle.dead_letters().redrive(&name(DEAD), &some))
+        .unwrap();
     assert_eq!(berlin.redrive(), 590);
     assert_eq!(arrived(&berlin, "to.rome"), bodies);
 }

@@ -12,8 +12,8 @@ use super::{DEAD, Site, URL, define, options, pair};
 /// Another manager, from a backup that is taken now.
 fn restored(site: &Site) -> Site {
     let (handle, mut file) = (&site.rig.handle, Vec::new());
-    let id = handle.begin_backup().unwrap().id;
-    while let piece = handle.read_backup(&id, file.len() as u64).unwrap()
+    let id = handle.backups().begin().unwrap().id;
+    while let piece = handle.backups().read(&id, file.len() as u64).unwrap()
         && !piece.is_empty()
     {
         file.extend(piece);
@@ -158,7 +158,7 @@ fn a_second_sender_of_a_name_is_stopped_by_its_identity_and_by_its_origin() {
     let handle = berlin.rig.handle.clone();
     berlin
         .rig
-        .drive(handle.release_sender(&"paris".parse().unwrap()))
+        .drive(handle.channels().release_sender(&"paris".parse().unwrap()))
         .unwrap();
     twin.start();
     twin.send_to(&mut berlin);
@@ -181,7 +181,7 @@ fn the_wrong_manager_takes_nothing_and_a_corrected_url_starts_the_channel() {
     assert_eq!(berlin.rig.bodies("orders"), ["one"]);
     let pings = [&mut berlin, &mut rome].map(|peer| {
         let handle = paris.rig.handle.clone();
-        let mut ping = Box::pin(handle.ping_channel(super::berlin()));
+        let mut ping = Box::pin(handle.channels().ping(super::berlin()));
         assert!(paris.rig.poll(&mut ping).is_none());
         paris.send_to(peer);
         paris
@@ -201,7 +201,7 @@ fn a_batch_in_doubt_is_set_aside_without_a_link_and_its_late_copy_still_fits() {
     let (late, handle) = (paris.cut(), paris.rig.handle.clone());
     let refused = paris
         .rig
-        .ask(handle.reset_channel(super::berlin(), SetAside));
+        .ask(handle.channels().reset(super::berlin(), SetAside));
     assert_eq!(refused.unwrap_err().code, Code::ChannelNotStopped);
     paris.rig.put("orders@berlin", "three");
     paris.stop();
@@ -227,7 +227,11 @@ fn one_identity_cannot_use_up_the_names_of_senders() {
         transfer.from = format!("m{number}").parse().unwrap();
         berlin
             .rig
-            .drive(handle.receive_batch(berlin.rights.clone(), encode(&transfer).unwrap()))
+            .drive(
+                handle
+                    .channels()
+                    .receive(berlin.rights.clone(), encode(&transfer).unwrap()),
+            )
             .is_err()
     });
     assert_eq!(refused, Some(100));
@@ -238,7 +242,7 @@ fn a_ping_that_finds_a_mismatch_stops_an_idle_channel_for_its_reset() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
     let (mut berlin, handle) = (restored(&berlin), paris.rig.handle.clone());
-    let mut ping = Box::pin(handle.ping_channel(super::berlin()));
+    let mut ping = Box::pin(handle.channels().ping(super::berlin()));
     assert!(paris.rig.poll(&mut ping).is_none());
     paris.send_to(&mut berlin);
     assert!(paris.rig.drive(ping).unwrap().mismatch.is_some());

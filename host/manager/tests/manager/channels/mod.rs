@@ -107,8 +107,12 @@ fn patch(attributes: Pairs<'_>) -> ChannelPatch {
 
 pub(crate) fn define(rig: &mut Rig, to: &str, attributes: Pairs<'_>) -> Result<(), ApiError> {
     let handle = rig.handle.clone();
-    rig.ask(handle.define_channel(to.parse().unwrap(), patch(attributes)))
-        .map(drop)
+    rig.ask(
+        handle
+            .channels()
+            .define(to.parse().unwrap(), patch(attributes)),
+    )
+    .map(drop)
 }
 
 /// Paris with a channel to Berlin, which has the queue `orders`.
@@ -131,7 +135,8 @@ pub(crate) fn held(reason: &str) -> Rig {
     define(&mut rig, "berlin", &[URL, ("transmission-queue", "q")]).unwrap();
     rig.put("orders@berlin", "m");
     if reason == "channel-stopped" {
-        rig.ask(rig.handle.clone().stop_channel(berlin())).unwrap();
+        rig.ask(rig.handle.clone().channels().stop(berlin()))
+            .unwrap();
     }
     rig
 }
@@ -224,7 +229,7 @@ impl Site {
     pub(crate) fn receive(&mut self, request: Bytes) -> Bytes {
         let handle = self.rig.handle.clone();
         self.rig
-            .drive(handle.receive_batch(self.rights.clone(), request))
+            .drive(handle.channels().receive(self.rights.clone(), request))
             .unwrap()
     }
 
@@ -252,24 +257,24 @@ impl Site {
     }
 
     fn channel(&self) -> ChannelView {
-        self.rig.handle.channel(&berlin()).unwrap()
+        self.rig.handle.channels().get(&berlin()).unwrap()
     }
 
     fn stop(&mut self) {
         self.rig
-            .ask(self.rig.handle.clone().stop_channel(berlin()))
+            .ask(self.rig.handle.clone().channels().stop(berlin()))
             .unwrap();
     }
 
     fn start(&mut self) {
         self.rig
-            .ask(self.rig.handle.clone().start_channel(berlin()))
+            .ask(self.rig.handle.clone().channels().start(berlin()))
             .unwrap();
     }
 
     fn reset(&mut self, choice: ResetChoice) -> u64 {
         self.rig
-            .ask(self.rig.handle.clone().reset_channel(berlin(), choice))
+            .ask(self.rig.handle.clone().channels().reset(berlin(), choice))
             .unwrap()
             .set_aside
     }
@@ -277,7 +282,7 @@ impl Site {
     fn redrive(&mut self) -> u64 {
         let (handle, all) = (self.rig.handle.clone(), DeadLetterFilter::default());
         self.rig
-            .ask(handle.redrive(&name(DEAD), &all))
+            .ask(handle.dead_letters().redrive(&name(DEAD), &all))
             .unwrap()
             .done
     }

@@ -43,7 +43,9 @@ fn a_redrive_reaches_no_further_than_the_sender_could() {
         let letter = berlin.rig.browse("failed").remove(0).message;
         assert_eq!(letter.dead_letter.unwrap().queue.as_str(), recorded);
         let (handle, all) = (berlin.rig.handle.clone(), DeadLetterFilter::default());
-        let done = berlin.rig.ask(handle.redrive(&name("failed"), &all));
+        let done = berlin
+            .rig
+            .ask(handle.dead_letters().redrive(&name("failed"), &all));
         assert_eq!(done.unwrap().done, redriven, "{token}, {origin}");
     }
 }
@@ -54,7 +56,9 @@ fn a_token_that_names_a_manager_sends_under_no_other_name() {
     berlin.rights.manager = Some("rome".parse().unwrap());
     paris.rig.put("orders@berlin", "m");
     let handle = berlin.rig.handle.clone();
-    let answer = handle.receive_batch(berlin.rights.clone(), paris.cut());
+    let answer = handle
+        .channels()
+        .receive(berlin.rights.clone(), paris.cut());
     let error = berlin.rig.drive(answer).unwrap_err();
     assert_eq!(error.code, Code::NotPermitted);
 }

@@ -44,7 +44,10 @@ fn a_message_that_is_too_large_is_set_aside_with_its_group_and_the_channel_conti
             ..DeadLetterFilter::default()
         };
         let handle = paris.rig.handle.clone();
-        paris.rig.ask(handle.redrive(&name(DEAD), &first)).unwrap();
+        paris
+            .rig
+            .ask(handle.dead_letters().redrive(&name(DEAD), &first))
+            .unwrap();
         paris.send_to(&mut berlin);
         paris.stop();
         paris.rig.put_with("orders@berlin", "5", in_group("g"));

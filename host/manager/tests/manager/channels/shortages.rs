@@ -92,7 +92,9 @@ fn a_list_longer_than_any_sender_makes_is_not_read() {
         list[0].properties.resize(properties, Default::default());
         list.resize(messages, list[0].clone());
         let handle = berlin.rig.handle.clone();
-        let answer = handle.receive_batch(berlin.rights.clone(), encode(&long).unwrap());
+        let answer = handle
+            .channels()
+            .receive(berlin.rights.clone(), encode(&long).unwrap());
         let error = berlin.rig.drive(answer).unwrap_err();
         assert_eq!(error.code, Code::InvalidMessage);
         assert!(error.message.contains("more than 1000"), "{error}");

@@ -88,7 +88,10 @@ fn what_a_target_refuses_is_a_dead_letter_with_the_reason_and_can_be_redriven() 
         ..DeadLetterFilter::default()
     };
     let handle = berlin.rig.handle.clone();
-    berlin.rig.ask(handle.redrive(&name(DEAD), &named)).unwrap();
+    berlin
+        .rig
+        .ask(handle.dead_letters().redrive(&name(DEAD), &named))
+        .unwrap();
     for (letter, (queue, code)) in letters.into_iter().zip(cases) {
         assert!(letter.message.dead_letter.unwrap().detail.contains(code));
         assert_eq!(berlin.rig.bodies(queue), [queue]);
@@ -104,8 +107,8 @@ fn a_message_without_a_target_is_a_dead_letter_at_the_sender() {
     define(&mut paris.rig, "berlin", &[URL]).unwrap();
     berlin.rig.define("orders", &[]);
     let id = paris.rig.put("orders@berlin", "behind").parse().unwrap();
-    let seen =
-        ["orders@berlin", "bills@berlin"].map(|to| paris.rig.handle.message(&name(to), id).is_ok());
+    let seen = ["orders@berlin", "bills@berlin"]
+        .map(|to| paris.rig.handle.messages().peek(&name(to), id).is_ok());
     assert_eq!(seen, [true, false]);
     paris.send_to(&mut berlin);
     assert_eq!(

@@ -136,7 +136,7 @@ impl Net {
 
     fn deliver(&mut self, to: usize, request: Bytes) -> Result<Bytes, ApiError> {
         let handle = self.at[to].handle.clone();
-        self.at[to].ask(handle.receive_batch(self.rights.clone(), request))
+        self.at[to].ask(handle.channels().receive(self.rights.clone(), request))
     }
 
     /// A tenth of a second, in which each task gets one step further.
@@ -179,7 +179,7 @@ impl Net {
     fn finish(&mut self) {
         self.until(|net| {
             [A, B, C].into_iter().all(|site| {
-                let channels = net.at[site].handle.channels().unwrap().channels;
+                let channels = net.at[site].handle.channels().list().unwrap().channels;
                 net.phase(site).is_none() && channels.iter().all(|channel| channel.depth == 0)
             })
         });
@@ -187,7 +187,7 @@ impl Net {
 
     fn order(&mut self, site: usize, order: MoveOrder) -> Result<HomeView, ApiError> {
         let handle = self.at[site].handle.clone();
-        let mut asked = Box::pin(handle.move_queue(name("q"), order));
+        let mut asked = Box::pin(handle.homes().move_queue(name("q"), order));
         loop {
             match asked.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(answer) => return answer,
@@ -197,7 +197,7 @@ impl Net {
     }
 
     fn home(&self, site: usize) -> HomeView {
-        self.at[site].handle.home(&name("q")).unwrap()
+        self.at[site].handle.homes().get(&name("q")).unwrap()
     }
 
     fn phase(&self, site: usize) -> Option<MovePhase> {
@@ -214,7 +214,7 @@ impl Net {
 
     fn get(&mut self, site: usize) -> Result<Vec<Leased>, ApiError> {
         let handle = self.at[site].handle.clone();
-        self.at[site].ask(handle.get(GetRequest {
+        self.at[site].ask(handle.leases().get(GetRequest {
             queue: name("q"),
             wait: 0,
             max: 1,

@@ -36,7 +36,7 @@ fn states_attempts_and_arrival_order_go_along() {
     }
     let (handle, token) = (net.at[A].handle.clone(), net.get(A).unwrap()[0].token);
     net.at[A]
-        .ask(handle.nack(token, None, Some(60_000)))
+        .ask(handle.leases().nack(token, None, Some(60_000)))
         .unwrap();
     let (owner, id) = (OwnerId(1), net.at[A].put("q", "parked").parse().unwrap());
     let parked = net.at[A].memory.take_any(owner, &q, id).unwrap().unwrap();
@@ -154,7 +154,7 @@ fn a_repeat_across_the_move_answers_the_first_id() {
     let mut net = Net::new();
     let puts = || Vec::from_iter((0..5_002).map(|n| request("q", "m", keyed(&n.to_string()))));
     let (first, handle) = (net.at[A].put_all(puts()).unwrap(), net.at[A].handle.clone());
-    net.at[A].ask(handle.clear(&name("q"))).unwrap();
+    net.at[A].ask(handle.messages().clear(&name("q"))).unwrap();
     net.order(A, to(B)).unwrap();
     net.finish();
     assert!(net.at[B].put_all(puts()).unwrap() == first);
@@ -178,9 +178,12 @@ fn a_move_waits_for_a_lease_and_refuses_all_else_meanwhile() {
             .contains("waits for 1 lease")
     );
     refused(net.get(A), "[queue-moving]");
-    refused(net.at[A].ask(handle.clear(&name("q"))), "[queue-moving]");
     refused(
-        net.at[A].ask(handle.delete_queue(name("q"), true)),
+        net.at[A].ask(handle.messages().clear(&name("q"))),
+        "[queue-moving]",
+    );
+    refused(
+        net.at[A].ask(handle.queues().delete(name("q"), true)),
         "[queue-moving]",
     );
     refused(
@@ -188,7 +191,7 @@ fn a_move_waits_for_a_lease_and_refuses_all_else_meanwhile() {
         "while the queue moves",
     );
     refused(net.order(A, to(C)), "must end first");
-    net.at[A].ask(handle.ack(token)).unwrap();
+    net.at[A].ask(handle.leases().ack(token)).unwrap();
     net.finish();
     assert_eq!(net.at[B].bodies("q"), ["1"]);
     assert!(net.at[A].alarm("move-stalled").is_none());
@@ -334,7 +337,7 @@ fn the_old_home_does_not_give_a_queue_to_one_that_was_forced_to_give_it_back() {
 fn no_move_begins_whose_switch_would_wait_for_a_stopped_channel() {
     let mut net = Net::new();
     let handle = net.at[B].handle.clone();
-    net.at[B].ask(handle.stop_channel(to(A).to)).unwrap();
+    net.at[B].ask(handle.channels().stop(to(A).to)).unwrap();
     refused(net.order(A, to(B)), "start the channel \"a\"");
 }
 
@@ -432,7 +435,7 @@ fn a_move_keeps_its_channel_and_a_cancel_that_hangs_names_the_way_out() {
     assert!(net.home(A).sentence.contains("--force"));
     let handle = net.at[A].handle.clone();
     refused(
-        net.at[A].ask(handle.delete_channel(to(B).to)),
+        net.at[A].ask(handle.channels().delete(to(B).to)),
         "the move of queue \"q\"",
     );
 }

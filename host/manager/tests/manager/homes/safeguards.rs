@@ -19,7 +19,7 @@ use crate::values::{name, plain, ready, retry, update};
 
 fn pause(rig: &mut Rig, paused: bool) {
     let handle = rig.handle.clone();
-    rig.ask(handle.pause_queue(name("q"), paused)).unwrap();
+    rig.ask(handle.queues().pause(name("q"), paused)).unwrap();
 }
 
 /// The queue `q` is served at A and at B by a handler that may put anywhere.
@@ -86,7 +86,7 @@ fn a_new_home_of_an_older_release_gets_a_queue_unless_it_is_paused() {
         let mut net = Net::new();
         pause(&mut net.at[A], is_paused);
         let handle = net.at[A].handle.clone();
-        let mut order = Box::pin(handle.move_queue(name("q"), to(B)));
+        let mut order = Box::pin(handle.homes().move_queue(name("q"), to(B)));
         assert!(net.at[A].poll(&mut order).is_none());
         net.at[A].settle();
         assert!(net.at[A].poll(&mut order).is_none());
@@ -106,10 +106,10 @@ fn a_new_home_of_an_older_release_gets_a_queue_unless_it_is_paused() {
 fn a_move_waits_for_the_outputs_of_its_handler_and_is_refused_behind_a_broken_channel() {
     let mut net = served();
     let handle = net.at[A].handle.clone();
-    net.at[A].ask(handle.stop_channel(to(C).to)).unwrap();
+    net.at[A].ask(handle.channels().stop(to(C).to)).unwrap();
     pass_on(&mut net.at[A], "1");
     refused(net.order(A, to(B)), "channel \"c\"");
-    net.at[A].ask(handle.start_channel(to(C).to)).unwrap();
+    net.at[A].ask(handle.channels().start(to(C).to)).unwrap();
     net.finish();
 
     net.at[A].put("q", "2");
@@ -187,7 +187,9 @@ fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
     net.finish();
     refused(net.order(A, to(B)), "blocks one of its groups");
     let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
-    net.at[A].ask(handle.redrive(&name(DEAD), &all)).unwrap();
+    net.at[A]
+        .ask(handle.dead_letters().redrive(&name(DEAD), &all))
+        .unwrap();
     net.order(A, to(B)).unwrap();
 }
 

@@ -122,7 +122,7 @@ fn a_worker_is_given_only_what_a_task_of_its_own_could_need() {
     assert_eq!(worker.ordered(), ["q-1"]);
     let (handle, rights) = (rig.handle.clone(), || worker.rights.clone());
     for (name, allowed) in [("q", true), ("pay", false), ("q2", false), ("none", false)] {
-        let version = rig.ask(handle.worker_component(rights(), format!("{name}-1")));
+        let version = rig.ask(handle.workers().component(rights(), format!("{name}-1")));
         assert_eq!(version.unwrap().is_some(), allowed, "{name}");
     }
     rig.define("q3", &[("process", "pay")]);

@@ -9,7 +9,8 @@ use crate::rig::Rig;
 
 fn drain(rig: &mut Rig, name: &str, on: bool) -> Result<(), ApiError> {
     let handle = rig.handle.clone();
-    rig.ask(handle.drain_machine(name.to_owned(), on)).map(drop)
+    rig.ask(handle.workers().drain(name.to_owned(), on))
+        .map(drop)
 }
 
 fn state(rig: &mut Rig, name: &str) -> Option<WorkerState> {

@@ -38,7 +38,8 @@ impl Worker {
         let (host, rights) = (Arc::<ScriptedHost>::default(), WorkerRights::all("fleet"));
         let seat = rig
             .handle
-            .seat_worker(offer.clone(), rights.clone(), host.clone())?;
+            .workers()
+            .register(offer.clone(), rights.clone(), host.clone())?;
         rig.settle();
         Ok(Self {
             seat,
@@ -109,6 +110,6 @@ fn explains(rig: &mut Rig, wanted: &str) {
 
 fn view(rig: &mut Rig, name: &str) -> Option<WorkerView> {
     let handle = rig.handle.clone();
-    let workers = rig.ask(handle.workers()).unwrap().workers;
+    let workers = rig.ask(handle.workers().list()).unwrap().workers;
     workers.into_iter().find(|worker| worker.name == name)
 }

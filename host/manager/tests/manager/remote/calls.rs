@@ -285,7 +285,10 @@ fn a_failure_leaves_its_log_refusals_and_a_masked_recording_with_the_owner() {
         (77, 1)
     );
     assert!(record.cost.notes[0].contains("colour"));
-    let recording = world.rig.ask(handle.recording(record.id, None)).unwrap();
+    let recording = world
+        .rig
+        .ask(handle.tasks().recording(record.id, None))
+        .unwrap();
     let calls: Vec<_> = recording
         .calls
         .iter()

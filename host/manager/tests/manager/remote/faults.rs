@@ -48,7 +48,7 @@ fn lost_repeated_and_late_requests_change_nothing() {
     for request in wire.lock().requests.clone() {
         let (owner, rights) = (world.rig.handle.clone(), WorkerRights::all("tester"));
         world.spawn("proxy", async move {
-            drop(owner.exchange(rights, request).await)
+            drop(owner.workers().exchange(None, rights, request).await)
         });
     }
     assert_eq!((world.finish(), world.log()), (bodies.clone(), bodies));
@@ -97,7 +97,7 @@ fn a_late_result_is_refused() {
     for request in wire.lock().requests.clone().into_iter().skip(1) {
         let (owner, rights) = (world.rig.handle.clone(), WorkerRights::all("tester"));
         world.spawn("proxy", async move {
-            drop(owner.exchange(rights, request).await)
+            drop(owner.workers().exchange(None, rights, request).await)
         });
     }
     world.pass(2 * TIMEOUT);
@@ -220,7 +220,7 @@ fn a_second_worker_of_one_name_waits_until_the_first_is_gone() {
     };
     assert_eq!(code, "worker-name-taken");
     let owner = world.rig.handle.clone();
-    let view = world.rig.ask(owner.workers()).unwrap();
+    let view = world.rig.ask(owner.workers().list()).unwrap();
     assert!(view.workers[1].troubles[0].contains("a second worker"));
     world.kill("a/1");
     world.until(|_| matches!(*standing.borrow(), Standing::Joined { .. }));

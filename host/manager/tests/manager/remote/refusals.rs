@@ -16,12 +16,11 @@ use crate::values::{at_once, plain, report};
 
 fn send(world: &mut World, identity: &str, request: &Request) -> Result<Response, ApiError> {
     let bytes = encode(request).expect("a request");
-    let response = at_once(
-        world
-            .rig
-            .handle
-            .exchange(WorkerRights::all(identity), bytes),
-    )?;
+    let response = at_once(world.rig.handle.workers().exchange(
+        None,
+        WorkerRights::all(identity),
+        bytes,
+    ))?;
     world.settle();
     Ok(decode(&response).expect("a response"))
 }
@@ -183,11 +182,11 @@ fn a_worker_cannot_keep_its_rights_by_repeating_its_join() {
         ..WorkerRights::all("a")
     };
     let again = encode(&join("a", PROTOCOL)).unwrap();
-    at_once(world.rig.handle.exchange(narrowed, again)).unwrap();
+    at_once(world.rig.handle.workers().exchange(None, narrowed, again)).unwrap();
     world.settle();
     world.put_numbers(1);
     world.settle();
     let owner = world.rig.handle.clone();
-    let view = world.rig.ask(owner.workers()).unwrap();
+    let view = world.rig.ask(owner.workers().list()).unwrap();
     assert_eq!(view.workers[1].running, 0);
 }

@@ -165,7 +165,8 @@ impl OwnerLink for Link {
             carry(request.len()).await;
             cross(fate == Some(3)).await?;
             let response = owner
-                .exchange_by(Some(Arc::new(Sesame)), rights, request)
+                .workers()
+                .exchange(Some(Arc::new(Sesame)), rights, request)
                 .await;
             carry(response.as_ref().map_or(0, Bytes::len)).await;
             cross(fate == Some(1)).await?;
@@ -244,7 +245,7 @@ impl World {
 
     fn start_owner(&mut self) {
         let handle = self.rig.handle.clone();
-        self.spawn("host", async move { handle.serve_workers().await });
+        self.spawn("host", async move { handle.workers().serve().await });
         self.hosts.push(("host", self.rig.tasks.clone()));
     }
 

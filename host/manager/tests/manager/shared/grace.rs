@@ -14,7 +14,7 @@ fn an_ack_that_waited_for_an_owner_counts_and_other_leases_end_soon_after() {
         owner.rig.put("q", "done");
         owner.rig.put("q", "abandoned");
         let handle = owner.rig.handle.clone();
-        let get = handle.get(GetRequest {
+        let get = handle.leases().get(GetRequest {
             lease: 2_000,
             max: 2,
             ..outside_get("q")
@@ -29,7 +29,7 @@ fn an_ack_that_waited_for_an_owner_counts_and_other_leases_end_soon_after() {
         }
         world.pass(1, &mut owner, || ());
         let handle = owner.rig.handle.clone();
-        owner.rig.ask(handle.ack(token)).unwrap();
+        owner.rig.ask(handle.leases().ack(token)).unwrap();
         world.pass(3, &mut owner, || ());
         let counts = owner.rig.queue("q").counts;
         assert_eq!((counts.leased, counts.depth()), (0, 1));

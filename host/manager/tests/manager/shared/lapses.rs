@@ -93,7 +93,7 @@ fn a_deposed_owner_refuses_with_store_moved_whatever_its_copy_says() {
     let mut a = world.own("a", 0);
     a.rig.define("q", &[("put", "disabled")]);
     let old = a.rig.handle.clone();
-    let mut waiting = Box::pin(old.get(GetRequest {
+    let mut waiting = Box::pin(old.leases().get(GetRequest {
         wait: 60_000,
         ..outside_get("q")
     }));
@@ -102,10 +102,10 @@ fn a_deposed_owner_refuses_with_store_moved_whatever_its_copy_says() {
     b.rig.define("new", &[]);
     b.rig.put("new", "m");
     let new = b.rig.handle.clone();
-    let token = b.rig.ask(new.get(outside_get("new"))).unwrap()[0].token;
+    let token = b.rig.ask(new.leases().get(outside_get("new"))).unwrap()[0].token;
 
     let unaware = [
-        a.rig.ask(old.ack(token)).err(),
+        a.rig.ask(old.leases().ack(token)).err(),
         a.rig.put_all(vec![plain("new", "m")]).err(),
     ];
     a.store.0.step_committer();
@@ -114,10 +114,10 @@ fn a_deposed_owner_refuses_with_store_moved_whatever_its_copy_says() {
         a.rig.put_all(vec![plain("q", "m")]).err(),
         a.rig.try_define("other", &[]).err(),
         a.rig
-            .ask(old.alter_queue(name("new"), queue_patch(&[])))
+            .ask(old.queues().alter(name("new"), queue_patch(&[])))
             .err(),
-        a.rig.ask(old.clear(&name("q"))).err(),
-        old.browse(&name("q"), None, 1, false).err(),
+        a.rig.ask(old.messages().clear(&name("q"))).err(),
+        old.messages().browse(&name("q"), None, 1, false).err(),
     ];
     let codes: Vec<_> = unaware
         .into_iter()
@@ -138,7 +138,7 @@ fn work_that_the_move_cuts_in_half_does_not_ask_to_be_repeated() {
             .unwrap();
     }
     let (handle, queue) = (a.rig.handle.clone(), name("q"));
-    let mut clear = Box::pin(handle.clear(&queue));
+    let mut clear = Box::pin(handle.messages().clear(&queue));
     while a.rig.depth("q") == 3_000 {
         assert!(a.rig.poll(&mut clear).is_none());
     }

@@ -6,7 +6,7 @@ use super::{HOUR, Owner, World};
 
 fn raised(owner: &mut Owner) -> Vec<&'static str> {
     let handle = owner.rig.handle.clone();
-    let alarms = owner.rig.ask(handle.alarms()).unwrap().alarms;
+    let alarms = owner.rig.ask(handle.alarms().list()).unwrap().alarms;
     let mut names: Vec<_> = alarms.iter().map(|it| it.alarm).collect();
     names.sort_unstable();
     names

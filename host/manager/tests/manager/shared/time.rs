@@ -22,7 +22,7 @@ fn lengths_of_time_hold_over_hosts_whose_clocks_are_an_hour_off() {
         let first = a.rig.put_with("q", "leased", keyed.clone());
         let handle = a.rig.handle.clone();
         a.rig
-            .ask(handle.get(GetRequest {
+            .ask(handle.leases().get(GetRequest {
                 lease: 60_000,
                 ..outside_get("q")
             }))

@@ -63,7 +63,8 @@ impl Worker<'_> {
         let request = encode(request).expect("it is encoded");
         let answer = self
             .owner
-            .exchange(WorkerRights::all("farm"), request)
+            .workers()
+            .exchange(None, WorkerRights::all("farm"), request)
             .await;
         Ok(decode(&answer.map_err(coded)?).expect("the answer is readable"))
     }
@@ -154,7 +155,7 @@ impl Worker<'_> {
 /// Answers how the input was taken, and how many messages the task has committed.
 async fn run_task(owner: &Handle, input: &[u8]) -> (Answer, u64) {
     let (server, mut events) = (owner.clone(), owner.events());
-    tokio::spawn(async move { server.serve_workers().await });
+    tokio::spawn(async move { server.workers().serve().await });
     let mut worker = Worker {
         owner,
         seat: 0,
@@ -180,7 +181,12 @@ async fn run_task(owner: &Handle, input: &[u8]) -> (Answer, u64) {
     }
     (
         answer,
-        owner.task(told.task).await.expect("a record").committed,
+        owner
+            .tasks()
+            .get(told.task)
+            .await
+            .expect("a record")
+            .committed,
     )
 }
 

@@ -73,11 +73,16 @@ fn plugin(line: &str) -> PluginUpdate {
 pub(super) async fn furnish(handle: &Handle, line: &str, body: Vec<u8>) {
     for name in ["out", "side", "closed"] {
         handle
-            .define_queue(queue(name), QueuePatch::default())
+            .queues()
+            .define(queue(name), QueuePatch::default())
             .await
             .expect("a queue");
     }
-    handle.plugin_changed(plugin(line)).await.expect("a plugin");
+    handle
+        .plugins()
+        .update(plugin(line))
+        .await
+        .expect("a plugin");
     let put = |name, body: Vec<u8>| PutRequest {
         queue: queue(name),
         body: body.into(),
@@ -105,7 +110,7 @@ pub(crate) fn run(script: &[u8], deadline: &str) -> (TaskRecord, Vec<Header>) {
         .await;
         loop {
             if let HostEvent::TaskEnded { task, .. } = events.recv().await.expect("an event") {
-                return handle.task(task).await.expect("a record");
+                return handle.tasks().get(task).await.expect("a record");
             }
         }
     });

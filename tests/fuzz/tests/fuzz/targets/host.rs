@@ -51,9 +51,10 @@ impl Host {
     }
 
     pub(super) fn headers(&self, queue: &str) -> Vec<Header> {
-        let page = self
-            .handle
-            .browse(&queue.parse().expect("a name"), None, 1000, false);
+        let page =
+            self.handle
+                .messages()
+                .browse(&queue.parse().expect("a name"), None, 1000, false);
         let messages = page.expect("a page").messages.into_iter();
         messages.map(|found| found.message.header).collect()
     }

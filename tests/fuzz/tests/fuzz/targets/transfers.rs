@@ -33,7 +33,7 @@ fn receive(content: &[u8]) -> Answer {
             home: (name == "moving").then(|| Change::Set("paris".parse().ok())),
             ..QueuePatch::default()
         };
-        host.wait(host.handle.define_queue(queue(name), patch))
+        host.wait(host.handle.queues().define(queue(name), patch))
             .expect("a queue");
     }
     let rights = SenderRights {
@@ -45,13 +45,15 @@ fn receive(content: &[u8]) -> Answer {
     let send = || {
         host.wait(
             host.handle
-                .receive_batch(rights.clone(), request.clone().into()),
+                .channels()
+                .receive(rights.clone(), request.clone().into()),
         )
         .map_err(coded)
     };
     let moved = || {
         host.handle
-            .home(&queue("moving"))
+            .homes()
+            .get(&queue("moving"))
             .expect("a queue")
             .moving
             .map(|it| it.moved)

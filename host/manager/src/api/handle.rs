@@ -1,0 +1,331 @@
+//! The [`Handle`] through which front ends use a queue manager.
+//!
+//! It has the operations on the host as a whole, and puts. Everything else belongs to a resource, a
+//! borrow of the handle with the operations on one kind of object: `handle.queues().define(..)`.
+
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::trace::TraceContext;
+use oncue_store::StoreStatus;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+
+use super::exchange::Joined;
+use super::lease_locks::LeaseLocks;
+use crate::contract::command::{Answer, Command, PauseTarget};
+use crate::contract::definition_set::{DefinitionChange, DefinitionSet};
+use crate::contract::error::ApiError;
+use crate::contract::plugin::{IgnoredFile, PluginCommand};
+use crate::contract::status::{HostEvent, LedgerView, StatusView};
+use crate::queues::event::InboxRefused;
+use crate::queues::route::Route;
+use crate::queues::{ManagerState, Phase, QueueState};
+use crate::tasks::seats::Seats;
+
+/// A queue manager to talk to. Cheap to clone.
+#[derive(Clone)]
+pub struct Handle {
+    pub(crate) shared: Arc<ManagerState>,
+    pub(super) plugins: mpsc::Sender<PluginCommand>,
+    pub(crate) seats: Arc<Seats>,
+    pub(super) joined: Arc<Joined>,
+    /// Whether a plugins directory answers those commands.
+    pub(super) has_directory: bool,
+    pub(super) ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
+    pub(super) lease_locks: Arc<LeaseLocks>,
+    /// The place in its own trace from which the caller asks.
+    pub(super) caller: Option<TraceContext>,
+    /// Closed when the client that waits for the answer has left.
+    pub(super) client: Option<watch::Receiver<()>>,
+}
+
+impl Handle {
+    pub(crate) fn new(
+        shared: Arc<ManagerState>,
+        plugins: mpsc::Sender<PluginCommand>,
+        has_directory: bool,
+        worker_timeout: Millis,
+    ) -> Self {
+        Self {
+            shared,
+            plugins,
+            seats: Arc::default(),
+            joined: Arc::new(Joined::new(worker_timeout)),
+            has_directory,
+            ignored_files: Arc::default(),
+            lease_locks: Arc::default(),
+            caller: None,
+            client: None,
+        }
+    }
+
+    /// Returns a handle whose gets and settlements are linked to the caller's trace.
+    #[must_use]
+    pub fn called_from(&self, caller: Option<TraceContext>) -> Self {
+        Self {
+            caller,
+            ..self.clone()
+        }
+    }
+
+    pub(super) async fn ask<T>(
+        &self,
+        make: impl FnOnce(Answer<T>) -> Command,
+    ) -> Result<T, ApiError> {
+        let (answer, wait) = oneshot::channel();
+        self.shared
+            .inbox
+            .command(make(answer))
+            .map_err(|refused| match refused {
+                InboxRefused::Full => ApiError::new(
+                    Code::TooManyRequests,
+                    "the queue manager has too many commands waiting; try again",
+                ),
+                InboxRefused::Closed => self.refusal(stopping()),
+            })?;
+        wait.await.map_err(|_| stopping())
+    }
+
+    /// As [`Self::ask`], for what the loop may refuse.
+    pub(super) async fn try_ask<T>(
+        &self,
+        make: impl FnOnce(Answer<Result<T, ApiError>>) -> Command,
+    ) -> Result<T, ApiError> {
+        self.ask(make).await?.map_err(|error| self.refusal(error))
+    }
+
+    pub(crate) fn queue_state(&self, queue: &QueueName) -> Result<Arc<QueueState>, ApiError> {
+        self.check_owner()?;
+        self.shared
+            .look_up(queue, Arc::clone)
+            .ok_or_else(|| self.refusal(self.shared.unknown_queue(queue)))
+    }
+
+    /// The way of a put to that name.
+    #[inline]
+    pub(super) fn route(&self, queue: &QueueName) -> Result<Route, ApiError> {
+        self.check_owner()?;
+        self.shared.route(queue).map_err(|error| match error.code {
+            Code::UnknownQueue if !queue.is_remote() && !self.shared.has_home(queue) => {
+                self.refusal(self.shared.unknown_queue(queue))
+            }
+            _ => self.refusal(*error),
+        })
+    }
+
+    /// Records that the host was asked to stop. If it is killed before it has stopped, the messages
+    /// in flight return without a failed attempt.
+    pub fn stop_was_asked(&self) {
+        self.shared.in_flight.excuse_all();
+    }
+
+    /// Returns the wall clock, in which the handle reports all times.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.wall()
+    }
+
+    /// Returns the last step of the wall clock that this data directory has seen.
+    #[must_use]
+    pub fn last_clock_step(&self) -> Option<crate::contract::time::ClockStep> {
+        self.shared.to_wall(self.shared.time.last_step())
+    }
+
+    /// Returns the host's status.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn status(&self) -> Result<StatusView, ApiError> {
+        self.ask(Command::Status).await
+    }
+
+    /// Returns the capacity of all machines and its use.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn ledger(&self) -> Result<LedgerView, ApiError> {
+        self.ask(Command::Ledger).await
+    }
+
+    /// Subscribes to the host's events. A reader that lags skips events and is notified of that.
+    #[must_use]
+    pub fn events(&self) -> broadcast::Receiver<HostEvent> {
+        self.shared.events.subscribe()
+    }
+
+    /// Returns the store's health.
+    #[must_use]
+    pub fn store_status(&self) -> StoreStatus {
+        self.shared.store_status()
+    }
+
+    /// Whether work can be taken on: recovered, writing, not stopping.
+    ///
+    /// # Errors
+    /// What is missing, in a sentence.
+    pub fn is_ready(&self) -> Result<(), String> {
+        if self.shared.phase() >= Phase::Draining {
+            return Err("the queue manager is stopping".to_owned());
+        }
+        match self.store_status().stopped {
+            None => Ok(()),
+            Some(why) => Err(format!(
+                "the store does not write: {}",
+                crate::contract::status::store_word(Some(why))
+            )),
+        }
+    }
+
+    /// Starts no more tasks, and waits until none runs. Clients are served as usual.
+    pub async fn finish_tasks(&self) {
+        self.shared.enter(Phase::HandingOver);
+        self.shared.inbox.wake_loop();
+        self.until_idle().await;
+    }
+
+    /// Starts no more tasks, and ends the waits of clients.
+    pub fn drain(&self) {
+        self.shared.enter(Phase::Draining);
+        self.shared.inbox.wake_loop();
+    }
+
+    /// Answered when no task runs.
+    pub(crate) async fn until_idle(&self) {
+        // An ended manager runs no task.
+        let _ = self.ask(Command::UntilIdle).await;
+    }
+
+    /// Returns this queue manager's name.
+    #[must_use]
+    pub fn manager_name(&self) -> &str {
+        &self.shared.name
+    }
+
+    /// Returns a handle for work that may outlive its client. A wait for plugins fails once
+    /// `client` is closed, so that no work begins long after the client gave up.
+    #[must_use]
+    pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
+        Self {
+            client,
+            ..self.clone()
+        }
+    }
+
+    /// Returns what would change if the definitions got exactly these operator's layers.
+    /// Definitions that the set does not name are unaffected.
+    ///
+    /// # Errors
+    /// `invalid-definition` with the faults of all definitions.
+    pub async fn look_at_definitions(
+        &self,
+        set: DefinitionSet,
+    ) -> Result<Vec<DefinitionChange>, ApiError> {
+        self.try_ask(|answer| Command::Apply(set, None, answer))
+            .await
+    }
+
+    /// Gives the definitions exactly these layers, in one atomic write, provided that the changes
+    /// are the `agreed` ones.
+    ///
+    /// # Errors
+    /// As [`Handle::look_at_definitions`]; `definitions-changed` when it would change something
+    /// else; a store that does not write.
+    pub async fn apply_definitions(
+        &self,
+        set: DefinitionSet,
+        agreed: Vec<DefinitionChange>,
+    ) -> Result<Vec<DefinitionChange>, ApiError> {
+        self.try_ask(|answer| Command::Apply(set, Some(agreed), answer))
+            .await
+    }
+
+    /// Pauses or resumes all triggering.
+    ///
+    /// # Errors
+    /// A store that does not write.
+    pub async fn pause_host(&self, paused: bool) -> Result<(), ApiError> {
+        self.try_ask(|answer| Command::Pause(PauseTarget::Host, paused, answer))
+            .await
+    }
+}
+
+pub(super) fn stopping() -> ApiError {
+    ApiError::new(Code::Draining, "the queue manager is stopping")
+}
+
+/// Defines each resource type, and the method of [`Handle`] that returns it.
+macro_rules! resources {
+    ($($(#[$doc:meta])* $method:ident: $name:ident,)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy)]
+        pub struct $name<'a> {
+            pub(super) handle: &'a Handle,
+            #[allow(dead_code, reason = "some resources only send commands to the loop")]
+            pub(super) shared: &'a Arc<ManagerState>,
+        }
+
+        #[allow(dead_code, reason = "not every resource needs each of these")]
+        impl $name<'_> {
+            pub(super) async fn ask<T>(
+                self,
+                make: impl FnOnce(Answer<T>) -> Command,
+            ) -> Result<T, ApiError> {
+                self.handle.ask(make).await
+            }
+
+            pub(super) async fn try_ask<T>(
+                self,
+                make: impl FnOnce(Answer<Result<T, ApiError>>) -> Command,
+            ) -> Result<T, ApiError> {
+                self.handle.try_ask(make).await
+            }
+
+            pub(super) fn refusal(self, error: impl Into<ApiError>) -> ApiError {
+                self.handle.refusal(error)
+            }
+        }
+
+        impl Handle {
+            $(#[$doc])*
+            #[inline]
+            #[must_use]
+            pub fn $method(&self) -> $name<'_> {
+                let (handle, shared) = (self, &self.shared);
+                $name { handle, shared }
+            }
+        }
+    )*};
+}
+
+resources! {
+    /// Reads, searches, removes and resends the messages on queues.
+    messages: Messages,
+    /// Gets messages for outside consumers, and settles their leases.
+    leases: Leases,
+    /// Summarises, redrives, discards and imports dead letters.
+    dead_letters: DeadLetters,
+    /// Defines, controls and inspects queues.
+    queues: Queues,
+    /// Defines, controls and inspects process definitions.
+    processes: Processes,
+    /// Inspects plugins and chooses their serving versions.
+    plugins: Plugins,
+    /// Defines and controls channels, and receives other managers' batches.
+    channels: Channels,
+    /// Reports where queues live, and moves them.
+    homes: Homes,
+    /// Backs up the running host.
+    backups: Backups,
+    /// Reads task records and the recordings of failures.
+    tasks: Tasks,
+    /// Serves, inspects and drains workers.
+    workers: Workers,
+    /// Inspects targets and operates their circuit breakers.
+    targets: Targets,
+    /// Collects metrics.
+    metrics: Metrics,
+    /// Lists and counts alarms.
+    alarms: Alarms,
+}

@@ -1,0 +1,44 @@
+//! Serialises the changes of a lease. The store cannot find a lease by its token while a commit
+//! changes it, so the next operation on that lease must wait for the commit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use oncue_core::unit_of_work::LeaseToken;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The tokens of the leases that are being changed: at most one for each commit under way.
+#[derive(Default)]
+pub(super) struct LeaseLocks {
+    locked: Mutex<BTreeSet<u128>>,
+    unlocked: Notify,
+}
+
+/// The sole right to change a lease, until it is dropped.
+pub(super) struct LeaseLock {
+    locks: Arc<LeaseLocks>,
+    token: LeaseToken,
+}
+
+impl LeaseLocks {
+    pub(super) async fn lock(self: &Arc<Self>, token: LeaseToken) -> LeaseLock {
+        loop {
+            let unlocked = self.unlocked.notified();
+            if self.locked.lock().insert(token.0) {
+                return LeaseLock {
+                    locks: Arc::clone(self),
+                    token,
+                };
+            }
+            unlocked.await;
+        }
+    }
+}
+
+impl Drop for LeaseLock {
+    fn drop(&mut self) {
+        self.locks.locked.lock().remove(&self.token.0);
+        self.locks.unlocked.notify_waiters();
+    }
+}

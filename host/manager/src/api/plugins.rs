@@ -1,0 +1,135 @@
+//! Inspects plugins, receives the plugins directory's updates, and chooses the serving version.
+//!
+//! A rollback or promotion first waits for any new file to load, which would otherwise undo it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::names::PluginName;
+use oncue_core::unit_of_work::Unit;
+use tokio::sync::oneshot;
+
+use super::handle::Plugins;
+use super::loading::ROLLBACK_WAIT;
+use crate::contract::command::{Answer, Command};
+use crate::contract::error::ApiError;
+use crate::contract::plugin::{
+    IgnoredFile, PluginCommand, PluginRefusal, PluginUpdate, PluginView,
+};
+
+impl Plugins<'_> {
+    /// Applies a plugin's update, and waits until it is durable and in effect.
+    ///
+    /// # Errors
+    /// [`PluginRefusal`]: the directory quarantines the plugin with that reason.
+    pub async fn update(self, update: PluginUpdate) -> Result<(), PluginRefusal> {
+        self.ask(|answer| Command::Plugin(Box::new(update), answer))
+            .await
+            .unwrap_or_else(|error| Err(PluginRefusal(error.message)))
+    }
+
+    /// Reports that the plugins directory has been read for the first time, so any plugin not
+    /// reported yet is missing. See [`awaits_plugins`](crate::ManagerConfig::awaits_plugins).
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn mark_read(self) -> Result<(), ApiError> {
+        self.ask(Command::PluginsRead).await
+    }
+
+    /// Returns at most `max` plugins whose names come after `after`.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn list(
+        self,
+        after: Option<PluginName>,
+        max: usize,
+    ) -> Result<Vec<PluginView>, ApiError> {
+        self.ask(|answer| Command::Plugins(after, max, answer))
+            .await
+    }
+
+    /// Returns the files in the plugins directory whose names are not valid plugin names.
+    #[must_use]
+    pub fn ignored_files(self) -> Vec<IgnoredFile> {
+        self.handle.ignored_files.lock().clone()
+    }
+
+    /// Replaces the list of ignored files.
+    pub fn set_ignored_files(self, files: Vec<IgnoredFile>) {
+        *self.handle.ignored_files.lock() = files;
+    }
+
+    /// Returns one plugin.
+    ///
+    /// # Errors
+    /// `unknown-plugin`.
+    pub async fn get(self, name: PluginName) -> Result<PluginView, ApiError> {
+        self.try_ask(|answer| Command::PluginOne(name, answer))
+            .await
+    }
+
+    /// Withdraws the next version of a rollout, or else serves the previous version. Returns the
+    /// digest that serves afterwards.
+    ///
+    /// # Errors
+    /// `unknown-plugin`, `no-previous-version`, `plugin-loading`, or no plugins directory.
+    pub async fn rollback(self, name: PluginName) -> Result<String, ApiError> {
+        self.change_version(name, PluginCommand::Rollback).await
+    }
+
+    /// Sends all messages to the next version of a rollout, if its digest begins with `version`.
+    /// Returns that digest.
+    ///
+    /// # Errors
+    /// `unknown-plugin`, `no-rollout`, `plugin-refused`, `plugin-loading`, or no plugins directory.
+    pub async fn promote(self, name: PluginName, version: String) -> Result<String, ApiError> {
+        self.change_version(name, |name, answer| {
+            PluginCommand::Promote(name, version, answer)
+        })
+        .await
+    }
+
+    /// Returns the rollbacks and rollouts that the store has, in the plugins directory's format.
+    #[must_use]
+    pub fn pins(self) -> BTreeMap<PluginName, Bytes> {
+        self.shared.plugin_pins.stored()
+    }
+
+    /// Sets or clears a plugin's pin. [`Self::save_pins`] makes the change durable.
+    pub fn set_pin(self, plugin: &PluginName, pin: Option<Bytes>) {
+        self.shared.plugin_pins.set(plugin, pin);
+    }
+
+    /// Commits the pins that have changed, if any.
+    ///
+    /// # Errors
+    /// The store cannot write. The next call tries again.
+    pub async fn save_pins(self) -> Result<(), ApiError> {
+        let records = self.shared.plugin_pins.unsaved();
+        if !records.is_empty() {
+            let unit = Unit {
+                records,
+                ..Unit::default()
+            };
+            self.shared.store.commit(unit).await?;
+            self.shared.plugin_pins.mark_saved();
+        }
+        Ok(())
+    }
+
+    async fn change_version(
+        self,
+        name: PluginName,
+        command: impl FnOnce(PluginName, Answer<Result<String, ApiError>>) -> PluginCommand,
+    ) -> Result<String, ApiError> {
+        self.wait_until_loaded(Some(&name), ROLLBACK_WAIT).await?;
+        let (answer, wait) = oneshot::channel();
+        let none = || ApiError::new(Code::UnknownPlugin, "there is no plugins directory");
+        let sent = self.handle.plugins.send(command(name, answer)).await;
+        sent.map_err(|_| none())?;
+        wait.await.map_err(|_| none())?
+    }
+}

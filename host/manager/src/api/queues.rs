@@ -1,0 +1,159 @@
+//! Defines, controls and inspects queues.
+
+use oncue_core::code::Code;
+use oncue_core::definition::QueuePatch;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
+
+use super::bulk;
+use super::handle::Queues;
+use crate::contract::command::{Command, PauseTarget};
+use crate::contract::error::ApiError;
+use crate::contract::status::{Explanation, QueueFilter, QueuePage, QueueView, VisibleQueues};
+
+/// How often a forced delete clears, each time what was put during the clear before.
+const CLEARS_OF_A_DELETE: usize = 8;
+
+impl Queues<'_> {
+    /// Returns a page of the queues, and their total number.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn list(self, filter: QueueFilter) -> Result<QueuePage, ApiError> {
+        self.ask(|answer| Command::Queues(filter, answer)).await
+    }
+
+    /// Returns each queue's puts and failures since the start, and its depth, in no order. This
+    /// does not involve the loop.
+    #[must_use]
+    pub fn flows(self) -> Vec<QueueFlow> {
+        let mut flows = Vec::new();
+        self.shared.each_queue_state(|queue_state| {
+            flows.push(QueueFlow {
+                queue: queue_state.name.clone(),
+                puts: queue_state.puts(),
+                failed: self.shared.failing.total(&queue_state.name),
+                depth: queue_state.depth(),
+            });
+        });
+        flows
+    }
+
+    /// Returns one queue.
+    ///
+    /// # Errors
+    /// `unknown-queue`.
+    pub async fn get(self, name: QueueName) -> Result<QueueView, ApiError> {
+        self.try_ask(|answer| Command::Queue(name, answer)).await
+    }
+
+    /// Explains why a queue does or does not trigger. Only the queues in `seen` are named.
+    ///
+    /// # Errors
+    /// `unknown-queue`.
+    pub async fn explain(
+        self,
+        name: QueueName,
+        seen: VisibleQueues,
+    ) -> Result<Explanation, ApiError> {
+        self.try_ask(|answer| Command::Explain(name, seen, answer))
+            .await
+    }
+
+    /// Creates a queue or alters an existing one. The flag is true if it was created.
+    ///
+    /// # Errors
+    /// `invalid-definition` with all faults, `reserved-name`, or a store that does not write.
+    pub async fn define(
+        self,
+        name: QueueName,
+        patch: QueuePatch,
+    ) -> Result<(QueueView, bool), ApiError> {
+        self.try_ask(|answer| Command::DefineQueue(name, patch, answer))
+            .await
+    }
+
+    /// Alters a queue.
+    ///
+    /// # Errors
+    /// As [`Queues::define`], and `unknown-queue`.
+    pub async fn alter(self, name: QueueName, patch: QueuePatch) -> Result<QueueView, ApiError> {
+        self.try_ask(|answer| Command::AlterQueue(name, patch, answer))
+            .await
+    }
+
+    /// Puts the message of a queue's schedule now, and returns its id.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `not-found` if the queue has no schedule, or the put's refusal.
+    pub async fn run_schedule(self, name: QueueName) -> Result<MessageId, ApiError> {
+        self.try_ask(|answer| Command::RunSchedule(name, answer))
+            .await
+    }
+
+    /// Deletes a queue, and with `force` also its messages, unless one is in flight. Returns the
+    /// number of removed messages.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `reserved-name`, `queue-in-use`, `queue-not-empty`.
+    pub async fn delete(self, name: QueueName, force: bool) -> Result<u64, ApiError> {
+        let delete = |name| self.try_ask(|answer| Command::DeleteQueue(name, answer));
+        let answer = delete(name.clone()).await;
+        let not_empty = matches!(&answer, Err(error) if error.code == Code::QueueNotEmpty);
+        if !(force && not_empty) {
+            return answer.map(|()| 0);
+        }
+        // Only messages stand in the way. None is removed if the queue would stay all the same.
+        let counts = self.get(name.clone()).await?.counts;
+        let in_flight = counts.in_unit + counts.leased;
+        if in_flight > 0 {
+            let text = format!(
+                "queue \"{name}\" has {} in the hand of consumers; have what they got settled, \
+                     or wait for the end of the leases",
+                number_of(in_flight.unsigned_abs(), "message")
+            );
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
+        let mut removed = 0;
+        for _ in 0..CLEARS_OF_A_DELETE {
+            let cleared = self.handle.messages().clear(&name).await;
+            match cleared.map_err(|error| bulk::interrupted(error, &name, removed))? {
+                0 => break,
+                more => removed += more,
+            }
+        }
+        let deleted = delete(name.clone()).await.map(|()| removed);
+        deleted.map_err(|error| bulk::interrupted(error, &name, removed))
+    }
+
+    /// Pauses or resumes a queue.
+    ///
+    /// # Errors
+    /// `unknown-queue`.
+    pub async fn pause(self, name: QueueName, paused: bool) -> Result<(), ApiError> {
+        self.try_ask(|answer| Command::Pause(PauseTarget::Queue(name), paused, answer))
+            .await
+    }
+
+    /// Turns a queue's trigger on or off.
+    ///
+    /// # Errors
+    /// `unknown-queue`, or a store that does not write.
+    pub async fn set_trigger(self, name: QueueName, on: bool) -> Result<QueueView, ApiError> {
+        self.try_ask(|answer| Command::Trigger(name, on, answer))
+            .await
+    }
+}
+
+/// What came to a queue, and what is there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueFlow {
+    pub queue: QueueName,
+    /// Messages that applications and handlers put since the host started.
+    pub puts: u64,
+    /// Failed attempts since the host started.
+    pub failed: u64,
+    /// Messages that are there.
+    pub depth: u64,
+}
