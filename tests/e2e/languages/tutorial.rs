@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::project::require;
 use crate::host::{Dirs, Host};
-use crate::manual::shell;
+use crate::manual::terminal::{Step, Terminal, blocks, shell, steps};
 use crate::wait::until;
 
 const PAGE: &str = include_str!("../../../host/docs/tutorial.md");
@@ -13,45 +13,34 @@ const PAGE: &str = include_str!("../../../host/docs/tutorial.md");
 /// The failed task's id on the page.
 const TASK_ID: &str = "1000000002";
 
-/// A reader's second terminal.
-struct Terminal<'a> {
-    home: &'a Dirs,
+/// The reader's host and second terminal.
+struct Reader {
     host: Host,
-    directory: PathBuf,
+    terminal: Terminal,
 }
 
-impl Terminal<'_> {
-    fn run(&mut self, command: &str, expected: &str) {
-        if let Some(name) = command.strip_prefix("cd ") {
-            self.directory.push(name);
+impl Reader {
+    fn run(&mut self, mut step: Step) {
+        if let Some(name) = step.command.strip_prefix("cd ") {
+            let directory = &mut self.terminal.directory;
+            directory.push(name);
             // The samples' target directory has the project's dependencies compiled already.
             let guests = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests");
-            return std::os::unix::fs::symlink(guests, self.directory.join("target")).unwrap();
+            return std::os::unix::fs::symlink(guests, directory.join("target")).unwrap();
         }
-        if command == "oncue dlq list" {
-            // A reader types more slowly than the handler fails.
+        if step.command == "oncue dlq list" {
+            // The later steps need the id of the failed task.
             until("the failure", || self.failed_task().is_some());
         }
-        let task = self.failed_task().unwrap_or_else(|| TASK_ID.to_owned());
-        let output = shell(&format!("exec 2>&1\n{}", command.replace(TASK_ID, &task)))
-            .current_dir(&self.directory)
-            .env("ONCUE_URL", &self.host.url)
-            .env("XDG_CACHE_HOME", self.home.path())
-            .env_remove("CARGO_TARGET_DIR")
-            .output()
-            .unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        let should_succeed = !expected.starts_with("FAIL");
-        assert_eq!(output.status.success(), should_succeed, "{command}\n{text}");
-        let text = single_spaced(&text);
-        let mut rest = text.as_str();
-        let expected = expected.replace(TASK_ID, &task);
-        for part in expected.split("...").map(single_spaced) {
-            let found = rest.split_once(&part);
-            rest = found
-                .unwrap_or_else(|| panic!("{command}: no {part:?} in\n{text}"))
-                .1;
+        if let Some(task) = self.failed_task() {
+            step.command = step.command.replace(TASK_ID, &task);
+            step.expected = step.expected.replace(TASK_ID, &task);
         }
+        self.terminal.run(&step);
+    }
+
+    fn source_file(&self) -> PathBuf {
+        self.terminal.directory.join("src/lib.rs")
     }
 
     fn failed_task(&self) -> Option<String> {
@@ -63,46 +52,38 @@ impl Terminal<'_> {
 
     fn apply(&self, diff: &str) {
         let (old, new) = diff.trim_end().split_once('\n').unwrap();
-        let file = self.directory.join("src/lib.rs");
+        let file = self.source_file();
         let source = fs::read_to_string(&file).unwrap();
         assert_eq!(source.lines().nth(9), Some(&old[1..]), "line 10");
         fs::write(file, source.replace(&old[1..], &new[1..])).unwrap();
     }
 }
 
-fn single_spaced(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_tutorial_works_as_written() {
     require(&["cargo"]);
-    let fenced = PAGE.split("```").skip(1).step_by(2);
-    let mut blocks = fenced.map(|block| block.split_once('\n').unwrap());
+    let mut blocks = blocks(PAGE);
     let home = Dirs::new();
     fs::remove_dir(home.plugins()).unwrap();
     let (_, start) = blocks.next().unwrap();
     let mut serve = shell(&start.replace("oncue serve", "exec oncue serve"));
     serve.current_dir(home.path());
     serve.env("ONCUE_LISTEN", "127.0.0.1:0");
-    let mut terminal = Terminal {
-        home: &home,
-        host: Host::of(serve).unwrap(),
-        directory: home.path().to_owned(),
-    };
+    let host = Host::of(serve).unwrap();
+    let terminal = Terminal::new(home.path(), &host.url);
+    let mut reader = Reader { host, terminal };
     for (language, text) in blocks {
         match language {
-            "rust" => fs::write(terminal.directory.join("src/lib.rs"), text).unwrap(),
-            "diff" => terminal.apply(text),
+            "rust" => fs::write(reader.source_file(), text).unwrap(),
+            "diff" => reader.apply(text),
             "console" => {
-                for step in text.split("$ ").skip(1) {
-                    let (command, expected) = step.split_once('\n').unwrap();
-                    terminal.run(command, expected);
+                for step in steps(text) {
+                    reader.run(step);
                 }
             }
             other => panic!("a block of {other} is not run"),
         }
     }
-    assert_eq!(terminal.host.depth("oncue.dead-letter"), 0);
+    assert_eq!(reader.host.depth("oncue.dead-letter"), 0);
 }
