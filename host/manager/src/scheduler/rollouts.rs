@@ -15,7 +15,7 @@ use crate::contract::plugin::{PluginCommand, PluginState, PluginUpdate, PluginVi
 use crate::contract::rollout::{NextVersion, RolloutReport, RolloutView, VersionView};
 use crate::contract::task::ComponentVersion;
 use crate::tasks::TaskSession;
-use crate::tasks::rollout::{Rollout, Standing};
+use crate::tasks::rollout::{Rollout, RolloutState};
 
 /// Time between two reports without news, in milliseconds: a restart loses so much of the counts.
 const REPORT_PERIOD: Millis = 10_000;
@@ -42,9 +42,9 @@ impl Entry {
     fn new(current: &ComponentVersion, next: &NextVersion, ran: Millis) -> Self {
         let rollout = Rollout {
             next: version_of(current, next),
-            standing: Mutex::new(Standing {
+            status: Mutex::new(RolloutState {
                 tally: next.tally.clone(),
-                ..Standing::default()
+                ..RolloutState::default()
             }),
         };
         Self {
@@ -58,14 +58,14 @@ impl Entry {
     }
 
     fn view(&self) -> RolloutView {
-        let mut standing = self.rollout.standing.lock();
-        let waits_for = match (&self.obstacle, standing.judge()) {
+        let mut status = self.rollout.status.lock();
+        let waits_for = match (&self.obstacle, status.judge()) {
             (Some(obstacle), _) => format!("a person: {obstacle}"),
             (None, Verdict::Wait(what)) => what,
             (None, Verdict::Promote) => "nothing: it is being promoted".to_owned(),
             (None, Verdict::TakeBack(_)) => "nothing: it is being taken back".to_owned(),
         };
-        let (share, tally) = (standing.share(), &standing.tally);
+        let (share, tally) = (status.share(), &status.tally);
         RolloutView {
             current: VersionView::new(&self.current, 100 - share, tally.current),
             next: VersionView::new(&self.rollout.next.digest, share, tally.next),
@@ -119,14 +119,14 @@ impl Rollouts {
     /// Judges all, and reports what is new or due. A decision is repeated until it is carried out.
     pub(crate) fn judge(&mut self, ran: Millis) {
         for (plugin, entry) in &mut self.all {
-            let mut standing = entry.rollout.standing.lock();
+            let mut status = entry.rollout.status.lock();
             let passed = ran.saturating_sub(std::mem::replace(&mut entry.judged, ran));
-            if standing.share() > 0 {
-                standing.tally.time += passed;
+            if status.share() > 0 {
+                status.tally.time += passed;
             }
-            let verdict = standing.judge();
+            let verdict = status.judge();
             let news = (
-                standing.tally.regressions,
+                status.tally.regressions,
                 !matches!(verdict, Verdict::Wait(_)),
             );
             if (news != entry.reported || ran >= entry.report_due)
@@ -136,7 +136,7 @@ impl Rollouts {
                 place.send(PluginCommand::Rollout(Box::new(RolloutReport {
                     plugin: plugin.clone(),
                     digest: entry.rollout.next.digest.clone(),
-                    tally: standing.tally.clone(),
+                    tally: status.tally.clone(),
                     verdict,
                 })));
             }
@@ -173,7 +173,7 @@ impl Rollouts {
             if entry.obstacle.is_some() {
                 policy.share = 0;
             }
-            entry.rollout.standing.lock().policy = policy;
+            entry.rollout.status.lock().policy = policy;
             self.all.insert(plugin.clone(), entry);
         }
     }

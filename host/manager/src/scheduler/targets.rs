@@ -151,7 +151,7 @@ impl Targets {
         }
         let ids = self.by_task.keys();
         for session in ids.filter_map(|task| cx.tasks.running.get(task)?.session.upgrade()) {
-            session.look_again();
+            session.recheck_end();
         }
     }
 

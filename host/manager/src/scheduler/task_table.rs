@@ -13,14 +13,14 @@ use super::catalog::Catalog;
 use crate::contract::command::Answer;
 use crate::contract::task_record::{RunningTasks, TaskRecord};
 use crate::tasks::TaskSession;
-use crate::tasks::seats::SeatId;
+use crate::tasks::worker_session::WorkerSessionId;
 
 /// Where a task runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     #[default]
     Host,
-    Worker(SeatId),
+    Worker(WorkerSessionId),
 }
 
 /// A running task.

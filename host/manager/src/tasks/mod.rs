@@ -38,7 +38,7 @@ pub(crate) mod target;
 mod task;
 mod traces;
 pub mod trigger_style;
-mod worker_session;
+pub(crate) mod worker_session;
 
 pub use handler::Handler;
 pub use host::{StartError, TaskHost};

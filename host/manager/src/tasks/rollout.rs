@@ -9,12 +9,12 @@ use crate::contract::task::ComponentVersion;
 #[derive(Debug)]
 pub(crate) struct Rollout {
     pub(crate) next: ComponentVersion,
-    pub(crate) standing: Mutex<Standing>,
+    pub(crate) status: Mutex<RolloutState>,
 }
 
 /// The mutable state of a rollout.
 #[derive(Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct RolloutState {
     pub(crate) policy: Policy,
     pub(crate) tally: Tally,
     /// Why the next version is rolled back. The task that detects it sets this, so that the version
@@ -22,7 +22,7 @@ pub(crate) struct Standing {
     pub(crate) taken_back: Option<String>,
 }
 
-impl Standing {
+impl RolloutState {
     /// Returns the percentage of messages that the next version gets now.
     pub(crate) fn share(&self) -> u8 {
         if self.taken_back.is_some() {

@@ -11,18 +11,18 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::host::TaskHost;
-pub(crate) use super::worker_session::{Seat, SeatId, Terms};
+use super::worker_session::{Terms, WorkerSession, WorkerSessionId};
 use crate::contract::error::ApiError;
 use crate::contract::worker::{MAX_WORKERS, Offer, Orders, WorkerRights};
 use crate::queues::ManagerState;
 
 /// A worker session that the loop has not seen yet, and the host that runs its tasks.
-type Arrival = (Arc<Seat>, Arc<dyn TaskHost>);
+type Arrival = (Arc<WorkerSession>, Arc<dyn TaskHost>);
 
 /// The worker sessions of one manager.
 #[derive(Default)]
 pub(crate) struct Seats {
-    list: Mutex<SeatList>,
+    list: Mutex<SessionList>,
     /// The names of the drained machines, which the loop publishes.
     pub(crate) drained: watch::Sender<BTreeSet<String>>,
     /// Whether a worker has joined, left or changed its terms since the loop last checked.
@@ -30,8 +30,8 @@ pub(crate) struct Seats {
 }
 
 #[derive(Default)]
-struct SeatList {
-    open: Vec<Arc<Seat>>,
+struct SessionList {
+    open: Vec<Arc<WorkerSession>>,
     arrivals: Vec<Arrival>,
     last_id: u64,
 }
@@ -48,8 +48,8 @@ impl Seats {
         let offer = checked(offer)?;
         let name = offer.name.clone();
         let mut list = self.list.lock();
-        list.open.retain(|seat| seat.is_open());
-        if let Some(holder) = list.open.iter().find(|seat| seat.name == name) {
+        list.open.retain(|session| session.is_open());
+        if let Some(holder) = list.open.iter().find(|session| session.name == name) {
             holder.contested.store(shared.now().0, Ordering::Relaxed);
             let fact =
                 format!("worker \"{name}\" is connected already; give this one another name");
@@ -63,8 +63,8 @@ impl Seats {
             return Err(ApiError::new(Code::TooManyWorkers, fact));
         }
         list.last_id += 1;
-        let seat = Arc::new(Seat {
-            id: SeatId(list.last_id),
+        let session = Arc::new(WorkerSession {
+            id: WorkerSessionId(list.last_id),
             name,
             terms: ArcSwap::from_pointee(Terms { offer, rights }),
             closed: OnceLock::new(),
@@ -77,16 +77,16 @@ impl Seats {
             has_unread_orders: AtomicBool::new(false),
             new_orders: Notify::new(),
         });
-        list.open.push(Arc::clone(&seat));
-        list.arrivals.push((Arc::clone(&seat), task_host));
+        list.open.push(Arc::clone(&session));
+        list.arrivals.push((Arc::clone(&session), task_host));
         drop(list);
-        let seat = WorkerSeat {
-            seat,
+        let session = WorkerSeat {
+            session,
             shared: Arc::clone(shared),
             has_news: Arc::clone(&self.has_news),
         };
-        seat.tell_loop();
-        Ok(seat)
+        session.wake_loop();
+        Ok(session)
     }
 
     #[inline]
@@ -110,7 +110,7 @@ fn checked(offer: Offer) -> Result<Offer, ApiError> {
 /// A worker's registration with a manager. Tasks are placed on the worker until this is closed or
 /// dropped.
 pub struct WorkerSeat {
-    seat: Arc<Seat>,
+    session: Arc<WorkerSession>,
     shared: Arc<ManagerState>,
     has_news: Arc<AtomicBool>,
 }
@@ -122,7 +122,7 @@ impl WorkerSeat {
     /// # Errors
     /// `invalid-worker` for an invalid offer. The rights are updated even then.
     pub fn update(&self, offer: Offer, rights: WorkerRights) -> Result<(), ApiError> {
-        let name = self.seat.name.clone();
+        let name = self.session.name.clone();
         let offer = checked(Offer { name, ..offer }).inspect_err(|_| self.set_rights(&rights))?;
         self.set_terms(Terms { offer, rights });
         Ok(())
@@ -130,7 +130,7 @@ impl WorkerSeat {
 
     /// Updates only the rights.
     pub fn set_rights(&self, rights: &WorkerRights) {
-        let terms = self.seat.terms.load();
+        let terms = self.session.terms.load();
         if terms.rights != *rights {
             let (offer, rights) = (terms.offer.clone(), rights.clone());
             self.set_terms(Terms { offer, rights });
@@ -138,28 +138,30 @@ impl WorkerSeat {
     }
 
     fn set_terms(&self, terms: Terms) {
-        if **self.seat.terms.load() != terms {
-            self.seat.terms.store(Arc::new(terms));
-            self.tell_loop();
+        if **self.session.terms.load() != terms {
+            self.session.terms.store(Arc::new(terms));
+            self.wake_loop();
         }
     }
 
     /// Returns the manager's current commands for the worker, and marks them as read.
     #[must_use]
     pub fn orders(&self) -> Orders {
-        self.seat.has_unread_orders.store(false, Ordering::SeqCst);
-        Orders::clone(&self.seat.orders.load())
+        self.session
+            .has_unread_orders
+            .store(false, Ordering::SeqCst);
+        Orders::clone(&self.session.orders.load())
     }
 
     /// Returns whether the commands have changed since [`Self::orders`] was last called.
     #[must_use]
     pub fn has_changed(&self) -> bool {
-        self.seat.has_unread_orders.load(Ordering::SeqCst)
+        self.session.has_unread_orders.load(Ordering::SeqCst)
     }
 
     /// Waits until the commands have changed. Any number of callers may wait, and may cancel.
     pub async fn changed(&self) {
-        let woken = self.seat.new_orders.notified();
+        let woken = self.session.new_orders.notified();
         if !self.has_changed() {
             woken.await;
         }
@@ -167,26 +169,26 @@ impl WorkerSeat {
 
     /// Counts an exchange, and records that the worker is alive.
     pub fn count_exchange(&self) {
-        self.seat.exchanges.fetch_add(1, Ordering::Relaxed);
+        self.session.exchanges.fetch_add(1, Ordering::Relaxed);
         let now = self.shared.now();
-        self.seat.heard.store(now.0, Ordering::Relaxed);
+        self.session.heard.store(now.0, Ordering::Relaxed);
     }
 
     /// Counts calls that the worker has reported.
     pub fn count_messages(&self, messages: u64) {
-        self.seat.messages.fetch_add(messages, Ordering::Relaxed);
+        self.session.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
     /// Unregisters the worker, which frees its name at once. `why` is shown to operators, for
     /// example "it was silent for 10s". End its tasks only afterwards, so that their queues are not
     /// backed off.
     pub fn close(&self, why: &str) {
-        if self.seat.closed.set(why.to_owned()).is_ok() {
-            self.tell_loop();
+        if self.session.closed.set(why.to_owned()).is_ok() {
+            self.wake_loop();
         }
     }
 
-    fn tell_loop(&self) {
+    fn wake_loop(&self) {
         self.has_news.store(true, Ordering::SeqCst);
         self.shared.inbox.wake_loop();
     }
@@ -200,6 +202,8 @@ impl Drop for WorkerSeat {
 
 impl std::fmt::Debug for WorkerSeat {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("WorkerSeat").field(&self.seat.name).finish()
+        f.debug_tuple("WorkerSeat")
+            .field(&self.session.name)
+            .finish()
     }
 }

@@ -21,7 +21,7 @@ use super::replay::session::ReplaySession;
 use super::round_trips::RoundTrips;
 use super::state::{KeyPage, incremented};
 use super::task::Task;
-use super::worker_session::Seat;
+use super::worker_session::WorkerSession;
 use crate::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::Replayed;
@@ -124,10 +124,10 @@ impl TaskSession {
     }
 
     /// Records that the task is about to start on a worker.
-    pub(crate) fn place_on(&self, seat: &Arc<Seat>) {
+    pub(crate) fn place_on(&self, worker: &Arc<WorkerSession>) {
         if let Some(live) = self.live() {
-            live.seat.get_or_init(|| Arc::clone(seat));
-            live.progress.lock().worker = Some(seat.name.clone());
+            live.worker.get_or_init(|| Arc::clone(worker));
+            live.progress.lock().worker = Some(worker.name.clone());
         }
     }
 

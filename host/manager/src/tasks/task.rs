@@ -60,7 +60,7 @@ pub(super) struct Signals {
     /// The loop has asked the task to end at its next unit boundary.
     pub(super) stop_at_boundary: AtomicBool,
     /// The queue that a request waits for cannot start while this task runs.
-    giving_way: AtomicBool,
+    request_cancelled: AtomicBool,
     /// The task has tried to take a message at least once.
     pub(super) tried: AtomicBool,
     /// Wakes a waiting task, so that it checks again whether it should end.
@@ -148,20 +148,20 @@ impl Task {
     }
 
     /// Wakes a waiting get, so that it checks again whether the task's quantum is used up.
-    pub(crate) fn look_again(&self) {
+    pub(crate) fn recheck_end(&self) {
         self.signals.changed.notify_waiters();
     }
 
     /// Cancels a waiting request, because the queue that would reply cannot start while this task
     /// runs.
-    pub(crate) fn give_way(&self) {
-        self.signals.giving_way.store(true, Ordering::SeqCst);
+    pub(crate) fn cancel_request(&self) {
+        self.signals.request_cancelled.store(true, Ordering::SeqCst);
         self.signals.changed.notify_waiters();
     }
 
     /// Returns whether the loop has cancelled a request of this task.
-    pub(crate) fn is_giving_way(&self) -> bool {
-        self.signals.giving_way.load(Ordering::SeqCst)
+    pub(crate) fn is_request_cancelled(&self) -> bool {
+        self.signals.request_cancelled.load(Ordering::SeqCst)
     }
 
     /// Returns whether the host is cancelling all running tasks.
@@ -173,7 +173,7 @@ impl Task {
     /// Returns the outcome of a call. A failure of the host counts as cancelled if the task was
     /// told to stop.
     pub(crate) fn outcome(&self, end: &CallEnd) -> Outcome {
-        let cut_off = self.is_giving_way() || self.stop_requested();
+        let cut_off = self.is_request_cancelled() || self.stop_requested();
         match end {
             CallEnd::HostFailed(_) if cut_off => Outcome::Cancelled,
             end => outcome(end),

@@ -11,7 +11,7 @@ use crate::contract::worker::{Offer, Orders, WorkerRights};
 
 /// Identifies a worker session. A worker that joins again gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SeatId(pub(super) u64);
+pub(crate) struct WorkerSessionId(pub(super) u64);
 
 /// A worker's latest offer, and the rights of its token.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub(crate) struct Terms {
 
 /// One connected worker.
 #[derive(Debug)]
-pub(crate) struct Seat {
-    pub(crate) id: SeatId,
+pub(crate) struct WorkerSession {
+    pub(crate) id: WorkerSessionId,
     pub(crate) name: WorkerName,
     pub(crate) terms: ArcSwap<Terms>,
     /// Why the session was closed.
@@ -42,7 +42,7 @@ pub(crate) struct Seat {
     pub(super) new_orders: Notify,
 }
 
-impl Seat {
+impl WorkerSession {
     pub(crate) fn is_open(&self) -> bool {
         self.closed.get().is_none()
     }

@@ -119,8 +119,10 @@ impl Machines {
             return;
         };
         // One at a time: its end has the target asked again.
-        if !youngest.is_giving_way() && !sessions.any(|session| session.is_giving_way()) {
-            youngest.give_way();
+        if !youngest.is_request_cancelled()
+            && !sessions.any(|session| session.is_request_cancelled())
+        {
+            youngest.cancel_request();
         }
     }
 
@@ -149,7 +151,7 @@ impl Machines {
         }
         if wakes {
             for session in tasks.sessions() {
-                session.look_again();
+                session.recheck_end();
             }
         }
     }

@@ -10,7 +10,7 @@ use super::{Machines, Worker};
 use crate::contract::worker::MAX_WORKERS;
 use crate::scheduler::alarms::Subject;
 use crate::scheduler::context::Context;
-use crate::tasks::seats::Seat;
+use crate::tasks::worker_session::WorkerSession;
 
 /// Machines that one list names.
 const NAMED: usize = 6;
@@ -19,7 +19,7 @@ const NAMED: usize = 6;
 const REMEMBERED: Millis = 3_600_000;
 
 pub(super) struct Departure {
-    pub(super) seat: Arc<Seat>,
+    pub(super) seat: Arc<WorkerSession>,
     at: Timestamp,
     /// Why it went, if nobody meant it to.
     pub(super) lost: Option<String>,

@@ -21,7 +21,8 @@ use super::task_table::Place;
 use crate::contract::command::Answer;
 use crate::queues::ManagerState;
 use crate::tasks::TaskHost;
-use crate::tasks::seats::{Seat, Seats, Terms};
+use crate::tasks::seats::Seats;
+use crate::tasks::worker_session::{Terms, WorkerSession};
 
 mod capacity;
 mod departures;
@@ -41,7 +42,7 @@ const PROMPT_QUEUES: usize = 1_000;
 
 /// A worker on the loop. One that is gone stays until its tasks have ended.
 pub(super) struct Worker {
-    pub(super) seat: Arc<Seat>,
+    pub(super) seat: Arc<WorkerSession>,
     pub(super) task_host: Arc<dyn TaskHost>,
     pub(super) ledger: Ledger,
     pub(super) resuming: Resuming,

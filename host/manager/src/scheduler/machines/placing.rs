@@ -18,7 +18,7 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::rollouts::Rollouts;
 use crate::scheduler::task_table::{ActiveTask, Place};
-use crate::tasks::seats::{Seat, Terms};
+use crate::tasks::worker_session::{Terms, WorkerSession};
 use crate::tasks::{StartError, TaskHost, TaskSession};
 
 /// Which ledger step 50 asks.
@@ -46,7 +46,7 @@ pub(crate) struct Site<'a> {
 /// Starts a task on one machine.
 pub(crate) struct Starter<'a> {
     task_host: &'a dyn TaskHost,
-    worker: Option<(&'a Arc<Seat>, &'a Terms)>,
+    worker: Option<(&'a Arc<WorkerSession>, &'a Terms)>,
 }
 
 impl Starter<'_> {

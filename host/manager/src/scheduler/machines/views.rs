@@ -11,7 +11,7 @@ use super::Machines;
 use crate::contract::status::{LedgerView, RefusalsView, ResourcesView};
 use crate::contract::worker::{WorkerComponent, WorkerState, WorkerView, WorkersView};
 use crate::scheduler::task_table::{Place, TaskTable};
-use crate::tasks::seats::Seat;
+use crate::tasks::worker_session::WorkerSession;
 
 /// Troubles that are listed of one machine.
 const MAX_TROUBLES: usize = 20;
@@ -135,7 +135,7 @@ impl Machines {
 }
 
 /// What is known of a worker whether it is there or not.
-fn view_of(seat: &Seat, now: Timestamp) -> WorkerView {
+fn view_of(seat: &WorkerSession, now: Timestamp) -> WorkerView {
     let terms = seat.terms.load();
     let contested = Timestamp(seat.contested.load(Ordering::Relaxed));
     let namesake = (contested.0 > 0 && now.since(contested) < CONTESTED)
@@ -153,7 +153,7 @@ fn view_of(seat: &Seat, now: Timestamp) -> WorkerView {
     }
 }
 
-fn with_components(mut view: WorkerView, seat: &Seat) -> WorkerView {
+fn with_components(mut view: WorkerView, seat: &WorkerSession) -> WorkerView {
     let (terms, orders) = (seat.terms.load(), seat.orders.load());
     for version in &orders.components {
         let (plugin, digest) = (version.plugin.clone(), version.digest.clone());

@@ -293,7 +293,7 @@ impl LiveSession {
                 Search::Found(found) => return Ok(found),
                 Search::Missing(others) => others,
             };
-            if self.is_giving_way() {
+            if self.is_request_cancelled() {
                 return Err(PortError::Cancelled(
                     "the queue that should answer cannot start beside this task, which gives way \
                      to it and is tried again [insufficient-resources]"

@@ -41,11 +41,7 @@ impl Rollout {
             }
             let (report, micros) = timed_call(session, handler, delivered).await;
             if report.end == CallEnd::Ok {
-                self.standing
-                    .lock()
-                    .tally
-                    .next
-                    .add(true, report.fuel, micros);
+                self.status.lock().tally.next.add(true, report.fuel, micros);
                 let remark = || format!("by {}", self.name());
                 session.progress.lock().remark(header.id, remark);
                 return Ok(report);
@@ -60,7 +56,7 @@ impl Rollout {
                 return Ok(report);
             }
             session.called(&report, Duration::from_micros(micros));
-            self.standing
+            self.status
                 .lock()
                 .tally
                 .next
@@ -71,17 +67,15 @@ impl Rollout {
         handler.choose(Side::Current);
         let (report, micros) = timed_call(session, handler, delivered).await;
         let is_ok = report.end == CallEnd::Ok;
-        let mut standing = self.standing.lock();
+        let mut status = self.status.lock();
         match failure {
             Some(outcome) if is_ok => {
                 let task = session.spec.id;
-                standing
-                    .tally
-                    .regressed(ticket, Regression { task, outcome });
-                standing.judge();
+                status.tally.regressed(ticket, Regression { task, outcome });
+                status.judge();
             }
             None if is_ok || is_guest_fault(&report.end) => {
-                standing.tally.current.add(is_ok, report.fuel, micros);
+                status.tally.current.add(is_ok, report.fuel, micros);
             }
             // A second call gets only messages that have failed once, which would bias the
             // comparison.
@@ -91,12 +85,12 @@ impl Rollout {
     }
 
     fn side(&self, ticket: Ticket, delivered: &Delivered) -> Side {
-        let mut standing = self.standing.lock();
-        let side = standing.tally.side(standing.share(), ticket);
+        let mut status = self.status.lock();
+        let side = status.tally.side(status.share(), ticket);
         // The next version may have crashed the host, and a second crash would count against the
         // message.
         if side == Side::Next && delivered.message.attempts.interrupted_count > 0 {
-            standing.tally.return_group(ticket);
+            status.tally.return_group(ticket);
             return Side::Current;
         }
         side

@@ -12,7 +12,7 @@ use super::polling::Polling;
 use crate::queues::Phase;
 use crate::queues::event::Event;
 use crate::tasks::task::Task;
-use crate::tasks::worker_session::Seat;
+use crate::tasks::worker_session::WorkerSession;
 
 /// A task ends after this many messages if other queues are waiting for resources.
 const QUANTUM_MESSAGES: u32 = 256;
@@ -30,7 +30,7 @@ pub(crate) struct LiveSession {
     /// Counts the requests that the task made with no message in flight, over all its units.
     pub(super) requests: AtomicU32,
     /// The worker that runs the guest, if the host does not. Set before the task starts.
-    pub(crate) seat: OnceLock<Arc<Seat>>,
+    pub(crate) worker: OnceLock<Arc<WorkerSession>>,
     /// The id that this worker has already given its guest for the next put.
     pub(crate) promised_id: OnceLock<Box<Mutex<Option<MessageId>>>>,
 }
@@ -53,7 +53,7 @@ impl LiveSession {
             polling: Polling::default(),
             first_get_reported: AtomicBool::new(false),
             requests: AtomicU32::new(0),
-            seat: OnceLock::new(),
+            worker: OnceLock::new(),
             promised_id: OnceLock::new(),
         }
     }
@@ -82,8 +82,8 @@ impl LiveSession {
     /// Returns whether a queue is waiting for resources on the task's machine.
     #[inline]
     pub(super) fn is_slot_wanted(&self) -> bool {
-        let seat = self.seat.get();
-        let starved = seat.map_or(&self.shared.starved, |seat| &seat.starved);
+        let worker = self.worker.get();
+        let starved = worker.map_or(&self.shared.starved, |worker| &worker.starved);
         starved.load(Ordering::Relaxed)
     }
 

@@ -120,8 +120,8 @@ impl ProxySession {
         let mut task = Task::new(Arc::clone(shared), state, spec);
         task.hide(start.secrets);
         if let Some(next) = start.next {
-            let standing = Mutex::default();
-            task.rollout = Arc::new(Rollout { next, standing }).into();
+            let status = Mutex::default();
+            task.rollout = Arc::new(Rollout { next, status }).into();
         }
         Self {
             task,

@@ -55,7 +55,7 @@ pub(crate) struct Connection {
 struct State {
     stream: Stream,
     /// `None` once the connection is closed.
-    seat: Option<Arc<WorkerSeat>>,
+    registration: Option<Arc<WorkerSeat>>,
     is_leaving: bool,
     /// The highest request number so far. `heard` is when that request arrived.
     number: u64,
@@ -77,7 +77,7 @@ impl Connection {
             capacity_queue: tokio::sync::Mutex::default(),
             state: Mutex::new(State {
                 stream: Stream::default(),
-                seat: None,
+                registration: None,
                 is_leaving: false,
                 number: 0,
                 heard: 0,
@@ -98,17 +98,17 @@ impl Connection {
     /// watches for silence, until the worker is lost or has left.
     pub(crate) fn attach(
         self: &Arc<Self>,
-        seat: WorkerSeat,
+        registration: WorkerSeat,
         shared: Arc<ManagerState>,
     ) -> impl Future<Output = ()> + use<> {
-        let (connection, seat) = (Arc::clone(self), Arc::new(seat));
-        self.state.lock().seat = Some(Arc::clone(&seat));
+        let (connection, registration) = (Arc::clone(self), Arc::new(registration));
+        self.state.lock().registration = Some(Arc::clone(&registration));
         async move {
             let forward_commands = async {
                 loop {
-                    seat.changed().await;
+                    registration.changed().await;
                     connection.wait_for_capacity().await;
-                    connection.send(&Down::Orders(seat.orders()));
+                    connection.send(&Down::Orders(registration.orders()));
                 }
             };
             tokio::select! {
@@ -139,17 +139,25 @@ impl Connection {
     pub(crate) fn receive(&self, poll: &Poll, rights: &WorkerRights) {
         let mut state = self.state.lock();
         // The worker repeats its latest request when its token changes.
-        if let Some(seat) = state.seat.as_ref().filter(|_| poll.number >= state.number) {
-            seat.set_rights(rights);
+        if let Some(registration) = state
+            .registration
+            .as_ref()
+            .filter(|_| poll.number >= state.number)
+        {
+            registration.set_rights(rights);
         }
         // An older request is ignored, because a later one has carried the same bytes.
-        let Some(seat) = state.seat.clone().filter(|_| poll.number > state.number) else {
+        let Some(registration) = state
+            .registration
+            .clone()
+            .filter(|_| poll.number > state.number)
+        else {
             return;
         };
         (state.number, state.heard) = (poll.number, self.now());
-        seat.count_exchange();
+        registration.count_exchange();
         let taken = state.stream.accept(&poll.segment);
-        let taken = taken.and_then(|()| self.dispatch(&mut state, &seat, rights));
+        let taken = taken.and_then(|()| self.dispatch(&mut state, &registration, rights));
         if poll.segment.bytes.len().max(state.stream.backlog()) >= poll.segment_bytes() {
             state.congested = Some(state.heard);
         }
@@ -163,7 +171,7 @@ impl Connection {
     fn dispatch(
         &self,
         state: &mut State,
-        seat: &WorkerSeat,
+        registration: &WorkerSeat,
         rights: &WorkerRights,
     ) -> Result<(), Violation> {
         while let Some((frame, bytes)) = state.stream.read(state.max_frame)? {
@@ -171,7 +179,8 @@ impl Connection {
                 Up::Offer(offer) => {
                     state.is_leaving = offer.is_leaving;
                     // The worker gets the reason when it joins again.
-                    seat.update(offer, rights.clone())
+                    registration
+                        .update(offer, rights.clone())
                         .or(Err(Violation("its offer is not valid")))?;
                     self.changed.notify_waiters();
                 }
@@ -182,7 +191,7 @@ impl Connection {
                 // A task that has ended, or belongs to another worker, has no mailbox here.
                 Up::Step { task, call, step } => {
                     if let Some(mailbox) = state.tasks.get(&task) {
-                        seat.count_messages(matches!(step, Step::Report(..)).into());
+                        registration.count_messages(matches!(step, Step::Report(..)).into());
                         mailbox.push(call, step, bytes + FRAME_OVERHEAD)?;
                     }
                 }
@@ -251,8 +260,8 @@ impl Connection {
     /// Counts a repeated join as a sign of life. Returns false if the connection is already closed.
     pub(crate) fn renew(&self, rights: &WorkerRights) -> bool {
         let mut state = self.state.lock();
-        if let Some(seat) = &state.seat {
-            seat.set_rights(rights);
+        if let Some(registration) = &state.registration {
+            registration.set_rights(rights);
             state.heard = self.now();
         }
         !self.is_closed()
@@ -299,8 +308,8 @@ impl Connection {
 
     fn close(&self, state: &mut State, why: &str, loss: Option<Loss>) {
         let why = self.closed.get_or_init(|| why.to_owned());
-        if let Some(seat) = state.seat.take() {
-            seat.close(why);
+        if let Some(registration) = state.registration.take() {
+            registration.close(why);
         }
         state.stream = Stream::default();
         if let Some(loss) = loss {
