@@ -60,7 +60,8 @@ impl DeadLetters<'_> {
     /// they cannot confirm a guess at another body.
     ///
     /// # Errors
-    /// `invalid-parameter` if one of them does not belong on `queue`; else as [`crate::Handle::put`].
+    /// `invalid-parameter` if one of them does not belong on `queue`; otherwise as
+    /// [`crate::Handle::put`].
     pub async fn import(
         self,
         queue: &QueueName,

@@ -4,12 +4,10 @@
 //! not wait for the write. Meanwhile it starts tasks and answers queries by the current
 //! definitions.
 
-use std::collections::VecDeque;
 use std::task::Poll;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
-use oncue_store::Commit;
 
 use super::alarms::Subject;
 use super::definitions::processes::delete_process;
@@ -17,24 +15,9 @@ use super::definitions::{pause, set_trigger};
 use super::machines::draining::drain_machine;
 use super::main_loop::Manager;
 use super::schedules::runs::run_schedule;
-use super::staged::{Finish, Staged, answering, reply};
+use super::staged::{Staged, answering, reply};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-
-/// The command that is being written, and the commands that wait behind it.
-#[derive(Default)]
-pub(crate) struct CommandQueue {
-    writing: Option<(Commit, Finish<()>)>,
-
-    /// They count against the inbox's bound on commands.
-    pub(super) waiting: VecDeque<Command>,
-}
-
-impl CommandQueue {
-    pub(crate) fn is_idle(&self) -> bool {
-        self.writing.is_none() && self.waiting.is_empty()
-    }
-}
 
 impl Manager {
     /// Queues a command that changes something, or answers a query at once.

@@ -1,13 +1,15 @@
 //! A validated command that is not durable yet: its unit of work, and the steps after the commit.
+//! Also the queue in which commands wait for their turn.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, Unit};
+use oncue_store::Commit;
 
 use super::main_loop::Manager;
-use crate::contract::command::Answer;
+use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
 
 /// Runs on the loop with the store's answer to the write.
@@ -108,4 +110,19 @@ pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
 /// Sends an answer. It is not an error if the caller has stopped waiting.
 pub(super) fn reply<T>(answer: Answer<T>, value: T) {
     let _ = answer.send(value);
+}
+
+/// The command that is being written, and the commands that wait behind it.
+#[derive(Default)]
+pub(crate) struct CommandQueue {
+    pub(super) writing: Option<(Commit, Finish<()>)>,
+
+    /// They count against the inbox's bound on commands.
+    pub(super) waiting: VecDeque<Command>,
+}
+
+impl CommandQueue {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.writing.is_none() && self.waiting.is_empty()
+    }
 }
