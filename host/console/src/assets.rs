@@ -1,5 +1,5 @@
-//! Style, script, icon and the vendored libraries: in the binary, under addresses that change with
-//! their content, so that a browser may keep them for good.
+//! The console's stylesheet, scripts, icon and vendored libraries, embedded in the binary. Each URL
+//! contains a content hash, so browsers can cache the files indefinitely.
 
 use std::sync::LazyLock;
 
@@ -8,10 +8,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use sha2::{Digest as _, Sha256};
 
-/// Hexadecimal digits of a file's hash in its address.
+/// The number of hexadecimal digits of the content hash in an asset's URL.
 const HASH_DIGITS: usize = 16;
 
-/// A file of the console.
+/// A static file embedded in the binary.
 struct Asset {
     name: &'static str,
     kind: &'static str,
@@ -31,7 +31,7 @@ macro_rules! asset {
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// All of them.
+/// All static files that the console serves.
 const ASSETS: [Asset; 9] = [
     asset!("console.css", CSS),
     asset!("chart.js", SCRIPT),
@@ -44,7 +44,7 @@ const ASSETS: [Asset; 9] = [
     asset!("icon.svg", "image/svg+xml"),
 ];
 
-/// The address of each.
+/// The URL path of each entry of [`ASSETS`], in the same order.
 static ADDRESSES: LazyLock<[String; ASSETS.len()]> = LazyLock::new(|| {
     ASSETS.each_ref().map(|asset| {
         let digest = Sha256::digest(asset.bytes);
@@ -54,7 +54,7 @@ static ADDRESSES: LazyLock<[String; ASSETS.len()]> = LazyLock::new(|| {
     })
 });
 
-/// The address of a file; nothing for one that is not there, which a test would see.
+/// Returns the URL path of the named asset, or an empty string if there is no such asset.
 pub(super) fn address(name: &str) -> &'static str {
     let place = ASSETS.iter().position(|asset| asset.name == name);
     place
@@ -62,7 +62,7 @@ pub(super) fn address(name: &str) -> &'static str {
         .map_or("", String::as_str)
 }
 
-/// Sends a file. One of an earlier version of the program is not there any more.
+/// Serves a static file. Responds with 404 if the hash in the URL is from another version.
 pub(super) async fn send(Path((hash, name)): Path<(String, String)>) -> Response {
     let wanted = format!("/assets/{hash}/{name}");
     let found = ASSETS

@@ -1,4 +1,4 @@
-//! The audit log, for administrators: who changed what, and who was refused; the newest first.
+//! The audit log page, which shows administrators the latest changes and denied requests.
 
 use askama::Template;
 use oncue_access::audit::{AuditFilter, AuditQuery, Cursor, DONE};
@@ -13,28 +13,28 @@ use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 
-/// Where the page is.
+/// The URL path of the audit log page.
 const PATH: &str = "/audit";
 
-/// Entries of one page.
+/// The number of audit entries per page.
 const ROWS: usize = 100;
 
 #[derive(Debug)]
 struct AuditRow {
     time: String,
     ago: String,
-    /// Who; nobody where the request named none.
+    /// The caller's name, or an empty string if the request was not authenticated.
     identity: String,
     from: String,
     action: String,
     object: String,
-    /// The page of what it was on, where that may still be there.
+    /// The URL of the affected object's page, if the object has one.
     address: Option<String>,
     result: String,
     is_done: bool,
-    /// Which message of it, or how many.
+    /// The id of the affected message, or the number of affected messages.
     messages: String,
-    /// Refusals before it that were not written.
+    /// The number of earlier denied requests that were left out of the log.
     unwritten: u64,
     request: String,
 }
@@ -68,7 +68,7 @@ impl AuditRow {
     }
 }
 
-/// The page of what an action was on.
+/// Returns the URL of the page for the object of an audited action.
 fn page_of(action: &str, object: &str) -> Option<String> {
     let (what, _) = action.split_once('-')?;
     let section = match what {
@@ -77,7 +77,7 @@ fn page_of(action: &str, object: &str) -> Option<String> {
         "process" | "plugin" => "plugins",
         _ => return None,
     };
-    // All names are of one form; what was asked for may have been none.
+    // The request may have used an invalid name. All object names follow the queue name syntax.
     QueueName::new(object).ok()?;
     Some(format!("/{section}/{object}"))
 }
@@ -94,7 +94,7 @@ struct AuditPage {
     newest: Option<String>,
 }
 
-/// The address of entries that are wanted, before a point.
+/// Returns the URL of the audit page with the given filter, ending before the cursor `before`.
 fn here(wanted: &AuditFilter, before: &str) -> String {
     let refused = if wanted.refused { "1" } else { "" };
     let fields = [
@@ -107,7 +107,7 @@ fn here(wanted: &AuditFilter, before: &str) -> String {
     address(PATH, &fields)
 }
 
-/// A page of the log.
+/// Renders one page of the audit log.
 pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let text = |name: &str| params.text(name).trim().to_owned();
     let wanted = AuditFilter {

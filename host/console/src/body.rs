@@ -1,42 +1,42 @@
-//! Bodies of messages as a page shows them: as text, as JSON with a line for each member, or in
-//! hexadecimal; the beginning of those that are long.
+//! Formats message bodies for display as text, pretty-printed JSON or a hex dump. Long bodies are
+//! truncated.
 
 use super::format;
 
-/// Bytes of a body that are shown.
+/// The maximum number of body bytes shown as text.
 const MAX_SHOWN: u64 = 64 << 10;
 
-/// Bytes of a body that are shown in hexadecimal.
+/// The maximum number of body bytes shown as a hex dump.
 const MAX_HEX: usize = 8 << 10;
 
-/// Bytes of a line in hexadecimal.
+/// The number of bytes per line of a hex dump.
 const HEX_LINE: usize = 16;
 
-/// Bodies up to so many bytes are read whole, so that JSON can be set out.
+/// Bodies up to this size in bytes are read completely, so that JSON can be pretty-printed.
 const MAX_JSON: u64 = 256 << 10;
 
-/// Bytes of JSON that is set out; what would be longer is shown as text.
+/// The maximum size of pretty-printed JSON in bytes. Longer output falls back to plain text.
 const MAX_SET_OUT: usize = 256 << 10;
 
-/// Bytes of a body of that size that [`Body::read`] wants.
+/// Returns how many leading bytes [`Body::read`] needs to display a body of `size` bytes.
 pub(super) fn wanted(size: u64) -> u64 {
     if size <= MAX_JSON { size } else { MAX_SHOWN }
 }
 
-/// A body as it is shown.
+/// A message body formatted for display.
 #[derive(Debug)]
 pub(super) struct Body {
-    /// `text`, `json` or `hex`.
+    /// The display format: `text`, `json` or `hex`.
     pub(super) kind: &'static str,
     pub(super) text: String,
     pub(super) size: String,
-    /// What is not shown, in bytes.
+    /// The number of bytes omitted from the end of the body.
     pub(super) cut: u64,
 }
 
 impl Body {
-    /// A body, of which `bytes` is the beginning, in the form that is asked for: JSON or text where
-    /// it is that, hexadecimal otherwise.
+    /// Formats `bytes`, the start of a body of `size` bytes, in the requested format. The default
+    /// is JSON if the body is valid JSON, text if it is UTF-8, and a hex dump otherwise.
     pub(super) fn read(bytes: &[u8], size: u64, asked: &str) -> Self {
         let is_whole = bytes.len() as u64 == size;
         let shown = usize::try_from(MAX_SHOWN)
@@ -73,7 +73,7 @@ impl Body {
     }
 }
 
-/// The text that bytes are; a character that the end cuts is left out.
+/// Decodes `bytes` as UTF-8. If the body was truncated, an incomplete last character is dropped.
 fn text_of(bytes: &[u8], is_whole: bool) -> Option<&str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Some(text),
@@ -102,8 +102,8 @@ fn hex(bytes: &[u8]) -> (&'static str, String, usize) {
     ("hex", lines.collect::<Vec<_>>().join("\n"), shown.len())
 }
 
-/// JSON with a line for each member, in its own order and its own writing; nothing for what is not
-/// an object or a list.
+/// Pretty-prints a JSON object or array, preserving key order and the spelling of values. Returns
+/// `None` for any other text, or if the output is too long.
 fn set_out(text: &str) -> Option<String> {
     let trimmed = text.trim();
     if !trimmed.starts_with(['{', '[']) {
@@ -157,7 +157,7 @@ fn set_out(text: &str) -> Option<String> {
 
 fn new_line(out: &mut String, depth: usize) {
     out.push('\n');
-    // Nobody reads what is set in further.
+    // Deeper indentation would not be readable.
     out.extend(std::iter::repeat_n("  ", depth.min(32)));
 }
 

@@ -1,4 +1,4 @@
-//! Channels to other queue managers, and the managers that send to this one.
+//! The channels page, which lists outgoing channels and the queue managers that send to this host.
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -39,7 +39,7 @@ impl ChannelsPage {
         }
     }
 
-    /// The last step of each action's path, and its button.
+    /// Returns the URL suffix and the button label of each action available for the channel.
     fn actions(channel: &ChannelView) -> [(&'static str, &'static str); 2] {
         match channel.state {
             "stopped" => [("ping", "Ping"), ("start", "Start")],
@@ -72,7 +72,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// A link to another manager's queue leads to the channel.
+/// Returns a redirect to the channels page if `queue` belongs to another queue manager.
 pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response> {
     let manager = queue
         .manager()
@@ -80,7 +80,7 @@ pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response>
     Some(Redirect::to(&format!("{PATH}#c-{manager}")).into_response())
 }
 
-/// The name of the channel whose transmission queue this is.
+/// Returns the name of the channel whose transmission queue is `queue`, if the caller may see it.
 pub(super) async fn emptying(
     viewer: &Viewer,
     queue: &QueueName,

@@ -1,23 +1,23 @@
-//! The token that every form carries: a page of another origin cannot read it, so it cannot send
-//! the form. It is drawn anew at each start of the host.
+//! The CSRF token that every form must include. A page from another origin cannot read the token,
+//! so it cannot submit a form. A new token is generated each time the host starts.
 //!
-//! Where a session asks, its own token  stands in this one's place.
+//! Callers who are logged in use their session's token instead.
 
 use std::fmt;
 
-/// The name of the field.
+/// The name of the form field that holds the CSRF token.
 pub(crate) const FIELD: &str = "csrf";
 
-/// Random bytes of a token.
+/// The number of random bytes in a CSRF token.
 const BYTES: usize = 32;
 
-/// The token of this process.
+/// The process-wide CSRF token, used for callers without a login session.
 pub(crate) struct Csrf(String);
 
 impl Default for Csrf {
     fn default() -> Self {
         let mut bytes = [0_u8; BYTES];
-        // Without randomness there is no token, and then no form is taken.
+        // Without random bytes the token is empty, and every form is rejected.
         if let Err(error) = getrandom::fill(&mut bytes) {
             tracing::error!("no random bytes for the console's forms: {error}");
             return Self(String::new());
@@ -33,12 +33,12 @@ impl fmt::Debug for Csrf {
 }
 
 impl Csrf {
-    /// What a form must carry.
+    /// Returns the token that forms must include.
     pub(crate) fn token(&self) -> &str {
         &self.0
     }
 
-    /// Whether a form carries it. Takes the same time wherever the first difference is.
+    /// Returns whether `given` equals the token, comparing in constant time.
     pub(crate) fn is(&self, given: &str) -> bool {
         let (own, given) = (self.0.as_bytes(), given.as_bytes());
         let difference = own.iter().zip(given).fold(0, |all, (a, b)| all | (a ^ b));

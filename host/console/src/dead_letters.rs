@@ -1,5 +1,5 @@
-//! Dead letters: by groups, one by one, back to where they came from, away for good, or out as a
-//! file.
+//! The dead letters page, which groups and lists dead letters, and can redrive, discard or export
+//! them.
 
 use askama::Template;
 use axum::Extension;
@@ -28,22 +28,22 @@ use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 
-/// Where the page is.
+/// The URL path of the dead letters page.
 const PATH: &str = "/dead-letters";
 
-/// Dead letters of one page.
+/// The number of dead letters per page.
 const ROWS: usize = 25;
 
-/// Messages that one page or export looks at.
+/// The maximum number of messages scanned for one page or export.
 const MAX_LOOKED_AT: usize = 10_000;
 
-/// Dead letters that are read at a time.
+/// The number of dead letters read from the store per batch.
 const STEP: usize = 500;
 
-/// Lines of a file that wait for a slow client.
+/// The number of export lines buffered for a slow client.
 const WAITING_LINES: usize = 2;
 
-/// Groups of one page, the largest.
+/// The number of dead letter groups shown. Only the largest groups are listed.
 const GROUPS: usize = 20;
 
 #[derive(Debug)]
@@ -56,12 +56,12 @@ struct GroupRow {
     last: String,
     detail: String,
     address: String,
-    /// Of all that came from its queue.
+    /// The URL that lists all dead letters from this group's source queue.
     origin: String,
     is_chosen: bool,
 }
 
-/// Which dead letters are meant: the queue they are on, where they came from and why.
+/// A selection of dead letters by dead-letter queue, source queue and failure reason.
 #[derive(Clone, Debug)]
 struct DeadLetterQuery {
     queue: QueueName,
@@ -76,7 +76,7 @@ impl DeadLetterQuery {
         let name = |text: &str| QueueName::new(text).map_err(Problem::from);
         let queue = params.get("queue").map(name).transpose()?;
         let text = |field| params.get(field).map(str::to_owned);
-        // Passing over one that cannot be read would widen what is discarded.
+        // Ignoring an invalid cause would widen the selection, and too much could be discarded.
         let cause = params
             .get("cause")
             .map(str::parse)
@@ -133,7 +133,7 @@ impl DeadLetterQuery {
         address(path, &fields)
     }
 
-    /// The address of what is asked for, at another path or further on.
+    /// Returns the URL for this selection at `path`, starting from `cursor`.
     fn here(&self, path: &str, cursor: &str) -> String {
         let from = self.from.as_ref().map(QueueName::as_str);
         self.address(
@@ -171,7 +171,7 @@ impl DeadLetterQuery {
 #[template(path = "dead_letters.html")]
 struct DeadLettersPage {
     frame: Frame,
-    /// Whoever looks may redrive and discard.
+    /// Whether the caller may redrive and discard dead letters.
     operates: bool,
     queue: String,
     from: String,
@@ -179,7 +179,7 @@ struct DeadLettersPage {
     detail: String,
     is_all: bool,
     cause: Option<u64>,
-    /// A group that has grown since the redrive that led here.
+    /// A group that has received new dead letters since the caller's redrive.
     again: Option<GroupRow>,
     more_groups: usize,
     groups: Vec<GroupRow>,
@@ -193,7 +193,7 @@ struct DeadLettersPage {
     all: String,
 }
 
-/// The page of dead letters.
+/// Renders the dead letters page.
 pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let asked = DeadLetterQuery::of(&params)?;
     let reader = viewer.dead_letters().reader(&asked.queue).await?;
@@ -243,7 +243,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// The next dead letters that are meant, and where to go on.
+/// Returns up to `max` dead letters that match `filter`, and the cursor for the next page.
 fn find(
     reader: &DeadLetterReader,
     filter: &DeadLetterFilter,
@@ -253,7 +253,7 @@ fn find(
     let mut found: Vec<Browsed> = Vec::new();
     let mut looked_at = 0;
     while looked_at < MAX_LOOKED_AT && found.len() < max {
-        // Never more than fit, so that the next page begins where this one ends.
+        // Read no more than fits, so that the next page starts exactly where this one ends.
         let part = reader.page(cursor, STEP.min(max - found.len()))?;
         looked_at += part.messages.len();
         cursor = part.next;
@@ -265,7 +265,7 @@ fn find(
     Ok((found, cursor))
 }
 
-/// What a form means: those that are ticked, or all that the page was asked for.
+/// Returns the dead letters that a form selects: the checked rows, or all that match the filter.
 fn meant(viewer: &Viewer, form: &Form) -> Result<(DeadLetterQuery, DeadLetterFilter), PageError> {
     let asked = DeadLetterQuery::of(form)?;
     viewer.name_object(asked.queue.as_str());
@@ -281,7 +281,7 @@ fn meant(viewer: &Viewer, form: &Form) -> Result<(DeadLetterQuery, DeadLetterFil
     Ok((asked, filter))
 }
 
-/// Puts dead letters back where they came from.
+/// Moves the selected dead letters back to their source queues.
 pub(super) async fn redrive(
     viewer: Viewer,
     client: Option<Extension<Client>>,
@@ -302,7 +302,7 @@ pub(super) async fn redrive(
     back(&viewer, &after, done.await)
 }
 
-/// Removes dead letters for good, once `discard` is typed.
+/// Permanently deletes the selected dead letters, if the user typed `discard` to confirm.
 pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
     let done = async {
         let (asked, filter) = meant(&viewer, &form)?;
@@ -313,7 +313,7 @@ pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
     back(&viewer, &page_after(&form), done.await)
 }
 
-/// What became of those that were meant.
+/// Returns the notice that reports the result of a redrive or discard.
 fn said(done: DeadLettersDone, what: &str) -> String {
     let stayed = match done.stayed {
         0 => String::new(),
@@ -344,12 +344,12 @@ fn said(done: DeadLettersDone, what: &str) -> String {
     format!("{letters} {what}.{stayed}{skipped}{plugins}")
 }
 
-/// The page that the form was on, with its filter.
+/// Returns the URL of the page that submitted the form, including its filter.
 fn page_after(form: &Form) -> String {
     DeadLetterQuery::of(form).map_or_else(|_| PATH.to_owned(), |asked| asked.here(PATH, ""))
 }
 
-/// The dead letters that are meant as a file: one a line, in JSON, with their bodies.
+/// Streams the selected dead letters, with their bodies, as a JSON Lines download.
 pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
     let asked = DeadLetterQuery::of(&params)?;
     let reader = viewer.dead_letters().reader(&asked.queue).await?;
@@ -357,7 +357,7 @@ pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
     let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
     tokio::spawn(async move {
         if let Err(error) = write(&viewer, &reader, &asked, &sender).await {
-            // The file breaks off, which the browser tells.
+            // Aborting the response makes the browser report a failed download.
             let error = std::io::Error::other(error.text().to_owned());
             let _ = sender.send(Err(error)).await;
         }

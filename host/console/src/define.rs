@@ -1,4 +1,5 @@
-//! Defines or alters a queue or its schedule, by the dry run and the rights of `/v1/definitions`.
+//! The form that creates or alters a queue or its schedule. It uses the same dry run and permission
+//! checks as `/v1/definitions`.
 
 use oncue_access::identity::Right;
 use oncue_core::code::Code;
@@ -20,10 +21,10 @@ use super::{format, schedule_fields};
 
 const SCHEDULE: &str = "schedule";
 
-/// Stands for an empty value, since an empty field stands for no value.
+/// The text that a user types to set an empty string. A blank field means "not set".
 const EMPTY: &str = "\"\"";
 
-/// Attributes that are never folded away.
+/// The queue attributes that the form always shows. The others are in a collapsed section.
 const COMMON: [&str; 7] = [
     "process",
     "description",
@@ -34,7 +35,7 @@ const COMMON: [&str; 7] = [
     "max-depth",
 ];
 
-/// A form, and the queue that it names as it is now.
+/// The state of the queue form, together with the queue's current definition.
 struct Draft {
     editor: Editor,
     known: Option<QueueView>,
@@ -48,7 +49,7 @@ fn written(value: &Raw) -> String {
         .unwrap_or_else(|| EMPTY.to_owned())
 }
 
-/// The values that an operator has set.
+/// Returns the attributes that an operator has set, excluding manifest values and defaults.
 fn overlay(view: &QueueView) -> Vec<(String, Raw)> {
     let entries = view.attributes.entries().into_iter();
     let set = entries.filter(|(name, _)| view.origins.get(*name) == Some(&Origin::Operator));
@@ -130,7 +131,7 @@ impl Draft {
         })
     }
 
-    /// The operator's values as they shall be. What the form has not changed stays.
+    /// Returns the operator-set attributes after the form's edits. Unedited attributes are kept.
     fn layer(&self) -> Result<QueuePatch, Vec<Fault>> {
         let known = self.known.as_ref();
         let mut kept = known.map(overlay).unwrap_or_default();
@@ -165,7 +166,7 @@ impl Draft {
         Ok(layer)
     }
 
-    /// The dry run; the form shows what it found.
+    /// Runs the dry run and stores the resulting changes in the form for display.
     async fn look(
         &mut self,
         viewer: &Viewer,

@@ -1,5 +1,5 @@
-//! A form whose changes are shown before they are made. "Apply" carries a digest of what was
-//! shown, and does nothing if the changes would be others by then.
+//! A form that previews its changes before applying them. The "Apply" button submits a digest of
+//! the preview, and the request is rejected if the changes have become different since.
 
 use askama::Template;
 use oncue_api_types::ScheduledRun;
@@ -12,26 +12,27 @@ use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
 
-/// Bytes of a field that are read. No value may be as long, so one that is cut is refused.
+/// The maximum number of bytes read from a form field. No valid value is this long, so a truncated
+/// value is always rejected.
 const MAX_FIELD: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Field {
     pub(super) name: &'static str,
-    /// The value in force.
+    /// The value currently in effect.
     pub(super) was: String,
-    /// What was typed instead.
+    /// The new value, if the user changed the field.
     pub(super) typed: Option<String>,
     pub(super) hint: String,
     pub(super) placeholder: String,
     pub(super) choices: Vec<&'static str>,
     pub(super) has_lines: bool,
-    /// It is folded away while it is empty.
+    /// Whether the field is placed in the collapsed section while it is empty.
     pub(super) is_rare: bool,
     pub(super) is_fixed: bool,
 }
 
-/// Browsers send every end of a line as CR LF.
+/// Converts line endings to LF, because browsers submit every line ending as CR LF.
 fn lines(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
@@ -42,8 +43,9 @@ fn digest_of(text: &str) -> String {
 }
 
 impl Field {
-    /// A field with what the form has for it. One that comes back as it was shown takes the value
-    /// in force, so that a form does not undo what others changed while it was open.
+    /// Creates a field from the submitted form. A field that the user did not edit takes the
+    /// current value `was`, so that the form does not undo changes made by others while it was
+    /// open.
     pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
         let sent = form.all(name).next();
         let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
@@ -80,7 +82,7 @@ impl Field {
     }
 }
 
-/// One line of a dry run; a side without a value is empty.
+/// One change in a dry run. `from` or `to` is empty if the value is not set.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) what: &'static str,
@@ -93,16 +95,16 @@ pub(super) struct Change {
 pub(super) struct Editor {
     frame: Frame,
     title: String,
-    /// Where "Apply" is sent; a preview goes to `preview` below it.
+    /// The URL path that "Apply" posts to. Previews post to this path plus `/preview`.
     action: &'static str,
     pub(super) intro: &'static str,
     pub(super) hidden: Vec<(&'static str, String)>,
     pub(super) fields: Vec<Field>,
-    /// Of a schedule that is previewed.
+    /// The next run times, when the form previews a schedule.
     pub(super) runs: Vec<ScheduledRun>,
     pub(super) changes: Option<Vec<Change>>,
     faults: Vec<String>,
-    /// The dotted paths of the values that were refused.
+    /// The dotted attribute paths of the values that failed validation.
     faulty: Vec<String>,
 }
 
@@ -122,7 +124,7 @@ impl Editor {
         }
     }
 
-    /// The text of a field, trimmed.
+    /// Returns the trimmed text of the named field.
     pub(super) fn text(&self, name: &str) -> &str {
         let field = self.fields.iter().find(|field| field.name == name);
         field.map_or("", |field| field.text().trim())
@@ -141,7 +143,7 @@ impl Editor {
         paths.any(|path| path == field.name || path.ends_with(&format!(".{}", field.name)))
     }
 
-    /// Refuses unless the changes are those that the form's sender was shown.
+    /// Returns an error unless the changes are the same as those the user previewed.
     pub(super) fn check_agreed(&self, form: &Params) -> Result<(), PageError> {
         if form.text("agreed") == self.digest() {
             return Ok(());
@@ -150,7 +152,7 @@ impl Editor {
         Err(Problem::new(Code::DefinitionsChanged, detail).into())
     }
 
-    /// The form again, with what was typed and why nothing was done.
+    /// Renders the form again with the user's input and the error.
     pub(super) fn refused(mut self, error: &PageError) -> PageResult {
         let faults = error.problem().faults();
         self.faulty = faults.iter().map(|fault| fault.path.join(".")).collect();

@@ -24,7 +24,7 @@ struct OutagePage {
     detail: String,
 }
 
-/// Renders a problem as a page.
+/// Renders an error as an HTML page.
 pub(crate) fn error(session: &Session, problem: &Problem) -> Response {
     let page = ErrorPage {
         frame: Frame::bare("error", session),
@@ -38,7 +38,7 @@ pub(crate) fn error(session: &Session, problem: &Problem) -> Response {
     secured((problem.status(), Html(mark_page(written))).into_response())
 }
 
-/// Renders the page of a store without an owner.
+/// Renders the error page shown when no host currently owns the shared store.
 pub(crate) fn outage(problem: &Problem) -> Option<Response> {
     let detail = problem.detail().to_owned();
     let written = mark_page(OutagePage { detail }.render().ok()?);

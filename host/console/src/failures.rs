@@ -1,4 +1,4 @@
-//! What failed on a queue or a plugin, as every page shows it.
+//! The summary of a queue's or plugin's recent failures, shared by several pages.
 
 use oncue_access::identity::Right;
 use oncue_core::time::Timestamp;
@@ -14,14 +14,14 @@ pub(super) struct Failures {
     pub(super) failing: bool,
     pub(super) queue: String,
     pub(super) reason: &'static str,
-    /// The handler's words; empty for those who may not read them.
+    /// The handler's error message. Empty if the caller may not read it.
     pub(super) cause: String,
     pub(super) ago: String,
     pub(super) task: Option<String>,
-    /// Failed attempts of the last hour, if any.
+    /// The number of failed attempts in the last hour, if there were any.
     pub(super) attempts: Option<String>,
     pub(super) dead_letters: Option<String>,
-    /// Where those are, for who may open them.
+    /// The URL of the dead letters, if the caller may browse them.
     pub(super) address: Option<String>,
 }
 

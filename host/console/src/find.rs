@@ -1,4 +1,4 @@
-//! Finds a message or task by its id, and a queue or plugin by a part of its name.
+//! The quick search, which finds a message or task by id and a queue or plugin by part of its name.
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
@@ -15,11 +15,11 @@ use super::params::{Params, address};
 use super::search;
 use super::viewer::Viewer;
 
-/// Hits of each kind.
+/// The maximum number of search results per kind of object.
 const HITS: usize = 8;
 
 struct Hit {
-    /// Its plural is the first step of its address.
+    /// The kind of object, such as `queue`. Its plural is the first segment of the object's URL.
     kind: &'static str,
     name: String,
     failing: bool,
@@ -35,7 +35,7 @@ struct FindPage {
     in_messages: Option<String>,
 }
 
-/// Lists the hits; with `go`, opens the first.
+/// Renders the search results, or redirects to the first result if the `go` parameter is set.
 pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let text = params.text("q").trim().trim_matches('"').to_owned();
     let hits = hits(&viewer, &text).await?;
@@ -51,7 +51,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// Whole names first, then what fails.
+/// Returns the objects that match `text`, with exact matches first and failing objects next.
 async fn hits(viewer: &Viewer, text: &str) -> Result<Vec<Hit>, PageError> {
     let mut hits = Vec::new();
     let mut add = |kind, name: String, failing| {

@@ -1,18 +1,19 @@
-//! The flow of the trigger method, steps 10 to 68, as a drawing: lit where the last trigger went.
+//! Lays out the flowchart of the trigger method (steps 10 to 68) and highlights the path that a
+//! trigger took.
 
 use oncue_core::trigger::Step;
 
-/// Width and height of a step's box.
+/// The width and height of a flowchart box, in SVG units.
 const BOX: (i32, i32) = (112, 58);
 
-/// Between two boxes.
+/// The horizontal gap between two flowchart boxes, in SVG units.
 const GAP: i32 = 32;
 
 #[derive(Debug)]
 pub(super) struct Flow {
     pub(super) nodes: Vec<Node>,
     pub(super) edges: Vec<Edge>,
-    /// The steps that were passed, for those who do not see the drawing.
+    /// A text description of the highlighted path, used as the caption and by screen readers.
     pub(super) said: String,
     pub(super) width: i32,
     pub(super) height: i32,
@@ -21,18 +22,19 @@ pub(super) struct Flow {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) step: u8,
-    /// What it does, whole.
+    /// The full description of the step, shown as a tooltip.
     pub(super) sentence: &'static str,
-    /// The same in two short lines.
+    /// The two short lines of text inside the box.
     pub(super) lines: [&'static str; 2],
     pub(super) x: i32,
     pub(super) y: i32,
     pub(super) width: i32,
     pub(super) height: i32,
-    /// `step`, `ask` for a question, `stop` for an end.
+    /// The CSS class of the box: `step` for an action, `ask` for a decision, `stop` for an end
+    /// state.
     pub(super) kind: &'static str,
     pub(super) lit: bool,
-    /// The last one that was passed.
+    /// Whether this is the last step that the trigger reached.
     pub(super) last: bool,
 }
 
@@ -42,26 +44,26 @@ impl Node {
     }
 }
 
-/// A way from one step to another.
+/// An arrow between two flowchart boxes.
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) path: String,
     pub(super) lit: bool,
-    /// A word beside it, and where.
+    /// The arrow's label, if it has one.
     pub(super) label: Option<Word>,
 }
 
-/// A word beside a way.
+/// The text and position of an arrow's label.
 #[derive(Debug)]
 pub(super) struct Word {
     pub(super) text: &'static str,
     pub(super) x: i32,
     pub(super) y: i32,
-    /// It stands between two boxes, and not at the side of a line.
+    /// Whether the label is centred between two boxes, rather than placed beside a vertical line.
     pub(super) is_between: bool,
 }
 
-/// What stands where: the step, column and row, kind, lines.
+/// The flowchart's boxes, as (step, column, row, CSS class, text lines).
 const PLACES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
     (
         Step::CheckRule,
@@ -157,7 +159,7 @@ const PLACES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
     ),
 ];
 
-/// The straight ways: from, to, and the word beside.
+/// The flowchart's main arrows, as (from, to, label).
 const WAYS: [(Step, Step, &str); 14] = [
     (Step::CheckRule, Step::CheckMaxTasks, "yes"),
     (Step::CheckMaxTasks, Step::CompleteTrigger, "yes"),
@@ -175,14 +177,15 @@ const WAYS: [(Step, Step, &str); 14] = [
     (Step::DecrementPending, Step::ClearIndicator, ""),
 ];
 
-/// The ways of a start that is held: past what is left of the start.
+/// The arrows that skip the remaining steps when a task start is held back, as (source step, height
+/// above the row).
 const HELD: [(Step, i32); 2] = [(Step::FindProcess, 14), (Step::FindVersion, 8)];
 
-/// Draws the flow with a trace, given as the numbers of its steps.
+/// Builds the flowchart and highlights the steps whose numbers are in `trace`.
 pub(super) fn flow(trace: &[u8]) -> Flow {
     let nodes = nodes(trace);
     let mut edges = edges(&nodes, trace);
-    // What is lit lies on top.
+    // Highlighted arrows are drawn last, so they appear on top.
     edges.sort_by_key(|edge| edge.lit);
     let numbers: Vec<String> = trace.iter().map(ToString::to_string).collect();
     let said = if trace.is_empty() {
@@ -269,7 +272,7 @@ fn find(nodes: &[Node], step: Step) -> Option<&Node> {
     nodes.iter().find(|node| node.step == step.number())
 }
 
-/// The line between two boxes, and the place of a word beside it.
+/// Returns the SVG path of the arrow between two boxes, and the position of its label.
 fn way(a: &Node, b: &Node) -> (String, (i32, i32)) {
     let beside = a.y + a.height / 2;
     if a.y == b.y {
@@ -285,7 +288,7 @@ fn way(a: &Node, b: &Node) -> (String, (i32, i32)) {
         return (path, (a.middle() + 6, bottom + 14));
     }
     if a.step == Step::CompleteTrigger.number() {
-        // From the first row to the second, past the stop between them.
+        // Route the arrow from the first row to the third, around the end state between them.
         let turn = b.y - 12;
         let path = format!(
             "M{} {bottom} V{turn} H{} V{}",

@@ -1,4 +1,4 @@
-//! Actions: a form that a page sends, and the way back to a page.
+//! Parses submitted forms, checks their CSRF token, and redirects back to a page afterwards.
 
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::http::header;
@@ -13,26 +13,26 @@ use super::params::Params;
 use super::viewer::Viewer;
 use super::{csrf, multipart};
 
-/// What browsers send forms as.
+/// The content type of a form without file fields.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// What they send forms as that may have files.
+/// The content type of a form that can upload a file.
 const MULTIPART: &str = "multipart/form-data";
 
-/// A file that was chosen in a form.
+/// A file uploaded with a form.
 #[derive(Debug)]
 pub(super) struct File {
-    /// What the browser takes it for; nothing where it does not know.
+    /// The content type reported by the browser, or `None` if the browser could not determine it.
     pub(super) content_type: Option<String>,
     pub(super) bytes: Bytes,
 }
 
-/// The fields of a form that carries the token. There is no other way to get at a form's fields, so
-/// no action can forget to ask for it.
+/// A submitted form whose CSRF token has been verified. This is the only way to read a form's
+/// fields, so a handler cannot forget the check.
 #[derive(Debug, Default)]
 pub(crate) struct Form {
     fields: Params,
-    /// The file, where one was chosen. Forms have one field for files at most.
+    /// The uploaded file, if any. A form has at most one file field.
     pub(super) file: Option<File>,
 }
 
@@ -54,7 +54,7 @@ impl FromRequest<App> for Form {
 }
 
 impl Form {
-    /// The form of a request, and the body that it was read from.
+    /// Reads a form from a request and verifies its CSRF token. Also returns the raw request body.
     pub(super) async fn read(request: Request, server: &App) -> Result<(Self, Payload), PageError> {
         let content_type = request.headers().get(header::CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
@@ -89,7 +89,7 @@ impl Form {
         Ok((form, payload))
     }
 
-    /// Takes a form apart that may have a file.
+    /// Parses a `multipart/form-data` body.
     fn with_files(bytes: &Bytes, content_type: &str) -> Result<Self, PageError> {
         let parts = multipart::boundary_of(content_type)
             .ok_or("it names no boundary")
@@ -105,7 +105,7 @@ impl Form {
                     let text = String::from_utf8_lossy(&part.bytes).into_owned();
                     fields.push((part.name, text));
                 }
-                // None was chosen: browsers send an empty one without a name.
+                // Browsers send an empty, unnamed file if the user chose none.
                 Some(name) if name.is_empty() && part.bytes.is_empty() => {}
                 Some(_name) => {
                     let unknown = |kind: &String| kind != "application/octet-stream";
@@ -121,7 +121,7 @@ impl Form {
     }
 }
 
-/// Goes back to a page, with what the action has to say on top of it.
+/// Redirects to `path`, where the action's result is shown as a notice at the top of the page.
 pub(super) fn back(viewer: &Viewer, path: &str, done: Result<String, PageError>) -> Response {
     let fault = done.as_ref().err().cloned();
     let number = viewer.console.notes.keep(done).to_string();
@@ -133,10 +133,10 @@ pub(super) fn back(viewer: &Viewer, path: &str, done: Result<String, PageError>)
     }
 }
 
-/// Holds the words that a person typed to those that were asked for.
+/// Checks that the user typed the confirmation text `wanted`.
 ///
 /// # Errors
-/// What to type.
+/// Returns an error that tells the user what to type.
 pub(super) fn confirmed(form: &Form, wanted: &str) -> Result<(), PageError> {
     if form.text("confirm").trim() == wanted {
         return Ok(());
@@ -145,10 +145,10 @@ pub(super) fn confirmed(form: &Form, wanted: &str) -> Result<(), PageError> {
     Err(Problem::new(Code::InvalidParameter, detail).into())
 }
 
-/// The page to go back to: the one that the form names, if it is one of ours.
+/// Returns the local path in the form's `back` field, or `otherwise` if it is missing or unsafe.
 pub(super) fn return_path<'a>(form: &'a Form, otherwise: &'a str) -> &'a str {
     let named = form.get("back");
-    // One slash, then none: the address stays on this host.
+    // Exactly one leading slash keeps the redirect on this host.
     let is_ours = |path: &&str| {
         path.starts_with('/')
             && !path.starts_with("//")
@@ -159,7 +159,7 @@ pub(super) fn return_path<'a>(form: &'a Form, otherwise: &'a str) -> &'a str {
     named.filter(is_ours).unwrap_or(otherwise)
 }
 
-/// Fields of a form, for tests.
+/// Builds forms for tests, without a CSRF check.
 #[cfg(test)]
 impl Form {
     pub(super) fn of(text: &str) -> Self {

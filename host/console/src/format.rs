@@ -1,16 +1,16 @@
-//! Numbers, times and sizes as the console writes them.
+//! Formats numbers, times, sizes and untrusted text for the console's pages.
 
 use chrono::{DateTime, Utc};
 use oncue_core::time::Timestamp;
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
-/// A point in time in UTC, to the second: `2026-02-03 04:05:06`.
+/// Formats a timestamp in UTC, to the second: `2026-02-03 04:05:06`.
 pub(super) fn moment(time: Timestamp) -> String {
     utc(time).format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// A time past the end of the calendar is shown as that end.
+/// Converts a timestamp to a UTC date, clamping it to the latest representable date.
 fn utc(time: Timestamp) -> DateTime<Utc> {
     let millis = i64::try_from(time.0).ok();
     millis
@@ -18,7 +18,7 @@ fn utc(time: Timestamp) -> DateTime<Utc> {
         .unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
-/// A duration to about two digits: `850 ms`, `4.2 s`, `3 m 10 s`, `5 h 2 m`, `12 d 3 h`.
+/// Formats a duration to about two significant digits: `850 ms`, `4.2 s`, `3 m 10 s`, `12 d 3 h`.
 pub(super) fn duration(millis: u64) -> String {
     match millis {
         0..1_000 => format!("{millis} ms"),
@@ -36,7 +36,7 @@ pub(super) fn duration(millis: u64) -> String {
     }
 }
 
-/// A duration given in microseconds.
+/// Formats a duration given in microseconds.
 pub(super) fn micros(micros: u64) -> String {
     if micros < 1_000 {
         return format!("{micros} µs");
@@ -47,7 +47,7 @@ pub(super) fn micros(micros: u64) -> String {
     duration(micros / 1_000)
 }
 
-/// How long ago: a duration of which nobody needs the milliseconds.
+/// Formats an age. This is like [`duration`], but without fractions of a second.
 pub(super) fn age(millis: u64) -> String {
     match millis {
         0..1_000 => "0 s".to_owned(),
@@ -56,12 +56,12 @@ pub(super) fn age(millis: u64) -> String {
     }
 }
 
-/// Bytes to about three digits: `12 B`, `1.5 KiB`, `64 MiB`.
+/// Formats a size to about three significant digits: `12 B`, `1.5 KiB`, `64 MiB`.
 pub(super) fn bytes(bytes: u64) -> String {
     scaled(bytes, 1_024, &[" B", " KiB", " MiB", " GiB", " TiB"])
 }
 
-/// A count of fuel to about three digits: `850`, `1.2 M`, `10 G`.
+/// Formats a large count to about three significant digits: `850`, `1.2 M`, `10 G`.
 pub(super) fn count(count: u64) -> String {
     scaled(count, 1_000, &["", " k", " M", " G", " T"])
 }
@@ -75,13 +75,13 @@ fn scaled(number: u64, base: u128, units: &[&str]) -> String {
     }
     let unit_name = units.get(unit).copied().unwrap_or_default();
     match (tenths % 10, tenths / 10) {
-        // From three digits on, the tenth says nothing.
+        // The decimal is dropped once the whole part has three digits.
         (0, whole) | (_, whole @ 100..) => format!("{whole}{unit_name}"),
         (tenth, whole) => format!("{whole}.{tenth}{unit_name}"),
     }
 }
 
-/// A number with narrow spaces between thousands: `1 234 567`.
+/// Formats a number with narrow spaces as thousands separators: `1 234 567`.
 pub(super) fn number(number: u64) -> String {
     let digits = number.to_string();
     let mut written = String::with_capacity(digits.len() * 2);
@@ -94,15 +94,14 @@ pub(super) fn number(number: u64) -> String {
     written
 }
 
-/// A number and its noun: `1 message`, `2 messages`.
+/// Formats a count with its noun in singular or plural: `1 message`, `2 messages`.
 pub(super) fn of(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", number(count))
 }
 
-/// A text of others as it may stand on a page. What a browser would obey or drop is shown instead:
-/// control characters but for ends of lines and tabs, and those that turn the direction of what
-/// comes after them.
+/// Makes untrusted text safe to display by replacing control characters (except newlines and tabs)
+/// and text-direction characters with visible marks such as `⟨U+202E⟩`.
 pub(super) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
@@ -123,7 +122,7 @@ pub(super) fn plain(text: &str) -> String {
     plain
 }
 
-/// The first characters of a text, in one line, with a mark where it was cut.
+/// Truncates a text to one line of at most `characters` characters, adding `…` if it was longer.
 pub(super) fn brief(text: &str, characters: usize) -> String {
     let mut line = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     let mut brief: String = line.by_ref().take(characters).collect();
@@ -133,17 +132,17 @@ pub(super) fn brief(text: &str, characters: usize) -> String {
     plain(&brief)
 }
 
-/// The detail of a failure in a line, the handler's own words first.
+/// Summarizes a failure's detail text in one line, starting with the handler's error message.
 pub(super) fn cause(detail: &str) -> String {
     plain(&oncue_core::cause::summary(detail))
 }
 
-/// So much of a digest as tells versions apart.
+/// Shortens a digest to 12 characters, which is enough to tell versions apart.
 pub(super) fn digest(digest: &str) -> String {
     digest.chars().take(12).collect()
 }
 
-/// The share of a whole, in per cent, at most 100.
+/// Returns `part` as a percentage of `whole`, capped at 100.
 pub(super) fn percent(part: u64, whole: u64) -> u64 {
     if whole == 0 {
         return 0;

@@ -1,4 +1,4 @@
-//! What stands around every page: the navigation, the state of the host, what needs a person now.
+//! The layout shared by all pages: the navigation bar, the host's status and host-wide warnings.
 
 use oncue_access::identity::Right;
 use oncue_manager::contract::status::StatusView;
@@ -10,10 +10,10 @@ use super::params::Params;
 use super::viewer::Viewer;
 use super::{assets, format};
 
-/// The parameter that names a notice.
+/// The query parameter that holds the id of the notice to show.
 pub(super) const NOTE: &str = "note";
 
-/// The sections of the navigation: address, name and operation.
+/// The entries of the navigation bar, as (URL path, label, operation the caller must be allowed).
 const SECTIONS: &[(&str, &str, Operation)] = &[
     ("/", "Overview", Operation::ListQueues),
     ("/queues", "Queues", Operation::ListQueues),
@@ -33,46 +33,46 @@ const SECTIONS: &[(&str, &str, Operation)] = &[
     ("/audit", "Audit", Operation::ReadAudit),
 ];
 
-/// The name of a queue manager that was given none.
+/// The default queue manager name, which the page header does not show.
 const USUAL_NAME: &str = "oncue";
 
-/// What stands around a page.
+/// The data for the layout shared by all pages.
 #[derive(Debug)]
 pub(super) struct Frame {
-    /// The section that the page belongs to, by its address.
+    /// The URL path of the navigation entry that this page belongs to.
     pub(super) section: &'static str,
-    /// The sections that whoever looks may open.
+    /// The navigation entries that the caller may open, as (URL path, label).
     sections: Vec<(&'static str, &'static str)>,
-    /// The state of the host, for those who may see it; nothing on a page of errors.
+    /// The host's status. `None` on error pages and for callers who may not observe the host.
     pub(super) host: Option<Host>,
-    /// The page asks for itself again when something has changed.
+    /// Whether the page refreshes itself when the host reports a change.
     pub(super) is_live: bool,
-    /// What the last action has to say.
+    /// The notice that reports the result of the user's last action.
     pub(super) note: Option<Note>,
-    /// The token of forms.
+    /// The CSRF token to include in forms.
     pub(super) csrf: String,
-    /// The page is seen within a session, which can be ended.
+    /// Whether the caller has a login session, in which case the page shows a logout button.
     pub(super) in_session: bool,
 }
 
-/// The host in a line.
+/// The summary of the host's status shown in the page header.
 #[derive(Debug)]
 pub(super) struct Host {
-    /// The queue manager's name, unless it has the usual one.
+    /// The queue manager's name, or `None` if it has the default name.
     pub(super) name: Option<String>,
     pub(super) version: &'static str,
     pub(super) up: String,
     pub(super) dead_letters: u64,
     failing_queues: u64,
     pub(super) warnings: Vec<Warning>,
-    /// Alarms that are raised, in words.
+    /// A sentence that gives the number of active alarms, if there are any.
     pub(super) alarms: Option<String>,
 }
 
-/// Something that a person should know on every page.
+/// A host-wide warning shown at the top of every page.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Warning {
-    /// It stops work.
+    /// Whether the condition is severe, in which case it is shown in red.
     pub(super) bad: bool,
     pub(super) text: String,
 }
@@ -96,7 +96,8 @@ impl Host {
 }
 
 impl Frame {
-    /// The frame of a page of that section.
+    /// Creates the layout for a page in `section`, fetching the host's status if the caller may see
+    /// it.
     pub(super) async fn new(
         viewer: &Viewer,
         section: &'static str,
@@ -110,7 +111,7 @@ impl Frame {
         Ok(Self::with(viewer, section, params, status.as_ref()))
     }
 
-    /// The same where the status is known already, or not for whoever looks.
+    /// Creates the layout from a status that was already fetched, or without a status.
     pub(super) fn with(
         viewer: &Viewer,
         section: &'static str,
@@ -132,7 +133,7 @@ impl Frame {
         }
     }
 
-    /// A frame with nothing of the host in it.
+    /// Creates a layout without the host's status, a notice or live updates.
     pub(super) fn bare(section: &'static str, session: &Session) -> Self {
         // Only the login page and error pages are shown to a caller without a name.
         let identity = Some(session.identity()).filter(|it| !it.name.is_empty());
@@ -152,7 +153,7 @@ impl Frame {
         }
     }
 
-    /// The same page, left as it is while somebody is at it.
+    /// Turns off live updates, so that the page does not change while it is being used.
     pub(super) fn still(self) -> Self {
         Self {
             is_live: false,
@@ -160,12 +161,12 @@ impl Frame {
         }
     }
 
-    /// Whether there is nowhere to go.
+    /// Returns whether the navigation bar has no entries.
     pub(super) fn is_empty(&self) -> bool {
         self.sections.is_empty()
     }
 
-    /// Address, name, whether it is this page's, and a number to show beside the name.
+    /// Returns the navigation entries as (URL path, label, is current, count to show beside it).
     pub(super) fn sections(&self) -> Vec<(&'static str, &'static str, bool, Option<String>)> {
         let badge = |address| {
             let count = match address {
@@ -181,7 +182,7 @@ impl Frame {
             .collect()
     }
 
-    /// The address of a file of the console.
+    /// Returns the URL path of a static file.
     #[expect(
         clippy::unused_self,
         reason = "templates reach functions through the frame"

@@ -1,4 +1,4 @@
-//! The hosts of the store, and its changes of owner.
+//! The hosts page, which lists the hosts of a shared store and the history of failovers.
 
 use askama::Template;
 use oncue_manager::contract::hosts::{HostRole, HostView, HostsView, TakeoverView};

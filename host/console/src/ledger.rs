@@ -1,5 +1,5 @@
-//! The ledger: slots, memory and fuel; what is reserved, what is in use, what was refused, by
-//! process.
+//! The ledger page, which shows reserved and used task slots, memory and fuel, in total and per
+//! process definition.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use super::page::{PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 
-/// Tasks whose use is summed up.
+/// The number of recent tasks included in the usage totals.
 const TASKS: usize = 1_000;
 
-/// Queues that wait which are named.
+/// The maximum number of queues listed as waiting for resources.
 const MAX_WAITING: usize = 50;
 
 #[derive(Debug)]
@@ -27,28 +27,28 @@ struct Resource {
     name: &'static str,
     reserved: String,
     capacity: String,
-    /// In per cent.
+    /// The reserved amount as a percentage of the capacity.
     share: u64,
     refused: String,
     was_refused: bool,
 }
 
-/// A process definition: what it holds, and what its tasks took.
+/// A table row with the reservations and resource usage of one process definition.
 #[derive(Debug)]
 struct Process {
     name: String,
     slots: u64,
     memory: String,
     fuel: String,
-    /// Fuel that running tasks have burnt so far, and messages that they have done.
+    /// The fuel that the process's running tasks have used so far.
     burning: String,
     done: String,
     tasks: u64,
-    /// Fuel of a task, on average.
+    /// The average fuel used per finished task.
     burnt: String,
-    /// The most memory of any.
+    /// The highest memory usage of any finished task.
     peak: String,
-    /// What a task of it may take.
+    /// The memory limit per task.
     limit: Option<String>,
 }
 
@@ -123,7 +123,7 @@ fn resources(ledger: &LedgerView) -> Vec<Resource> {
     rows.into_iter().map(row).collect()
 }
 
-/// What the tasks of a process took: the running ones so far, and those that have ended.
+/// The summed resource usage of a process definition's running and finished tasks.
 #[derive(Default)]
 struct ProcessUsage {
     burning: u64,

@@ -1,31 +1,31 @@
 //! The web console: pages for the operator, rendered on the server. Like `/v1`, it only decodes
 //! requests, calls [`oncue_service`] and encodes the results.
 //!
-//! Every page is whole without script; with script it asks for itself again when something has
-//! changed ([`live`]). Every action is a form that is sent by POST with a token ([`csrf`]) and
-//! answered by going back to the page, with a notice on top ([`notes`]).
+//! Every page works without JavaScript. With JavaScript, a page refreshes itself when something
+//! changes ([`live`]). Every action is a POST form with a CSRF token ([`csrf`]), and its response
+//! redirects back to the page, which shows the result as a notice ([`notes`]).
 //!
-//! | Module | What |
+//! | Module | Purpose |
 //! |---|---|
 //! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks`, `hosts` | one page each |
-//! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
-//! | `search` | finds messages in all queues |
-//! | `channels` | both directions; stop, start and ping |
-//! | `targets` | probe or close a circuit |
-//! | `failures` | what failed, as every page shows it |
+//! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | one page each |
+//! | `search` | searches the messages of all queues |
+//! | `channels` | lists channels and senders; stops, starts and pings a channel |
+//! | `targets` | probes or closes a circuit breaker |
+//! | `failures` | the failure summary that several pages show |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
-//! | `frame` | what stands around each page |
-//! | `viewer` | who looks, and what that one may |
-//! | `flow`, `spark` | drawings |
-//! | `lineage`, `resend` | a message's way from queue to queue; its edited copy |
-//! | `body` | bodies, as text, JSON or in hexadecimal |
-//! | `rates` | what was put, left and failed in the last minutes and the last day |
-//! | `assets` | style, script and the vendored libraries, in the binary |
-//! | `form`, `multipart`, `csrf`, `notes` | actions |
-//! | `queue_actions`, `put_form` | what is done to a queue |
-//! | `routes` | every page and form, with its operation |
+//! | `frame` | the layout shared by all pages |
+//! | `viewer` | the caller and the caller's permissions |
+//! | `flow`, `spark` | the trigger flowchart and the rate charts |
+//! | `lineage`, `resend` | a message's lineage; editing and resending a message |
+//! | `body` | formats message bodies as text, JSON or a hex dump |
+//! | `rates` | samples message rates over the last ten minutes and the last day |
+//! | `assets` | the stylesheet, scripts and vendored libraries |
+//! | `form`, `multipart`, `csrf`, `notes` | form handling |
+//! | `queue_actions`, `put_form` | actions on a queue |
+//! | `routes` | every page and form, with the operation that it requires |
 //! | `login`, `session` | the login form; exchanging a token for a cookie |
-//! | `live` | tells open pages when to ask again |
+//! | `live` | notifies open pages of changes |
 
 #![forbid(unsafe_code)]
 

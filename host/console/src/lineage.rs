@@ -1,4 +1,5 @@
-//! A message's way from queue to queue, drawn as a tree, and the page that finds one by its id.
+//! Renders a message's lineage (the messages that caused it and that it caused) as a tree, and
+//! looks up a message by id.
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
@@ -16,7 +17,7 @@ use super::params::Params;
 use super::queues::ago;
 use super::viewer::Viewer;
 
-/// A lineage as nested lists, which the style sheet draws.
+/// A message's lineage, flattened for rendering as nested HTML lists.
 pub(super) struct Drawing {
     pub(super) nodes: Vec<Node>,
     pub(super) truncated: bool,
@@ -28,20 +29,20 @@ pub(super) struct Node {
     pub(super) queue: String,
     pub(super) is_asked: bool,
     pub(super) put: String,
-    /// Its state, or how it ended.
+    /// The message's current state, or its final outcome if it has left its queue.
     pub(super) word: &'static str,
     pub(super) tone: &'static str,
     pub(super) now_on: Option<String>,
     pub(super) detail: Option<String>,
-    /// What happened, and in which task.
+    /// A description of each event in the message's history, with the id of the task involved.
     pub(super) events: Vec<(String, Option<u64>)>,
     pub(super) has_children: bool,
-    /// Lists that end after it.
+    /// The number of nested HTML lists to close after this node.
     pub(super) closes: usize,
 }
 
 impl Drawing {
-    /// The lineage of a message, as far as the caller may browse.
+    /// Loads the lineage of a message, limited to the queues that the caller may browse.
     pub(super) async fn of(viewer: &Viewer, id: MessageId) -> Result<Self, PageError> {
         let lineage = viewer.messages().lineage(id).await?;
         let now = viewer.now();
@@ -117,7 +118,7 @@ struct GonePage {
     lineage: Drawing,
 }
 
-/// Leads to a message's page; of one that is gone it shows what is remembered.
+/// Redirects to a message's page, or renders its recorded lineage if it has left its queue.
 pub(super) async fn find(
     viewer: Viewer,
     id: Result<IdPath, Problem>,

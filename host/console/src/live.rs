@@ -1,8 +1,7 @@
-//! Tells open pages when to ask for themselves again: one stream for each page, at most one event
-//! in a second.
+//! Notifies open pages of changes through server-sent events. Each page has one stream, with at
+//! most one event per second.
 //!
-//! The stream says only *that* something is different. What, the page finds out by asking, so a
-//! page that was asleep misses nothing.
+//! An event carries no data. The page fetches its own URL again, so it cannot miss a change.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,16 +14,17 @@ use tokio::sync::mpsc;
 use super::page::PageError;
 use super::viewer::Viewer;
 
-/// The shortest time between two events.
+/// The minimum interval between two events sent to a page.
 const PACE: Duration = Duration::from_secs(1);
 
-/// After so many looks without a change the page is told all the same: ages grow.
+/// The number of polls without a change after which an event is sent anyway, so that the ages shown
+/// on the page stay current.
 const LOOKS: u32 = 5;
 
-/// The stream of a page.
+/// Opens the server-sent event stream for a page.
 pub(super) async fn watch(viewer: Viewer) -> Result<Response, PageError> {
     let (events, waiter) = viewer.host().events()?;
-    // One event may wait: it says the same as any that would follow.
+    // A buffer of one is enough, because all events are identical.
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -38,8 +38,8 @@ pub(super) async fn watch(viewer: Viewer) -> Result<Response, PageError> {
     Ok(oncue_server::web::events(receiver))
 }
 
-/// Looks once in a while, and tells the page when something is different that it may show. That
-/// something was committed somewhere is for those who see the whole host.
+/// Polls once per second and sends an event if anything that the caller may see has changed.
+/// Commits count as changes only for callers who may observe the whole host.
 async fn emit_changes(
     viewer: &Viewer,
     mut events: Events,

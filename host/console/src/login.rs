@@ -1,4 +1,4 @@
-//! Where a person comes in: a form that takes a token. It is sent to [`super::session`].
+//! The login page, whose form submits an access token to [`super::session`].
 
 use askama::Template;
 use axum::extract::State;
@@ -16,11 +16,11 @@ use super::viewer::Viewer;
 #[template(path = "login.html")]
 struct Login {
     frame: Frame,
-    /// Shows that the form is this page's.
+    /// The CSRF token of the login form.
     csrf: String,
-    /// Where to go then.
+    /// The path to redirect to after login.
     next: String,
-    /// What was wrong the last time.
+    /// The error message from the previous login attempt.
     fault: Option<&'static str>,
 }
 

@@ -1,4 +1,4 @@
-//! A message: in a line of a list, and in full.
+//! The message detail page, and the table row that represents a message in lists.
 
 use askama::Template;
 use oncue_access::identity::Right;
@@ -18,7 +18,7 @@ use super::params::Params;
 use super::queues::ago;
 use super::viewer::{Offers, Viewer};
 
-/// A message in a list.
+/// A table row in a list of messages.
 #[derive(Debug)]
 pub(super) struct MessageRow {
     pub(super) id: String,
@@ -33,12 +33,12 @@ pub(super) struct MessageRow {
     pub(super) put_at: String,
     pub(super) backouts: u32,
     pub(super) about: String,
-    /// A line of the body; empty when that is binary, or was not read.
+    /// A one-line preview of the body. Empty if the body is binary or was not read.
     pub(super) preview: String,
     pub(super) why: Option<Why>,
 }
 
-/// Why a message is a dead letter.
+/// The details of why a message was dead-lettered, formatted for display.
 #[derive(Debug)]
 pub(super) struct Why {
     pub(super) reason: String,
@@ -46,7 +46,7 @@ pub(super) struct Why {
     pub(super) process: String,
     pub(super) attempts: u32,
     pub(super) detail: String,
-    /// The same in a line, the handler's own words first.
+    /// A one-line summary of `detail`, starting with the handler's error message.
     pub(super) cause: String,
     pub(super) backtrace: Option<String>,
     pub(super) log: Option<String>,
@@ -57,7 +57,7 @@ pub(super) struct Why {
 }
 
 impl Why {
-    /// A dead-letter record.
+    /// Formats a dead-letter record for display.
     pub(super) fn of(record: &DeadLetter, now: Timestamp) -> Self {
         Self {
             reason: reason_of(record).to_owned(),
@@ -76,13 +76,14 @@ impl Why {
     }
 }
 
-/// The one word for why a message is a dead letter: of a backout, how the last attempt ended.
+/// Returns the reason code of a dead letter. If the message reached its backout threshold, this is
+/// the outcome of its last attempt.
 fn reason_of(record: &DeadLetter) -> &'static str {
     let (reason, outcome) = record.reason.words();
     outcome.unwrap_or(reason)
 }
 
-/// Returns the marks for which a redrive skips a dead letter, if it has any.
+/// Returns "expired", "resent" or both if the dead letter has these flags. A redrive skips it then.
 fn marks(record: &DeadLetter) -> Option<String> {
     let marks = match (record.expired, record.resent) {
         (true, true) => "expired and resent",
@@ -94,7 +95,7 @@ fn marks(record: &DeadLetter) -> Option<String> {
 }
 
 impl MessageRow {
-    /// A message's row.
+    /// Builds the table row for a browsed message.
     pub(super) fn of(browsed: &Browsed, now: Timestamp) -> Self {
         let Message {
             header,
@@ -203,7 +204,7 @@ pub(super) async fn show(
     })
 }
 
-/// Properties as a page may show them.
+/// Returns message properties with their control characters made visible.
 pub(super) fn plain_pairs(pairs: &[(String, String)]) -> Vec<(String, String)> {
     let pairs = pairs.iter();
     pairs
@@ -211,7 +212,7 @@ pub(super) fn plain_pairs(pairs: &[(String, String)]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// What was said of a message, and what happened to it.
+/// Returns a message's headers and attempt counts as (label, value) pairs for display.
 fn fields(message: &Message, now: Timestamp) -> Vec<(&'static str, String)> {
     let header = &message.header;
     let mut fields = vec![

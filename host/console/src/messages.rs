@@ -1,4 +1,4 @@
-//! Messages of a queue, looked at without taking them: a page at a time, or those with a text.
+//! The page that browses or searches the messages of one queue, without removing them.
 
 use askama::Template;
 use axum::response::Response;
@@ -15,7 +15,7 @@ use super::params::{Params, address};
 use super::queue_actions::OnQueue;
 use super::viewer::{Offers, Viewer};
 
-/// Messages of one page.
+/// The number of messages per page.
 const ROWS: usize = 50;
 
 #[derive(Template)]
@@ -34,7 +34,7 @@ struct MessagesPage {
     first: Option<String>,
 }
 
-/// A page of messages.
+/// Renders one page of a queue's messages.
 pub(super) async fn browse(
     viewer: Viewer,
     queue: Result<QueuePath, Problem>,
@@ -79,7 +79,7 @@ pub(super) async fn browse(
         looked_at: found.scanned,
         next: found.next.as_deref().map(&to),
         first: params.get("cursor").map(|_| to("")),
-        // A search is too much work to repeat at every change.
+        // A search is too expensive to repeat on every live update.
         frame: if find.is_empty() {
             frame
         } else {
@@ -92,7 +92,7 @@ pub(super) async fn browse(
     })
 }
 
-/// Ends the retry delays of the queue's messages.
+/// Cancels the retry delays of the queue's messages, so that they are retried immediately.
 pub(super) async fn retry(it: OnQueue) -> Response {
     let done = it.viewer.messages().retry(&it.queue).await;
 

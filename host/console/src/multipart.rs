@@ -7,38 +7,38 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use multer::Multipart;
 
-/// Most parts that are read.
+/// The maximum number of parts in a multipart form.
 const MAX_PARTS: usize = 100;
 
-/// Longest boundary, in bytes.
+/// The maximum length of a multipart boundary, in bytes.
 const MAX_BOUNDARY: usize = 70;
 
-/// Longest head of a part, in bytes.
+/// The maximum size of a part's headers, in bytes.
 const MAX_HEAD: usize = 4 << 10;
 
-/// A field of a form.
+/// One field of a multipart form.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part {
-    /// The field's name.
+    /// The name of the form field.
     pub(super) name: String,
-    /// The file's name, where the field is one for a file; empty when none was chosen.
+    /// The file name, if this is a file field. Empty if the user chose no file.
     pub(super) file: Option<String>,
-    /// What the browser takes the file for.
+    /// The content type that the browser reported for the file.
     pub(super) content_type: Option<String>,
-    /// The text, or the file.
+    /// The field's text or the file's contents.
     pub(super) bytes: Bytes,
 }
 
-/// Returns the boundary that a content type names.
+/// Returns the multipart boundary from a `Content-Type` header value, if it is valid.
 pub(super) fn boundary_of(content_type: &str) -> Option<String> {
     let boundary = multer::parse_boundary(content_type).ok();
     boundary.filter(|boundary| (1..=MAX_BOUNDARY).contains(&boundary.len()))
 }
 
-/// Splits a form into its fields.
+/// Splits a multipart form into its fields.
 ///
 /// # Errors
-/// What is wrong with the form. The text never quotes the form.
+/// Returns a description of the problem, which never quotes the form's contents.
 pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static str> {
     let malformed = |_| "it is malformed or incomplete";
     let mut form = Multipart::new(Body::from(form.clone()).into_data_stream(), boundary);

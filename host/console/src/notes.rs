@@ -1,4 +1,4 @@
-//! What an action has to say: kept until the page that comes after it shows it, once.
+//! Flash notices. The result of an action is stored until the next page shows it once.
 
 use std::collections::VecDeque;
 
@@ -6,28 +6,29 @@ use parking_lot::Mutex;
 
 use super::page::PageError;
 
-/// What an action did, or why it failed. An error is rendered once its reader is known.
+/// The success message or error of an action. An error is rendered only when it is displayed,
+/// because its text depends on the reader's permissions.
 type ActionResult = Result<String, PageError>;
 
-/// Notices that wait for their page; older ones are dropped.
+/// The maximum number of stored notices. The oldest is dropped when the limit is reached.
 const MAX_NOTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Note {
-    /// The action was done.
+    /// Whether the action succeeded.
     pub(crate) done: bool,
-    /// What was done, or why not.
+    /// The success or error message.
     pub(crate) text: String,
 }
 
-/// Notices that wait.
+/// The notices that have not been displayed yet, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Notes(Mutex<VecDeque<(u64, ActionResult)>>);
 
 impl Notes {
-    /// Keeps a notice; answers with the number that the page will ask for.
+    /// Stores a notice and returns the id by which the next page retrieves it.
     pub(crate) fn keep(&self, note: ActionResult) -> u64 {
-        // Not to be guessed: a notice is for the one page.
+        // The id is random so that other users cannot guess it.
         let number = fastrand::u64(..);
         let mut kept = self.0.lock();
         if kept.len() >= MAX_NOTES {
@@ -37,7 +38,7 @@ impl Notes {
         number
     }
 
-    /// Hands a notice out, once.
+    /// Removes and returns the notice with the given id.
     pub(crate) fn take(&self, number: u64) -> Option<ActionResult> {
         let mut kept = self.0.lock();
         let place = kept.iter().position(|(known, _)| *known == number)?;

@@ -1,4 +1,4 @@
-//! The first page: what fails and why, what waits, what runs.
+//! The overview page, which shows failures, alarms, waiting messages and running tasks.
 
 use askama::Template;
 use oncue_access::identity::Right;
@@ -18,13 +18,13 @@ use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 
-/// Rows of each part of the page.
+/// The maximum number of rows in each section of the overview page.
 const ROWS: usize = 10;
 
-/// Failed tasks on the page: their queues stand on top of it already.
+/// The number of failed tasks listed. It is small because failing queues are already listed above.
 const FAILED_ROWS: usize = 5;
 
-/// A plugin that is not as it was meant.
+/// A plugin that is not in the `ready` state.
 #[derive(Debug)]
 struct BadPlugin {
     name: String,
@@ -32,17 +32,17 @@ struct BadPlugin {
     reason: String,
 }
 
-/// A raised alarm.
+/// An active alarm, formatted for display.
 #[derive(Debug)]
 struct Alarm {
     word: &'static str,
-    /// The page of what it is about.
+    /// The URL of the page for the queue, plugin or workers that the alarm concerns.
     address: Option<String>,
     about: String,
     since: String,
     detail: String,
     cure: String,
-    /// A person must act.
+    /// Whether the alarm requires action by an operator.
     bad: bool,
 }
 
@@ -69,7 +69,7 @@ impl Alarm {
     }
 }
 
-/// What is of the whole host, and for those who may see it.
+/// The host-wide part of the overview page, shown only to callers who may observe the host.
 #[derive(Debug)]
 struct OfHost {
     triggers: String,
@@ -79,7 +79,7 @@ struct OfHost {
     disk_used: String,
     disk_free: Option<String>,
     paused: bool,
-    /// Whoever looks may pause it.
+    /// Whether the caller may pause the host.
     operates: bool,
     bad_plugins: Vec<BadPlugin>,
     alarms: Vec<Alarm>,
@@ -87,7 +87,8 @@ struct OfHost {
 }
 
 impl OfHost {
-    /// `troubled` are the queues that the page lists under "Needs attention".
+    /// Collects the host-wide figures. Alarms that only repeat an entry of `troubled`, the queues
+    /// listed under "Needs attention", are left out.
     async fn of(
         viewer: &Viewer,
         status: &StatusView,
@@ -160,8 +161,7 @@ impl OverviewPage {
     }
 }
 
-/// Messages and queues that whoever looks may know of, without those that the queue manager keeps
-/// for itself.
+/// Returns the number of messages and of queues visible to the caller, excluding system queues.
 fn seen(viewer: &Viewer) -> (u64, u64) {
     let flows = viewer.queues().flows().into_iter();
     let seen = flows.filter(|flow| !flow.queue.is_reserved());
@@ -170,7 +170,7 @@ fn seen(viewer: &Viewer) -> (u64, u64) {
     })
 }
 
-/// Tasks that run now, and those that failed last, as whoever looks may see them.
+/// Returns the running tasks and the most recently failed tasks that the caller may see.
 async fn tasks(viewer: &Viewer) -> Result<(Vec<TaskRecord>, Vec<TaskRecord>), ApiError> {
     let running = viewer.tasks().list(TaskFilter {
         max: MAX_TASKS,
@@ -186,7 +186,7 @@ async fn tasks(viewer: &Viewer) -> Result<(Vec<TaskRecord>, Vec<TaskRecord>), Ap
     Ok((running, failed.await?))
 }
 
-/// The first page.
+/// Renders the overview page.
 pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let troubled = viewer.queues().list(QueueFilter {
         troubled: true,

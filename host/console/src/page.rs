@@ -1,4 +1,4 @@
-//! A page as a response, and the error of a page or an action.
+//! Renders templates into HTTP responses, and defines the error type of pages and actions.
 
 use askama::Template;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -8,10 +8,10 @@ use oncue_server::web::{NotDone, Problem};
 
 use super::control_characters::mark_page;
 
-/// What a page answers with.
+/// The return type of a page handler.
 pub(super) type PageResult = Result<Response, PageError>;
 
-/// Writes a page.
+/// Renders a template into an HTML response.
 pub(super) fn page(template: &impl Template) -> PageResult {
     match template.render() {
         Ok(text) => Ok(Html(mark_page(text)).into_response()),
@@ -22,12 +22,12 @@ pub(super) fn page(template: &impl Template) -> PageResult {
     }
 }
 
-/// Why there is no page, or why an action was not done. The server has it rendered as a page.
+/// An error from a page or a form action. The server renders it as an HTML error page.
 #[derive(Clone, Debug)]
 pub(crate) struct PageError(Problem);
 
 impl PageError {
-    /// The status of the answer.
+    /// Returns the HTTP status code of the error.
     pub(super) fn status(&self) -> StatusCode {
         self.0.status()
     }
@@ -59,13 +59,14 @@ impl IntoResponse for PageError {
     }
 }
 
-/// Marks an answer as that of an action that was not done.
+/// Marks a response as belonging to a failed action, so that the audit log records the error code.
 pub(super) fn not_done(mut response: Response, why: &PageError) -> Response {
     response.extensions_mut().insert(NotDone(why.0.code()));
     response
 }
 
-/// What a page may do: only what comes from here, and no other page may hold it in a frame.
+/// The Content-Security-Policy of every page. It allows only same-origin resources and forbids
+/// framing.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; \
                       frame-ancestors 'none'; object-src 'none'";
 

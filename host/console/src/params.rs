@@ -1,5 +1,5 @@
-//! The query of a page, and the fields of a form: names and texts, percent-encoded. What a page
-//! does not know it passes over, so that an old bookmark still opens.
+//! Parses and builds URL-encoded query strings and form fields. Unknown parameters are ignored, so
+//! that old bookmarks still work.
 
 use std::convert::Infallible;
 
@@ -8,20 +8,20 @@ use axum::http::request::Parts;
 use oncue_server::web::QUERY_VALUE;
 use percent_encoding::utf8_percent_encode;
 
-/// Most fields that are read; a list of messages to redrive has one for each.
+/// The maximum number of fields parsed. A redrive form has one field per selected message.
 const MAX_FIELDS: usize = 2_000;
 
-/// Names and texts.
+/// The name-value pairs of a query string or form.
 #[derive(Debug, Default)]
 pub(crate) struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// Names and texts that were read elsewhere.
+    /// Wraps name-value pairs that were already parsed.
     pub(super) fn of(fields: Vec<(String, String)>) -> Self {
         Self(fields)
     }
 
-    /// Takes `a=1&b=2` apart.
+    /// Parses URL-encoded text such as `a=1&b=2`.
     pub(super) fn parse(text: &[u8]) -> Self {
         let fields = form_urlencoded::parse(text).take(MAX_FIELDS);
         Self(
@@ -31,28 +31,28 @@ impl Params {
         )
     }
 
-    /// The first text of that name, if it is not empty.
+    /// Returns the first value of the named parameter, unless it is missing or empty.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next().filter(|text| !text.is_empty())
     }
 
-    /// The same, or nothing.
+    /// Returns the first value of the named parameter, or an empty string.
     pub(super) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
     }
 
-    /// All texts of that name.
+    /// Returns all values of the named parameter.
     pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.0.iter().filter(move |(known, _)| known == name);
         named.map(|(_, text)| text.as_str())
     }
 
-    /// Whether a box of that name is ticked.
+    /// Returns whether the named checkbox is checked.
     pub(super) fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
-    /// A number of that name, if it is one.
+    /// Parses the named parameter. Returns `None` if it is missing or invalid.
     pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.parse().ok()
     }
@@ -67,7 +67,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
     }
 }
 
-/// An address with a query: what is empty is left out.
+/// Builds a URL from a path and query parameters, omitting parameters with empty values.
 pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
     let mut address = path.to_owned();
     let mut mark = '?';

@@ -1,5 +1,5 @@
-//! Plugins and process definitions: what the directory holds, what serves, what it may reach and
-//! take, and why a drop was refused.
+//! The plugin pages, which show each plugin's state, versions, limits and grants, and why a plugin
+//! file was rejected.
 
 use std::collections::BTreeMap;
 
@@ -26,19 +26,19 @@ use super::queue::{Attributes, attributes};
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 
-/// Where the list is.
+/// The URL path of the plugin list.
 const PATH: &str = "/plugins";
 
-/// Latest tasks on a plugin's page, of all its queues together.
+/// The number of recent tasks shown on a plugin's page, across all its queues.
 const TASKS: usize = 8;
 
-/// Queues of a plugin whose tasks are looked for.
+/// The maximum number of a plugin's queues that are searched for recent tasks.
 const MAX_QUEUES: usize = 8;
 
-/// Versions to which a rollback can go that are shown.
+/// The maximum number of earlier versions listed on a plugin's page.
 const MAX_VERSIONS: usize = 8;
 
-/// A plugin or a process definition in the list.
+/// A table row for a plugin or a process definition.
 #[derive(Debug)]
 struct PluginRow {
     name: String,
@@ -54,11 +54,11 @@ struct PluginRow {
     fuel: String,
     grants: String,
     failures: Option<Failures>,
-    /// What the next version of a rollout waits for.
+    /// The condition that the next version must meet to be promoted, if a rollout is in progress.
     next_waits_for: Option<String>,
 }
 
-/// How much a plugin's state matters to a person.
+/// Returns the CSS class that colours the badge of a plugin state.
 fn tone_of(state: &str) -> &'static str {
     match state {
         "ready" => "good",
@@ -118,7 +118,7 @@ impl PluginRow {
     }
 }
 
-/// What a handler may reach, in a line.
+/// Returns a one-line summary of the grants of a process definition.
 fn grants(process: &ProcessView) -> String {
     let grants = &process.attributes.grants;
     let mut said = Vec::new();
@@ -149,7 +149,7 @@ struct PluginsPage {
     others: Vec<PluginRow>,
 }
 
-/// The list of plugins, and the process definitions that stand without one.
+/// Renders the list of plugins and of process definitions that have no plugin of the same name.
 pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     let (plugins, _) = viewer.plugins().list(None, usize::MAX).await?;
     let processes = viewer.processes().list(None, usize::MAX).await?;
@@ -184,13 +184,14 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 #[derive(Template)]
 #[template(path = "plugin.html")]
 struct PluginPage {
-    /// Whoever looks may pause and roll back.
+    /// Whether the caller may pause and roll back the plugin.
     operates: bool,
     frame: Frame,
     row: PluginRow,
     is_plugin: bool,
     rollout: Option<super::rollout::Panel>,
-    /// See [`versions_of`].
+    /// Identifies the versions displayed, so that a rollback from a stale page is rejected. See
+    /// [`versions_of`].
     versions: String,
     file: String,
     digest: Option<String>,
@@ -204,7 +205,7 @@ struct PluginPage {
     tasks: Vec<TaskRow>,
 }
 
-/// The answer, unless it is that the object is not there.
+/// Converts an error with the "not found" code `absent` into `Ok(None)`.
 fn if_there<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, ApiError> {
     match answer {
         Ok(found) => Ok(Some(found)),
@@ -213,7 +214,7 @@ fn if_there<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, A
     }
 }
 
-/// One plugin and its process definition; either may be missing.
+/// Renders the page of a plugin and its process definition. Either of them may be missing.
 pub(super) async fn show(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,
@@ -225,7 +226,7 @@ pub(super) async fn show(
     let process = viewer.processes().show(ProcessName::from(&name)).await;
     let process = if_there(process, Code::UnknownProcess)?;
     if process.is_none() {
-        // Neither is there: the plugin is what was asked for.
+        // If neither exists, report the missing plugin.
         asked?;
     }
     let now = viewer.now();
@@ -263,7 +264,7 @@ pub(super) async fn show(
     })
 }
 
-/// The latest tasks of the queues that a process serves.
+/// Returns the most recent tasks of the queues bound to a process definition.
 async fn tasks_of(
     viewer: &Viewer,
     process: Option<&ProcessView>,
@@ -285,7 +286,7 @@ async fn tasks_of(
     Ok(found)
 }
 
-/// Takes back the version that the page showed.
+/// Rolls a plugin back, provided that its versions are still those that the page showed.
 pub(super) async fn roll_back(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,

@@ -1,5 +1,5 @@
-//! Putting a message by hand: a form of its own page, which comes back with what was typed when
-//! something is wrong.
+//! The form for putting a message by hand. If the put fails, the form is shown again with the
+//! user's input.
 
 use std::sync::Arc;
 
@@ -25,27 +25,27 @@ use super::params::Params;
 use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 
-/// Bytes of a body that are written back into the form.
+/// The maximum size in bytes of a body that is filled back into the form after an error.
 const MAX_TYPED: usize = 1 << 20;
 
-/// What a body may be typed as: the word of the form, and for people.
+/// The input formats for a message body, as (form value, label).
 const KINDS: [(&str, &str); 3] = [
     ("text", "text, as typed"),
     ("json", "JSON, checked"),
     ("hex", "hexadecimal"),
 ];
 
-/// The choices of persistence.
+/// The options of the persistence drop-down, as (form value, label).
 const PERSISTENCE: [(&str, &str); 3] = [
     ("", "the queue's default"),
     ("persistent", "persistent"),
     ("non-persistent", "non-persistent"),
 ];
 
-/// A field of one line: its name, what it is called, what it may look like, its longest text.
+/// A single-line form field, as (name, label, placeholder, maximum length).
 type Line = (&'static str, &'static str, &'static str, usize);
 
-/// The fields of one line that are fields of a message too.
+/// The single-line form fields, each of which sets the put option of the same name.
 const LINES: [Line; 9] = [
     (
         "content-type",
@@ -63,7 +63,7 @@ const LINES: [Line; 9] = [
     ("idempotency-key", "Idempotency key", "", 256),
 ];
 
-/// A field as the page shows it.
+/// A single-line form field with the user's input and its validation error.
 #[derive(Debug)]
 struct Field {
     name: &'static str,
@@ -79,13 +79,14 @@ struct Field {
 struct PutPage {
     frame: Frame,
     queue: String,
-    /// What went wrong, whole.
+    /// The complete error message, if the put failed.
     error: Option<String>,
     kinds: [(&'static str, &'static str); 3],
     kind: String,
     body: String,
     body_fault: Option<String>,
-    /// A file was chosen, which a page cannot choose again.
+    /// Whether a file was uploaded. Browsers cannot refill a file field, so the user must choose it
+    /// again.
     had_file: bool,
     lines: Vec<Field>,
     persistence: [(&'static str, &'static str); 3],
@@ -94,7 +95,7 @@ struct PutPage {
     properties_fault: Option<String>,
 }
 
-/// The page with what was typed, and what is wrong with it.
+/// Builds the put page from the user's input and its validation errors.
 fn written(
     frame: Frame,
     queue: &QueueName,
@@ -138,20 +139,20 @@ fn written(
     }
 }
 
-/// The page, with nothing typed yet.
+/// Renders the empty put form.
 pub(super) async fn show(
     viewer: Viewer,
     queue: Result<QueuePath, Problem>,
     params: Params,
 ) -> PageResult {
     let QueuePath(queue) = queue?;
-    // Says that the queue is unknown before somebody types.
+    // Report an unknown queue before the user fills in the form.
     viewer.messages().prepare_put(&queue).await?;
     let frame = Frame::new(&viewer, "/queues", &params).await?;
     page(&written(frame, &queue, &Form::default(), &[], None))
 }
 
-/// Puts a message, or shows the form again.
+/// Puts the submitted message, or shows the form again if that fails.
 pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) -> PageResult {
     let repeatable = repeatable.map(|Extension(request)| request);
     let form = Arc::clone(&it.form);
@@ -187,7 +188,7 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
     again(&it, &faults, &error).await
 }
 
-/// The form with what was typed, and what is wrong.
+/// Renders the put form again with the user's input and the errors.
 async fn again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.viewer, "/queues", &Params::default()).await?;
     let text = Some(error.text().to_owned());
@@ -197,14 +198,13 @@ async fn again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult 
     Ok(not_done((status, shown).into_response(), error))
 }
 
-/// What was typed as the body. Browsers send the ends of lines as two characters, which nobody
-/// typed.
+/// Returns the typed body, with the CR LF line endings that browsers submit converted to LF.
 fn body_of(form: &Form) -> String {
     let typed = form.all("body").next().unwrap_or_default();
     typed.replace("\r\n", "\n")
 }
 
-/// Reads the form; all its faults at once.
+/// Parses the form into put options and a body, or returns all its validation errors.
 fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
     let mut options = PutOptions::default();
     let mut faults = Vec::new();
@@ -240,7 +240,8 @@ fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
     }
 }
 
-/// The body, from what was typed or from the file; says what it is where nobody else did.
+/// Returns the body from the text area or the uploaded file, and sets the content type if the user
+/// gave none.
 fn read_body(form: &Form, options: &mut PutOptions) -> Result<Bytes, String> {
     let typed = body_of(form);
     let is_json = form.text("kind") == "json";
@@ -265,7 +266,7 @@ fn read_body(form: &Form, options: &mut PutOptions) -> Result<Bytes, String> {
     Ok(body)
 }
 
-/// The bytes that hexadecimal digits are, with space between them or without.
+/// Decodes hexadecimal text into bytes, ignoring whitespace.
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {
     let mut digits = Vec::with_capacity(text.len());
     for (at, c) in text.chars().enumerate().filter(|(_, c)| !c.is_whitespace()) {

@@ -1,5 +1,5 @@
-//! One queue: why it does or does not trigger, the flow of its last trigger, its attributes, what
-//! it holds, and its latest tasks.
+//! The queue page. It leads with the rate chart, the next messages and the trigger's status. The
+//! full table of trigger conditions and the flowchart are collapsed below them.
 
 use std::collections::BTreeMap;
 
@@ -24,27 +24,27 @@ use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::{Offers, Viewer};
 
-/// Latest tasks on the page.
+/// The number of recent tasks shown on the queue page.
 const TASKS: usize = 5;
 
-/// A condition of the trigger rule.
+/// A condition that must be met for the trigger to start a task, formatted for display.
 #[derive(Debug, PartialEq, Eq)]
 struct Condition {
-    /// The permanent name.
+    /// The condition's stable identifier, such as `get-enabled`.
     name: String,
-    /// What is asked, as a person would say it.
+    /// The condition in plain English.
     said: String,
     is_met: bool,
     decides: bool,
-    /// How much it matters to a person.
+    /// The CSS class that colours the condition's badge.
     tone: &'static str,
     value: String,
     source: String,
 }
 
 impl Condition {
-    /// A condition of a queue that is held for that reason. Those that are not met and do not
-    /// decide are not asked: nothing is known to be wrong with them.
+    /// Formats a condition, given the `reason` code for which the trigger does not fire. Only the
+    /// deciding condition is highlighted, because other unmet conditions were never evaluated.
     fn of(view: ConditionView, reason: Option<&str>) -> Self {
         let decides = view.decides && !view.holds;
         Self {
@@ -63,7 +63,7 @@ impl Condition {
     }
 }
 
-/// What a condition asks.
+/// Returns the plain-English label for a trigger condition's identifier.
 fn said(name: &str) -> String {
     let said = match name {
         "store-writes" => "The store writes",
@@ -93,7 +93,8 @@ fn said(name: &str) -> String {
     said.to_owned()
 }
 
-/// The verdict, for a person. A queue that has nothing to do is not held up.
+/// Returns the sentence that explains the trigger's status. An empty queue is described as idle,
+/// and a queue without a trigger as one that applications read, since neither is blocked.
 fn sentence_of(explained: &Explanation) -> String {
     match explained.reason {
         Some("empty") => format!("queue \"{}\" is idle: no message is on it", explained.queue),
@@ -101,7 +102,7 @@ fn sentence_of(explained: &Explanation) -> String {
     }
 }
 
-/// An attribute and where its value comes from.
+/// A table row with an attribute's value and the source of that value.
 #[derive(Debug)]
 pub(super) struct Attribute {
     pub(super) name: &'static str,
@@ -110,15 +111,16 @@ pub(super) struct Attribute {
     pub(super) meaning: &'static str,
 }
 
-/// The attributes of an object.
+/// The attributes of a queue or process definition, split by whether they have their default
+/// values.
 #[derive(Debug, Default)]
 pub(super) struct Attributes {
-    /// Those that somebody set.
+    /// The attributes set by an operator or a manifest.
     pub(super) set: Vec<Attribute>,
     pub(super) defaults: Vec<Attribute>,
 }
 
-/// Messages in one state.
+/// The number of a queue's messages that are in one state.
 #[derive(Debug)]
 struct Count {
     what: &'static str,
@@ -139,7 +141,8 @@ struct QueuePage {
     process: Option<String>,
     badge: TriggerBadge,
     failures: Option<Failures>,
-    /// The next scheduled put, and the same in the zone of the schedule.
+    /// The time of the next scheduled put, in Unix milliseconds and as text in the schedule's time
+    /// zone.
     next_run: Option<(u64, String)>,
     control: &'static str,
     is_on: bool,
@@ -154,14 +157,15 @@ struct QueuePage {
     next_check: Option<String>,
     counts: Vec<Count>,
     has_retries: bool,
-    /// Where it lives, if it has a `home`.
+    /// A sentence that says which queue manager hosts the queue, if the `home` attribute is set.
     home: Option<String>,
-    /// Its home is another manager, so depth and trigger here say nothing of it.
+    /// Whether another queue manager hosts the queue, so the local depth and trigger do not
+    /// describe it.
     is_away: bool,
     is_transmission: bool,
-    /// The channel that empties it, if the viewer may see that.
+    /// The channel that sends this transmission queue's messages, if the caller may see it.
     channel: Option<String>,
-    /// The managers that the viewer may move it to.
+    /// The queue managers that the caller may move the queue to.
     other_homes: Vec<String>,
     attributes: Attributes,
     tasks: Vec<TaskRow>,
@@ -267,7 +271,7 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
     }
 }
 
-/// The last trigger's steps, with the one that its task's end passes: none of the queue runs.
+/// Appends the "task ended" step to the last trigger's trace if its task is no longer running.
 fn ended(mut trace: Vec<u8>, running: u32) -> Vec<u8> {
     if trace.last() == Some(&Step::DecrementPending.number()) && running == 0 {
         trace.push(Step::ClearIndicator.number());
@@ -275,7 +279,7 @@ fn ended(mut trace: Vec<u8>, running: u32) -> Vec<u8> {
     trace
 }
 
-/// The states that messages are in; those without any are left out.
+/// Returns the number of messages in each state, omitting states without messages.
 fn counts(view: &QueueView) -> Vec<Count> {
     let counts = &view.counts;
     let ready: i64 = counts.ready.iter().sum();
@@ -298,7 +302,7 @@ fn counts(view: &QueueView) -> Vec<Count> {
         .collect()
 }
 
-/// The attributes as two tables.
+/// Builds the attribute table rows, separating explicitly set attributes from defaults.
 pub(super) fn attributes(
     attributes: &impl serde::Serialize,
     infos: &'static [oncue_core::definition::AttributeInfo],
@@ -320,7 +324,7 @@ pub(super) fn attributes(
     Attributes { set, defaults }
 }
 
-/// The value of an attribute whose name may have a dot for a table inside.
+/// Formats the value of the named attribute. A dot in the name selects a nested field.
 fn value_of(values: &Value, name: &str) -> String {
     let found = name
         .split('.')

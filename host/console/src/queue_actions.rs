@@ -1,4 +1,4 @@
-//! What can be done to a queue from its page.
+//! The handlers for the action buttons on a queue's page.
 
 use std::sync::Arc;
 
@@ -15,12 +15,13 @@ use super::format;
 use super::page::PageError;
 use super::viewer::Viewer;
 
-/// A form that was sent to do something to the queue in its path.
+/// A submitted form that acts on the queue named in the request path.
 pub(super) struct OnQueue {
     pub(super) viewer: Viewer,
     pub(super) queue: QueueName,
     pub(super) form: Arc<Form>,
-    /// Keeps the form charged to the memory for bodies.
+    /// The request body, kept so that the form still counts against the memory limit for request
+    /// bodies.
     pub(super) payload: Payload,
 }
 
@@ -42,12 +43,12 @@ impl FromRequest<App> for OnQueue {
 }
 
 impl OnQueue {
-    /// Whether the form asks for the one state and not for the other.
+    /// Returns whether the form field named `state` is `true`.
     fn asks_for(&self, state: &str) -> bool {
         self.form.text(state) == "true"
     }
 
-    /// Back to the queue's page.
+    /// Redirects to the queue's page, which shows the action's result.
     pub(super) fn back<E: Into<PageError>>(&self, done: Result<String, E>) -> Response {
         let path = format!("/queues/{}", self.queue);
         back(&self.viewer, &path, done.map_err(Into::into))
@@ -99,7 +100,7 @@ async fn alter(viewer: &Viewer, queue: &QueueName, form: &Form) -> Result<String
     Ok(format!("{what} is {word} for \"{queue}\"."))
 }
 
-/// Begins a move to another home, or cancels one.
+/// Starts moving the queue to another queue manager, or cancels a move.
 pub(super) async fn move_home(it: OnQueue) -> Response {
     let to = match ManagerName::new(it.form.text("to")) {
         Ok(to) => to,
@@ -116,7 +117,7 @@ pub(super) async fn move_home(it: OnQueue) -> Response {
     it.back(done.map(|view| format!("Queue \"{}\": {}.", view.queue, view.sentence)))
 }
 
-/// Removes all messages, once the queue's name is typed.
+/// Removes all messages from the queue, if the user typed its name to confirm.
 pub(super) async fn clear(it: OnQueue) -> Response {
     let queue = &it.queue;
     let done = match confirmed(&it.form, queue.as_str()) {
@@ -133,7 +134,7 @@ pub(super) async fn clear(it: OnQueue) -> Response {
     it.back(done.map(said))
 }
 
-/// Frees a parked message, or one that waits.
+/// Makes a parked or delayed message available immediately.
 pub(super) async fn release(
     id: Result<IdPath, Problem>,
     it: OnQueue,
@@ -146,7 +147,7 @@ pub(super) async fn release(
     Ok(back(&it.viewer, path, done.map_err(Into::into)))
 }
 
-/// Removes a message for good, once `remove` is typed.
+/// Permanently deletes a message, if the user typed `remove` to confirm.
 pub(super) async fn remove(
     id: Result<IdPath, Problem>,
     it: OnQueue,

@@ -1,4 +1,4 @@
-//! The list of queues: search, sort, hide what is empty, a page at a time.
+//! The queue list page, with search, sorting and pagination.
 
 use askama::Template;
 use oncue_access::identity::Right;
@@ -16,13 +16,13 @@ use super::rates::Window;
 use super::spark::{SMALL, Spark};
 use super::viewer::Viewer;
 
-/// Queues of one page.
+/// The number of queues per page.
 const ROWS: usize = 100;
 
-/// Where the list is.
+/// The URL path of the queue list.
 const PATH: &str = "/queues";
 
-/// A queue in a list.
+/// A table row in a list of queues.
 #[derive(Debug)]
 pub(super) struct QueueListRow {
     pub(super) name: String,
@@ -37,19 +37,19 @@ pub(super) struct QueueListRow {
     pub(super) failures: Option<Failures>,
 }
 
-/// What the trigger does, in words.
+/// The status badge that summarizes the state of a queue's trigger.
 #[derive(Debug)]
 pub(super) struct TriggerBadge {
-    /// `good`, `calm`, `warn` or `bad`.
+    /// The CSS class that colours the badge: `good`, `calm`, `warn` or `bad`.
     pub(super) tone: &'static str,
-    /// A word or a code.
+    /// The badge's label, such as `idle` or a reason code.
     pub(super) word: String,
-    /// The whole reason.
+    /// The full explanation of the trigger's state.
     pub(super) text: String,
 }
 
 impl TriggerBadge {
-    /// Whether it says more than that all goes its usual way.
+    /// Returns whether the badge reports something other than normal operation.
     pub(super) fn is_notable(&self) -> bool {
         !matches!(
             self.word.as_str(),
@@ -57,7 +57,7 @@ impl TriggerBadge {
         )
     }
 
-    /// How a queue stands.
+    /// Builds the trigger badge for a queue.
     pub(super) fn of(view: &QueueView) -> Self {
         let text = view.reason_text.clone().unwrap_or_default();
         let badge = |tone, word: &str| Self {
@@ -83,7 +83,8 @@ impl TriggerBadge {
     }
 }
 
-/// Reasons that only say that the queue is served already.
+/// Returns whether a reason for not triggering only means that tasks are already handling the
+/// queue.
 fn is_busy(reason: &str) -> bool {
     matches!(
         reason,
@@ -91,7 +92,7 @@ fn is_busy(reason: &str) -> bool {
     )
 }
 
-/// How much a reason to hold matters to a person.
+/// Returns the CSS class that shows the severity of a reason for not triggering.
 pub(super) fn tone_of(reason: &str) -> &'static str {
     match reason {
         "no-process"
@@ -122,7 +123,7 @@ impl QueueListRow {
         self.failures.as_ref().is_some_and(|it| it.failing)
     }
 
-    /// A queue's row.
+    /// Builds the table row for a queue.
     pub(super) fn of(view: &QueueView, viewer: &Viewer) -> Self {
         let points = viewer.console.rates.of(&view.name, Window::Minutes);
         Self {
@@ -146,12 +147,12 @@ impl QueueListRow {
     }
 }
 
-/// The head of a column by which the list can be sorted.
+/// The header of a sortable column.
 #[derive(Debug)]
 struct Head {
     name: &'static str,
     address: String,
-    /// `ascending` or `descending` when the list is sorted by it.
+    /// `ascending` or `descending` if the list is sorted by this column.
     order: Option<&'static str>,
     is_number: bool,
 }
@@ -166,24 +167,24 @@ struct QueuesPage {
     hides_empty: bool,
     sort: &'static str,
     descending: bool,
-    /// The first and last row that is shown, from 1.
+    /// The 1-based positions of the first and last rows shown.
     shown: (usize, usize),
     matching: u64,
     defined: u64,
-    /// Not all queues of the host are shown to whoever looks.
+    /// Whether the caller may see only some of the host's queues.
     is_part: bool,
     defines: bool,
     before: Option<String>,
     after: Option<String>,
 }
 
-/// What the page was asked for.
+/// The search, sort and pagination parameters of the queue list.
 struct QueuesQuery<'a> {
     search: &'a str,
     hides_empty: bool,
     sort: QueueSort,
     descending: bool,
-    /// From 0.
+    /// The zero-based page number.
     number: usize,
 }
 
@@ -251,7 +252,7 @@ fn order_word(descending: bool) -> &'static str {
     }
 }
 
-/// The list of queues.
+/// Renders the list of queues.
 pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     let asked = QueuesQuery::of(&params);
     let first = asked.number.saturating_mul(ROWS);
@@ -290,7 +291,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// How long ago a time was, as a page writes it.
+/// Formats the time elapsed between `time` and `now`.
 pub(super) fn ago(time: Timestamp, now: Timestamp) -> String {
     format::age(now.since(time))
 }

@@ -1,5 +1,5 @@
-//! What was put, left and failed, over ten minutes and over a day: sampled from the manager's
-//! counts, for each queue on which anything happened, and for all together.
+//! Samples the queue manager's counters to record message rates (in, out and failed) over the last
+//! ten minutes and the last day, for each active queue and in total.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -12,17 +12,18 @@ use parking_lot::Mutex;
 
 use super::params::Params;
 
-/// Between two samples.
+/// The interval between two samples.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Samples that are kept: ten minutes.
+/// The number of samples kept for the ten-minute chart.
 const POINTS: usize = 120;
 
-/// A day is kept as so many sums of [`DAY_STEP`] milliseconds: 4.5 KiB a queue.
+/// The number of points in the 24-hour chart. Each sums [`DAY_STEP`] milliseconds of samples, which
+/// takes 4.5 KiB per queue in total.
 const DAY_POINTS: usize = 96;
 const DAY_STEP: u64 = 900_000;
 
-/// How far back a drawing goes.
+/// The time range that a chart covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Window {
     Minutes,
@@ -46,30 +47,30 @@ impl Window {
     }
 }
 
-/// Queues whose samples are kept; on others nothing is drawn.
+/// The maximum number of queues whose samples are kept. Further queues have no chart.
 const MAX_QUEUES: usize = 1_000;
 
-/// What happened between two samples.
+/// The activity on a queue during one sampling interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Point {
-    /// When it ended.
+    /// The time at which the interval ended.
     pub(super) time: Timestamp,
-    /// How long it was, in milliseconds.
+    /// The length of the interval, in milliseconds.
     pub(super) span: u64,
-    /// Messages put.
+    /// The number of messages put during the interval.
     pub(super) put: u64,
-    /// Messages that left, by whatever way.
+    /// The number of messages that left the queue during the interval, for any reason.
     pub(super) left: u64,
-    /// Attempts that failed.
+    /// The number of failed delivery attempts during the interval.
     pub(super) failed: u64,
-    /// Messages at its end.
+    /// The queue depth at the end of the interval.
     pub(super) depth: u64,
 }
 
 impl Point {
-    /// So many in a second.
+    /// Converts a count over this interval into a rate per second.
     fn each_second(self, count: u64) -> f64 {
-        // Counts of ten minutes are far below what a float holds.
+        // These counts are far too small to lose precision as floats.
         count as f64 * 1_000.0 / self.span.max(1) as f64
     }
 
@@ -77,23 +78,23 @@ impl Point {
         self.put + self.left + self.failed == 0
     }
 
-    /// Failed attempts in a second.
+    /// Returns the number of failed attempts per second.
     pub(super) fn failed_rate(self) -> f64 {
         self.each_second(self.failed)
     }
 
-    /// Puts in a second.
+    /// Returns the number of messages put per second.
     pub(super) fn put_rate(self) -> f64 {
         self.each_second(self.put)
     }
 
-    /// Messages that left in a second.
+    /// Returns the number of messages that left the queue per second.
     pub(super) fn left_rate(self) -> f64 {
         self.each_second(self.left)
     }
 }
 
-/// The last samples of a queue, oldest first.
+/// The recent samples of one queue at both resolutions, oldest first.
 #[derive(Debug, Default)]
 struct Series {
     minutes: VecDeque<Point>,
@@ -128,7 +129,7 @@ impl Series {
 
 #[derive(Debug, Default)]
 struct RateHistory {
-    /// What each queue's counts were at the last sample.
+    /// Each queue's (puts, failed attempts, depth) at the previous sample.
     last: HashMap<QueueName, (u64, u64, u64)>,
     at: Option<Timestamp>,
     queues: HashMap<QueueName, Series>,
@@ -139,7 +140,7 @@ struct RateHistory {
 pub(crate) struct Rates(Mutex<RateHistory>);
 
 impl Rates {
-    /// Takes a sample.
+    /// Records a sample from the current counters of all queues.
     pub(super) fn sample(&self, flows: &[QueueFlow], now: Timestamp) {
         let mut kept = self.0.lock();
         let RateHistory {
@@ -160,7 +161,7 @@ impl Rates {
             last.insert(flow.queue.clone(), (flow.puts, flow.failed, flow.depth));
             sum.depth += flow.depth;
             let Some(span) = span else { continue };
-            // A queue that is new was empty, and nothing had been put.
+            // A new queue starts from zero counters.
             let counts = before.get(&flow.queue).copied().unwrap_or_default();
             let point = between(counts, flow, now, span);
             sum.put += point.put;
@@ -175,7 +176,7 @@ impl Rates {
         if span.is_some() {
             all.add(sum);
         }
-        // Gone queues, and those that have been still for as long as is shown, make room.
+        // Drop the samples of deleted queues and of queues that were idle for the whole chart.
         let is_full = queues.len() >= MAX_QUEUES;
         queues.retain(|queue, series| {
             let shown = if is_full {
@@ -187,7 +188,7 @@ impl Rates {
         });
     }
 
-    /// Samples a queue manager until its service stops.
+    /// Samples the queue manager's counters periodically until the service stops.
     pub(super) async fn follow(&self, service: &Service) {
         let mut clock = tokio::time::interval(PERIOD);
         clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -200,14 +201,15 @@ impl Rates {
             }
             let (flows, step) = service.sample_flows();
             if last_step.replace(step) != Some(step) {
-                // Samples of another manager, or from before a step of the clock, share no axis.
+                // Samples from another manager, or from before a clock jump, do not fit the same
+                // time axis.
                 *self.0.lock() = RateHistory::default();
             }
             self.sample(&flows, service.now());
         }
     }
 
-    /// The samples of a queue, oldest first; none where nothing happened.
+    /// Returns a queue's samples, oldest first. The result is empty if the queue has been idle.
     pub(super) fn of(&self, queue: &QueueName, window: Window) -> Vec<Point> {
         let kept = self.0.lock();
         let series = kept.queues.get(queue);
@@ -216,18 +218,18 @@ impl Rates {
             .unwrap_or_default()
     }
 
-    /// Those of all queues together.
+    /// Returns the samples summed over all queues, oldest first.
     pub(super) fn of_all(&self, window: Window) -> Vec<Point> {
         self.0.lock().all.points(window)
     }
 }
 
-/// What happened to a queue since its last counts: what is there and was not must have come, and
-/// what came and is not there has left.
+/// Computes a queue's activity since the counters `before`. Any growth in depth counts as messages
+/// put, and the number that left is derived from the puts and the change in depth.
 fn between(before: (u64, u64, u64), flow: &QueueFlow, time: Timestamp, span: u64) -> Point {
     let (puts, failed, depth) = before;
     let grown = flow.depth.saturating_sub(depth);
-    // A queue that was deleted and made again counts from nothing.
+    // The counters restart from zero if the queue was deleted and created again.
     let put = flow.puts.saturating_sub(puts).max(grown);
     Point {
         time,

@@ -19,10 +19,10 @@ use super::params::Params;
 use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 
-/// Longest body that is edited in the page, in bytes.
+/// The maximum size in bytes of a body that can be edited in the form.
 const MAX_EDITED: u64 = 256 << 10;
 
-/// The answer to a form that is sent a second time, changed or not.
+/// The message shown when the same resend form is submitted twice, with or without edits.
 const SENT_BEFORE: &str = "This form sends one copy only, and has done so. For another, open \
                            \"Edit and send again\" anew";
 
@@ -33,20 +33,20 @@ struct ResendPage {
     queue: String,
     id: String,
     error: Option<String>,
-    /// Makes a second click on the button harmless.
+    /// An idempotency key that makes a second click on the submit button harmless.
     key: String,
     to: String,
     content_type: String,
     properties: String,
-    /// `None` when a text area cannot hold it.
+    /// The body as editable text, or `None` if it is binary or too long.
     body: Option<String>,
     had_file: bool,
-    /// Whether the viewer may remove the original.
+    /// Whether the caller may remove the original message.
     may_remove: bool,
     remove: bool,
 }
 
-/// A message, and its body if that can be edited as text.
+/// Returns a message, and its body if the body can be edited as text.
 async fn original(
     viewer: &Viewer,
     queue: &QueueName,
@@ -94,7 +94,7 @@ pub(super) async fn show(
     })
 }
 
-/// Sends the copy. A refusal shows the form again, with what was typed.
+/// Sends the edited copy. If that fails, shows the form again with the user's input.
 pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
     let IdPath(id) = id?;
     let OnQueue {
@@ -197,8 +197,8 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
     Ok(edit)
 }
 
-/// What was typed, unless it is the original. Browsers send every line end as CR LF; the copy gets
-/// the original's kind.
+/// Returns the typed body, or `None` if it equals the original. Browsers submit line endings as CR
+/// LF, so they are converted back to the original's style.
 fn changed_body(typed: &str, original: &str) -> Option<Bytes> {
     let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
     let line_end = ["\r\n", "\r"]

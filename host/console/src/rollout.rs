@@ -10,10 +10,10 @@ use super::format;
 use super::page::PageError;
 use super::viewer::Viewer;
 
-/// What `rollout.html` shows.
+/// The data for the `rollout.html` template.
 pub(super) struct Panel {
     pub(super) view: RolloutView,
-    /// A label, and the values of the current and the next version.
+    /// The rows of the comparison table, as (label, current version's value, next version's value).
     pub(super) rows: Vec<(&'static str, String, String)>,
 }
 
@@ -46,7 +46,7 @@ fn per_call(version: &VersionView, sum: u64) -> f64 {
     sum as f64 / (version.handled + version.failed).max(1) as f64
 }
 
-/// Promotes the version that the page showed, and no other.
+/// Promotes the next version of a plugin, provided that it is still the one that the page showed.
 pub(super) async fn promote(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,

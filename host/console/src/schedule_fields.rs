@@ -1,4 +1,4 @@
-//! A schedule as the fields of a form, and back.
+//! Converts between a queue's schedule and the fields of the schedule form.
 
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::schedule::{Missed, Overlap, Schedule};
@@ -45,12 +45,13 @@ pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
     ]
 }
 
-/// The value of the attribute `schedule` that those fields stand for.
+/// Builds the value of the `schedule` attribute from the form's fields.
 pub(super) fn value(fields: &[Field], before: Option<&Schedule>) -> Result<Raw, Fault> {
     let mut table = Vec::new();
     for field in fields.iter().filter(|field| !field.text().is_empty()) {
         let value = match (field.name, before) {
-            // A value may have several lines, which the field cannot tell from several properties.
+            // Keep unedited properties as they are. Parsing would split a multi-line value into
+            // several.
             ("properties", Some(before)) if field.typed.is_none() => {
                 let pairs = before.properties.iter();
                 Raw::Table(

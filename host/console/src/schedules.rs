@@ -1,4 +1,5 @@
-//! Schedules with their next runs. The page's script shows those in the reader's time zone.
+//! The schedules page, which lists upcoming runs. A script converts them to the browser's time
+//! zone.
 
 use askama::Template;
 use axum::response::Response;
@@ -19,7 +20,7 @@ const PATH: &str = "/schedules";
 
 struct ScheduleRow {
     schedule: QueueSchedule,
-    /// Until the next run.
+    /// The time remaining until the next run.
     wait: Option<String>,
     alters: bool,
     operates: bool,
@@ -56,7 +57,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// Puts the schedule's message now.
+/// Puts the schedule's message immediately.
 pub(super) async fn run(it: OnQueue) -> Response {
     let done = it.viewer.queues().run_schedule(&it.queue).await;
     let said = done.map(|id| format!("Message {id} is put to \"{}\".", it.queue));

@@ -14,7 +14,7 @@ use super::viewer::Viewer;
 
 pub(super) const PATH: &str = "/messages";
 
-/// Messages of one page.
+/// The number of matching messages per page.
 const ROWS: usize = 50;
 
 #[derive(Template)]
@@ -22,7 +22,7 @@ const ROWS: usize = 50;
 struct ResultsPage {
     frame: Frame,
     find: String,
-    /// Each match with its queue.
+    /// The matching messages, each with the name of its queue.
     rows: Vec<(String, MessageRow)>,
     scanned: usize,
     next: Option<String>,
@@ -44,7 +44,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
             .search(search, |page, queues| (page, queues));
         (found, queues) = search.await?;
     }
-    // A search is too much work to repeat at every change.
+    // A search is too expensive to repeat on every live update.
     let frame = Frame::new(&viewer, "/queues", &params).await?.still();
     let now = viewer.now();
     let rows = found.messages.into_iter().zip(queues);

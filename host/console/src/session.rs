@@ -14,13 +14,13 @@ use percent_encoding::{AsciiSet, percent_encode};
 use super::form::Form;
 use super::params::Params;
 
-/// Where a person comes in.
+/// The URL path of the login page.
 pub(crate) const LOGIN: &str = "/login";
 
-/// Longest path that is gone back to, in bytes.
+/// The maximum length in bytes of the path to redirect to after login.
 const MAX_NEXT: usize = 1_000;
 
-/// Longest login form, in bytes: its tokens, and the longest path with every byte escaped.
+/// The maximum size of a login form in bytes. It fits the tokens and a fully escaped redirect path.
 const MAX_FORM: usize = 4 << 10;
 
 pub(super) async fn show(session: Session) -> impl IntoResponse {
@@ -31,13 +31,13 @@ pub(super) async fn show(session: Session) -> impl IntoResponse {
     (StatusCode::NO_CONTENT, headers)
 }
 
-/// A text as a part of a query.
+/// Percent-encodes a redirect path for use as a query parameter, truncated to [`MAX_NEXT`] bytes.
 pub(crate) fn encode(text: &str) -> String {
     const ESCAPED: &AsciiSet = &QUERY_VALUE.remove(b'/');
     percent_encode(&text.as_bytes()[..text.len().min(MAX_NEXT)], ESCAPED).to_string()
 }
 
-/// The cookie that holds the login form's CSRF token: there is no session yet to hold it.
+/// Returns the name of the cookie that holds the login form's CSRF token before a session exists.
 const fn form_cookie(is_secure: bool) -> &'static str {
     if is_secure {
         "__Host-oncue-login"
@@ -46,13 +46,13 @@ const fn form_cookie(is_secure: bool) -> &'static str {
     }
 }
 
-/// The token of the login form that this browser was given.
+/// Returns the login form's CSRF token from the request's cookie.
 fn given_form_token(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
     cookie(headers, form_cookie(is_secure)).filter(|token| !token.is_empty())
 }
 
-/// The login form's CSRF token and its `set-cookie` header. A browser keeps the token that it has,
-/// so that forms in its other tabs stay valid.
+/// Returns the login form's CSRF token and its `set-cookie` header. An existing token is reused, so
+/// that login forms in the browser's other tabs stay valid.
 pub(crate) fn form_token(headers: &HeaderMap, is_secure: bool) -> (String, String) {
     let token =
         given_form_token(headers, is_secure).map_or_else(oncue_access::random_id, str::to_owned);
@@ -97,7 +97,7 @@ pub(super) async fn login(
     }
 }
 
-/// The form bears the token of its session, as every form does: another page cannot end it.
+/// Ends the login session. The form's CSRF token prevents other sites from logging the user out.
 pub(super) async fn logout(
     State(server): State<App>,
     session: Session,
@@ -110,7 +110,7 @@ pub(super) async fn logout(
     Ok(([(header::SET_COOKIE, cookie)], Redirect::to(LOGIN)).into_response())
 }
 
-/// A path of this host, or its first page: never another host.
+/// Returns `next` if it is a local path, and `/` otherwise. This prevents open redirects.
 fn own_path(next: &str) -> &str {
     let own = next.starts_with('/')
         && !next.starts_with("//")

@@ -1,4 +1,4 @@
-//! Small drawings of what was put and what left, as lines.
+//! Draws message rates as SVG sparklines and charts.
 
 use std::fmt::Write as _;
 
@@ -6,13 +6,13 @@ use oncue_core::time::Timestamp;
 
 use super::rates::{Point, Window};
 
-/// Width and height of a line in a list.
+/// The width and height of a sparkline in a table row.
 pub(super) const SMALL: (f64, f64) = (96.0, 20.0);
 
-/// Those of the drawing on a page, for browsers without script.
+/// The width and height of the SVG chart shown by browsers without JavaScript.
 const LARGE: (f64, f64) = (600.0, 90.0);
 
-/// Three lines: what was put, left and failed, and the last of each in words.
+/// The SVG paths and latest values of three rates: messages in, messages out and failed attempts.
 #[derive(Debug)]
 pub(super) struct Spark {
     pub(super) put: String,
@@ -25,7 +25,7 @@ pub(super) struct Spark {
 }
 
 impl Spark {
-    /// The drawing of samples, the newest at the right; nothing where there is none.
+    /// Draws the samples with the newest on the right. Returns `None` if there are no samples.
     pub(super) fn of(points: &[Point], size: (f64, f64), window: Window) -> Option<Self> {
         let last = *points.last()?;
         let rates = points
@@ -50,7 +50,7 @@ impl Spark {
     }
 }
 
-/// A drawing with what a script needs to draw it better.
+/// A full-size rate chart, with an SVG fallback and the data for the interactive version.
 #[derive(Debug)]
 pub(super) struct Chart {
     pub(super) spark: Spark,
@@ -62,7 +62,7 @@ pub(super) struct Chart {
 }
 
 impl Chart {
-    /// The drawing of samples; nothing where there is none.
+    /// Builds the chart for a time range. Returns `None` if there are no samples.
     pub(super) fn of(window: Window, points: impl FnOnce(Window) -> Vec<Point>) -> Option<Self> {
         let points = &points(window);
         Some(Self {
@@ -76,7 +76,7 @@ impl Chart {
     }
 }
 
-/// A rate to about two digits.
+/// Formats a rate to about two significant digits.
 fn written(rate: f64) -> String {
     if rate > 0.0 && rate < 0.1 {
         format!("{rate:.3}")
@@ -99,16 +99,17 @@ fn line(
         let age = now.since(point.time).min(span);
         let x = width - width * age as f64 / span as f64;
         let share = if most > 0.0 { rate(*point) / most } else { 0.0 };
-        // One unit stays free above and below, so that no line is cut.
+        // A margin of one unit at the top and bottom keeps the line from being clipped.
         let y = height - 1.0 - share * (height - 2.0);
         let mark = if number == 0 { 'M' } else { 'L' };
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(path, "{mark}{x:.1} {y:.1}");
     }
     path
 }
 
-/// The samples as the chart's script reads them: times in seconds, rates, depths.
+/// Encodes the samples for the chart script as JSON arrays: times in seconds, three rates, and
+/// depths.
 fn columns(points: &[Point]) -> String {
     let list = |value: &dyn Fn(&Point) -> String| {
         let values: Vec<String> = points.iter().map(value).collect();

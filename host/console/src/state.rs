@@ -1,4 +1,4 @@
-//! What the console keeps between requests.
+//! The state that the console keeps between requests.
 
 use super::csrf::Csrf;
 use super::notes::Notes;

@@ -1,4 +1,4 @@
-//! The buttons of an open circuit on the ledger page.
+//! The handlers for the ledger page's buttons that probe or close a target's circuit breaker.
 
 use oncue_manager::contract::target::CircuitAction;
 use oncue_server::web::{Problem, TargetPath};

@@ -1,4 +1,4 @@
-//! Tasks: what handlers did, and one of them in full.
+//! The task list page and the task detail page.
 
 use askama::Template;
 use oncue_access::identity::Right;
@@ -21,16 +21,16 @@ use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 
-/// Tasks of one page.
+/// The number of tasks per page.
 const ROWS: usize = 30;
 
-/// A task in a list.
+/// A table row in a list of tasks.
 #[derive(Debug)]
 pub(super) struct TaskListRow {
     pub(super) id: String,
     pub(super) queue: String,
     pub(super) process: String,
-    /// `running` when it has not ended.
+    /// The task's outcome, or `running` if it has not ended.
     pub(super) outcome: &'static str,
     pub(super) tone: &'static str,
     pub(super) started: String,
@@ -44,7 +44,7 @@ pub(super) struct TaskListRow {
 }
 
 impl TaskListRow {
-    /// A task's row.
+    /// Builds the table row for a task.
     pub(super) fn of(record: &TaskRecord, now: Timestamp) -> Self {
         let end = record.ended.unwrap_or(now);
         Self {
@@ -65,7 +65,7 @@ impl TaskListRow {
     }
 }
 
-/// How much an outcome matters to a person.
+/// Returns the CSS class that colours the badge of a task outcome.
 pub(super) fn tone_of(outcome: Option<Outcome>) -> &'static str {
     match outcome {
         None => "live",
@@ -90,7 +90,7 @@ struct TasksPage {
     newest: Option<String>,
 }
 
-/// The list of tasks, newest first.
+/// Renders the list of tasks, newest first.
 pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     let word = params.text("outcome");
     let outcome = Outcome::ALL
@@ -139,18 +139,18 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// Something that was used, of what might have been.
+/// A task's usage of one resource, compared with its limit.
 #[derive(Debug)]
 pub(super) struct Use {
     pub(super) what: &'static str,
     pub(super) used: String,
-    /// Of how much.
+    /// The limit for the resource, if it is known.
     pub(super) limit: Option<String>,
-    /// In per cent of the limit.
+    /// The usage as a percentage of the limit.
     pub(super) share: u64,
 }
 
-/// A message that the task worked on.
+/// A message that the task processed, with its outcome.
 #[derive(Debug)]
 struct Worked {
     id: String,
@@ -159,7 +159,7 @@ struct Worked {
     detail: String,
 }
 
-/// A message that a failed unit held.
+/// A message that was in flight when the task's unit of work failed.
 #[derive(Debug)]
 struct InFlight {
     id: String,
@@ -189,9 +189,9 @@ struct TaskPage {
     more_messages: u64,
     in_flight: Vec<InFlight>,
     has_case: bool,
-    /// Whoever looks may see messages of the queue, and what its handler said of them.
+    /// Whether the caller may see the queue's messages and the handler's output.
     browses: bool,
-    /// The same for the host's plugins.
+    /// Whether the caller may open the plugin pages.
     sees_host: bool,
     puts: Vec<(String, u64)>,
     refused: Vec<(String, u64)>,
@@ -207,7 +207,8 @@ pub(super) async fn show(
     let TaskPath(task) = task?;
     let record = viewer.tasks().show(task).await?;
     let now = viewer.now();
-    // The definition as it is now: the task may have run under another, or it may be gone.
+    // This is the current definition. The task may have run under an older one, or it may be
+    // deleted.
     let sees_host = viewer.may(Right::Observe);
     let process = if sees_host {
         viewer.processes().show(record.process.clone()).await.ok()
@@ -273,8 +274,8 @@ fn worked(record: &TaskRecord) -> Vec<Worked> {
         .collect()
 }
 
-/// What it used, beside its limits. Fuel and deadline are for one message: a task's sum may be
-/// more.
+/// Returns the task's resource usage and limits. The fuel limit and the deadline apply per message,
+/// so a task's total can exceed them.
 fn uses(record: &TaskRecord, limits: Option<&ProcessAttributes>, now: Timestamp) -> Vec<Use> {
     let cost = &record.cost;
     let time = record.ended.unwrap_or(now).since(record.started);

@@ -1,4 +1,4 @@
-//! Makes a token or alters one, after a dry run.
+//! The form that creates or alters an access token, with a preview of the changes.
 
 use oncue_access::identity::{Grants, Identity, Right, Role};
 use oncue_access::tokens;
@@ -31,7 +31,7 @@ const GRANTS: [(Right, &str); 8] = [
 const ROLES: &str = "An application has only its grants. An observer sees the host, but no \
                      message. An operator also browses, defines and operates every queue.";
 
-/// A form, and the token that it names as it is now.
+/// The state of the token form, together with the token's current definition.
 struct Draft {
     editor: Editor,
 
@@ -94,7 +94,7 @@ impl Draft {
         })
     }
 
-    /// The token as it shall be, or all faults of the form.
+    /// Returns the token that the form describes, or all of the form's validation errors.
     fn wanted(&self) -> Result<NewToken, Vec<Fault>> {
         let mut faults = Vec::new();
         let name = self.editor.text("name").to_owned();
@@ -122,7 +122,8 @@ impl Draft {
             let read = tokens::patterns(right.as_str(), &texts);
             read.map_err(|fault| faults.push(fault)).unwrap_or_default()
         });
-        // Only `oncue token` grants secrets, or an administrator's token would be a key to all.
+        // Only `oncue token` can grant secrets. Otherwise an admin token would give access to them
+        // all.
         let secrets = self.known.as_ref().map(|it| &it.identity.grants.secrets);
         let grants = Grants {
             put,
@@ -146,7 +147,7 @@ impl Draft {
         }
     }
 
-    /// The dry run; the form shows what it found.
+    /// Runs the dry run and stores the resulting changes in the form for display.
     fn look(&mut self, viewer: &Viewer) -> Result<NewToken, PageError> {
         let wanted = self
             .wanted()
@@ -165,7 +166,7 @@ impl Draft {
         Ok(wanted)
     }
 
-    /// Answers with the secret of a token that is new.
+    /// Creates or alters the token. Returns the secret if the token is new.
     async fn apply(&mut self, viewer: &Viewer, form: &Params) -> Result<Option<String>, PageError> {
         let wanted = self.look(viewer)?;
         self.editor.check_agreed(form)?;
@@ -187,7 +188,7 @@ pub(super) async fn preview(viewer: Viewer, form: Form) -> PageResult {
 
 pub(super) async fn apply(viewer: Viewer, form: Form) -> PageResult {
     let mut draft = Draft::of(&viewer, &form).await?;
-    // Before the token is made: nothing may fail between that and showing it.
+    // Build the layout first, because nothing may fail between creating the token and showing it.
     let frame = Frame::new(&viewer, PATH, &form).await?;
     match draft.apply(&viewer, &form).await {
         Ok(None) => Ok(back(

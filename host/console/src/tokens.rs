@@ -29,13 +29,13 @@ struct TokenRow {
 #[template(path = "tokens.html")]
 struct TokensPage {
     frame: Frame,
-    /// None on a host that asks for no tokens.
+    /// The table rows, or `None` if the host does not require tokens.
     rows: Option<Vec<TokenRow>>,
-    /// Of the token that was just made.
+    /// The secret of the token that was just created.
     secret: Option<String>,
 }
 
-/// Patterns between commas.
+/// Joins patterns into a comma-separated list.
 pub(super) fn joined(patterns: &[Pattern]) -> String {
     let patterns: Vec<_> = patterns.iter().map(Pattern::as_str).collect();
     patterns.join(", ")
@@ -69,7 +69,8 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     listed(&viewer, Frame::new(&viewer, PATH, &params).await?, None)
 }
 
-/// The list. A secret is in this one answer, and is kept nowhere.
+/// Renders the list of tokens. A new token's `secret` appears only in this response and is not
+/// stored.
 pub(super) fn listed(viewer: &Viewer, frame: Frame, secret: Option<String>) -> PageResult {
     let all = viewer.tokens().list()?;
     page(&TokensPage {
@@ -79,7 +80,7 @@ pub(super) fn listed(viewer: &Viewer, frame: Frame, secret: Option<String>) -> P
     })
 }
 
-/// Revokes a token, once its name is typed.
+/// Revokes a token, if the user typed its name to confirm.
 pub(super) async fn revoke(viewer: Viewer, form: Form) -> Response {
     let done = async {
         let name = format::brief(form.text("name"), 128);

@@ -21,14 +21,14 @@ pub(crate) struct Viewer {
     pub(super) console: Arc<ConsoleState>,
 }
 
-/// What somebody may do with a queue: a page shows the buttons of that, and no others.
+/// The caller's permissions on a queue, which decide the buttons that a page shows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Offers {
     pub(super) browse: bool,
     pub(super) put: bool,
     pub(super) operate: bool,
     pub(super) define: bool,
-    /// Its dead letters may go back to where they came from.
+    /// Whether the caller may redrive dead letters to their source queues.
     pub(super) redrive: bool,
 }
 

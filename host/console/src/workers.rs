@@ -1,4 +1,4 @@
-//! The machines that run tasks: the host and its workers.
+//! The workers page, which lists the machines that run tasks: the host and its workers.
 
 use askama::Template;
 use oncue_manager::contract::worker::{WorkerState, WorkerView, WorkersView};
