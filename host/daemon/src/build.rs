@@ -1,18 +1,18 @@
-//! What this program was built from. Whoever builds it may name the source's revision in
-//! `ONCUE_REVISION`; packaging does.
+//! Build information. The source revision is taken from `ONCUE_REVISION` at compile time, which the
+//! packaging scripts set.
 
 use std::sync::LazyLock;
 
 use oncue_manager::contract::status::BuildView;
 use oncue_runtime::WASMTIME_VERSION;
 
-/// The version alone.
+/// The program's version number.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The source's revision, if the build was told.
+/// The source revision, if `ONCUE_REVISION` was set at compile time.
 const REVISION: Option<&str> = option_env!("ONCUE_REVISION");
 
-/// Version, revision, target and engine, as `--version` prints them.
+/// The text that `--version` prints: the version, revision, target and Wasmtime version.
 pub static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let build = view();
     let revision = build.revision.as_deref().unwrap_or("not named");
@@ -22,7 +22,7 @@ pub static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The same for the host's status.
+/// Returns the build information shown in the host's status.
 pub fn view() -> BuildView {
     BuildView {
         revision: REVISION

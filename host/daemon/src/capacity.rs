@@ -1,4 +1,4 @@
-//! What tasks run in, and how much there is of it.
+//! Creates the sandbox that runs tasks, and determines the capacity available to them.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -17,16 +17,17 @@ use super::home::Home;
 use super::machine;
 use crate::config::Config;
 
-/// How many seconds of all cores' work may be promised to tasks at a time.
+/// The default fuel capacity, expressed as seconds of work by all CPU cores.
 const FUEL_SECONDS: u64 = 30;
 
 type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
 
-/// Slow to make, so a process makes it once, however often it owns a store.
+/// The sandbox and the task capacity. These are slow to create, so a process creates them once and
+/// reuses them each time it becomes the store's owner.
 pub(super) struct TaskRuntime {
     pub(super) sandbox: Sandbox,
     pub(super) capacity: Resources,
-    /// On a shared store.
+    /// The plugins shared between hosts. `None` unless the store is shared.
     pub(super) plugins: Option<Arc<SharedPlugins>>,
 }
 
@@ -39,7 +40,7 @@ impl TaskRuntime {
         Self::with(config, cache, Sandbox::for_worker)
     }
 
-    /// The measured fuel rate and the records of crashes are kept in `folder`.
+    /// Creates the runtime, keeping the measured fuel rate and crash records in `folder`.
     fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
         oncue_runtime::crashes::record_in(folder);
         let sandbox = make_sandbox(config, new)?;
@@ -58,7 +59,7 @@ impl TaskRuntime {
     }
 }
 
-/// Threads for guests, if the configuration says how many.
+/// Returns the configured number of threads that run handlers, or `None` for the default.
 pub(super) fn workers(config: &Config) -> Option<NonZeroUsize> {
     let workers = config.number("workers");
     workers.and_then(|count| NonZeroUsize::new(usize::try_from(count).ok()?))
@@ -79,14 +80,16 @@ fn make_sandbox(config: &Config, new: NewSandbox) -> Result<Sandbox, Failure> {
     Ok(sandbox)
 }
 
-/// Memory for all tasks together, in bytes: as set, or half of the machine's.
+/// Returns the total memory for tasks in bytes: the `memory` setting, or half of the machine's
+/// memory.
 pub fn memory_capacity(config: &Config) -> u64 {
     config
         .number("memory")
         .unwrap_or_else(machine::memory_capacity)
 }
 
-/// Fuel outstanding at a time: as set, or what all cores burn in [`FUEL_SECONDS`].
+/// Returns the total fuel that running tasks may reserve: the `fuel` setting, or the amount that
+/// all cores consume in [`FUEL_SECONDS`].
 pub fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 {
     config.number("fuel").unwrap_or_else(|| {
         FUEL_SECONDS
@@ -95,7 +98,8 @@ pub fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 {
     })
 }
 
-/// All there is to run tasks with. Never below one task of the usual demand.
+/// Returns the slots, memory and fuel available to tasks, which always fit one task with default
+/// limits.
 fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     let fuel = fuel_capacity(config, || {
         let file = folder.join("fuel-rate");

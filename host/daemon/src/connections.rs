@@ -1,11 +1,12 @@
-//! How many connections the host takes: each is an open file, and the store must never lack one.
+//! Limits the number of connections, so that the store never runs out of file descriptors.
 
 use oncue_server::ServerOptions;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// Open files kept for the store, for plugins and for the listener's spare connections.
+/// The number of file descriptors reserved for the store, plugins and the listener's spare
+/// connections.
 const OTHER_FILES: u64 = 768;
 
 /// Returns the options for `max-connections`, as far as the limit on open files allows.
@@ -13,7 +14,7 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     let defaults = ServerOptions::default();
     let (usual, closing) = (defaults.max_connections as u64, defaults.max_closing as u64);
     let mut bound = config.number("max-connections").unwrap_or(usual);
-    // A follower has one to the owner for each of a client.
+    // A follower opens one connection to the owner for each client connection.
     let files_each = if config.optional("store").is_some() {
         2
     } else {
@@ -45,12 +46,12 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     }
 }
 
-/// How many of so many open files connections may take; of very few a quarter.
+/// Returns how many of `files` file descriptors connections may use, which is at least a quarter.
 fn files_for_connections(files: u64) -> u64 {
     files.saturating_sub(OTHER_FILES).max(files / 4)
 }
 
-/// Raises the soft limit on open files towards `needed`, and returns the limit that holds.
+/// Raises the soft limit on open files towards `needed`, and returns the resulting limit.
 fn raise_open_files(needed: u64) -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     let before = limit.current.unwrap_or(u64::MAX);

@@ -1,11 +1,11 @@
-//! What the exit code of a host says about its store.
+//! Derives a host's exit status from the final state of its store.
 
 use oncue_core::code::Code;
 use oncue_manager::Handle;
 use oncue_store::StopReason;
 use oncue_terminal::exit::{Exit, Failure};
 
-/// Fails if the store has stopped for good, even if that happened only as it was closed.
+/// Returns an error if the store stopped because of a fatal fault, even one during shutdown.
 pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
     let why = match ended.store_status().stopped {
         Some(StopReason::SyncFailed) => {

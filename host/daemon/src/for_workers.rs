@@ -1,4 +1,4 @@
-//! What a host does for its workers beside the routes.
+//! The host's support for workers: the worker timeout, access to plugins and secrets, and shutdown.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(super) fn supplies(config: &Config) -> Supplies {
     }
 }
 
-/// Lets tasks end before the listener closes, if workers need it for their results.
+/// Waits for running tasks to finish if any worker is connected, because workers need the listener
+/// to deliver their results.
 pub(super) async fn await_results(handle: &Handle, deadline: Duration) {
     let finished = async {
         let machines = handle.workers().list().await.unwrap_or_default().workers;
@@ -43,6 +44,6 @@ pub(super) async fn await_results(handle: &Handle, deadline: Duration) {
             handle.finish_tasks().await;
         }
     };
-    // What still runs then is cut off with the host, uncharged.
+    // Tasks still running at the deadline are aborted without counting a failed attempt.
     let _ = tokio::time::timeout(deadline, finished).await;
 }

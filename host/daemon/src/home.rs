@@ -1,4 +1,4 @@
-//! The directories of a host.
+//! Creates, checks and locks a host's data and plugins directories.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -15,13 +15,13 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::host_lock::HostLock;
 use crate::config::Config;
 
-/// The store's folder in a data directory.
+/// The name of the data subdirectory that holds a local store.
 pub const STORE: &str = "store";
 
-/// The folder of a host's copy of a shared store.
+/// The name of the data subdirectory that holds the host's replica of a shared store.
 pub const COPY: &str = "copy";
 
-/// The folder in which a restore builds a store.
+/// The name of the data subdirectory in which a restore builds the new store.
 pub const RESTORING: &str = "restoring";
 
 /// The file in the data directory that records the messages in flight.
@@ -30,14 +30,14 @@ pub(super) const IN_FLIGHT_FILE: &str = "in-hand";
 /// An empty file that records that the data directory has had a local store.
 const HAD_STORE: &str = "store-created";
 
-/// Entries that a store's folder may have without holding a store.
+/// The directory entries that are ignored when deciding whether a store directory is empty.
 const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];
 
-/// Where the store of a data directory is, or will be made.
+/// Returns the path of the local store in a data directory. The store need not exist yet.
 ///
 /// # Errors
-/// A restore has not ended, or the store is a shared one: a host would begin with empty queues as
-/// if all were well.
+/// Fails if a restore is unfinished or the directory holds a replica of a shared store, because a
+/// host would otherwise start with empty queues without any warning.
 pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
     if restoring.exists() && !store.exists() {
@@ -60,10 +60,10 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     Ok(store)
 }
 
-/// Checks that a host with these settings would find its local store, or make its first one.
+/// Checks that a host with these settings would find its local store, or create its first one.
 ///
 /// # Errors
-/// As [`store_path`], or the store is gone and `accept-loss` is off.
+/// Fails like [`store_path`], or if the store has disappeared and `accept-loss` is off.
 pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
     let data = Path::new(config.text("data-dir"));
     let store = store_path(data)?;
@@ -106,10 +106,10 @@ pub fn record_store(data: &Path) {
     }
 }
 
-/// Where a host keeps its copy of a shared store.
+/// Returns the path of the host's replica of a shared store.
 ///
 /// # Errors
-/// The directory has a store of its own, whose messages would seem to be gone.
+/// Fails if the data directory holds a local store, whose messages would appear to be lost.
 pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     if data.join(STORE).exists() {
         let message = format!(
@@ -122,7 +122,8 @@ pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     Ok(data.join(COPY))
 }
 
-/// Refuses offline work on a directory that has only a copy of a shared store: it may lag behind.
+/// Rejects offline work on a data directory that holds only a replica of a shared store, because
+/// the replica may be out of date. `cure` is the advice added to the error.
 pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     let copy = data.join(COPY);
     if copy.exists() && !data.join(STORE).exists() {
@@ -135,20 +136,23 @@ pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where the host keeps what is its own.
+/// The host's data and plugins directories.
 pub struct Home {
     pub(super) data: PathBuf,
     pub(super) plugins: PathBuf,
-    /// An author's builds go there, and each is to serve at once.
+    /// Whether this is an `oncue dev` host, where each new build of a plugin takes effect
+    /// immediately.
     pub is_dev: bool,
     lock: OnceLock<HostLock>,
 }
 
 impl Home {
-    /// Makes its directories. If there is a store, call [`Self::lock`] once it is open.
+    /// Creates the data and plugins directories. If a store exists, call [`Self::lock`] after
+    /// opening it.
     ///
     /// # Errors
-    /// One of them cannot be made, the data directory is another user's, or a restore has it.
+    /// Fails if a directory cannot be created, or if the data directory belongs to another user or
+    /// is locked by a restore.
     pub fn make(config: &Config) -> Result<Self, Failure> {
         let data = PathBuf::from(config.text("data-dir"));
         let plugins = PathBuf::from(config.text("plugins-dir"));
@@ -179,10 +183,10 @@ impl Home {
         Ok(home)
     }
 
-    /// Keeps restores out of the data directory, even if its store is moved away later.
+    /// Locks the data directory against restores, even if its store is moved away later.
     ///
     /// # Errors
-    /// A restore has it.
+    /// Fails if a restore holds the lock.
     pub(super) fn lock(&self) -> Result<(), Failure> {
         if self.lock.get().is_none() {
             let lock = HostLock::for_host(&self.data)?;
@@ -192,9 +196,11 @@ impl Home {
     }
 }
 
-/// Removes its group's write access from the tokens file, which a host would refuse. Kubernetes'
-/// `fsGroup` adds that to a whole volume. The file is left alone if that access may have let
-/// somebody change it who could not have replaced it through the directory anyway.
+/// Removes group write permission from the tokens file, because the host rejects such a file and
+/// Kubernetes' `fsGroup` adds the permission to a whole volume.
+///
+/// The file is left unchanged if the permission could have let a user modify it who could not
+/// already replace it through the directory.
 fn undo_group_write(data: &Path) -> io::Result<()> {
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
@@ -212,8 +218,8 @@ fn undo_group_write(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses a start as root on another user's directory: that user's next start would meet journals
-/// and caches that it cannot open. Other users are held back by the files' permissions.
+/// Refuses to run as root on another user's data directory, because that user could not open the
+/// files that root creates. File permissions already stop users other than root.
 pub fn check_user(data: &Path) -> Result<(), Failure> {
     let me = rustix::process::geteuid();
     match Owner::of(data) {
@@ -230,11 +236,11 @@ pub fn check_user(data: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Makes a data directory. Messages and the hashes of tokens are for nobody else on the machine; a
-/// directory that is there stays as it is.
+/// Creates a data directory that only the current user can access, since it holds messages and
+/// token hashes. An existing directory keeps its permissions.
 ///
 /// # Errors
-/// It cannot be made.
+/// Fails if the directory cannot be created.
 pub fn make_data(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

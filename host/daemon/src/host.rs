@@ -1,4 +1,4 @@
-//! A host's parts over a store: workers, queue manager, plugins directory.
+//! Starts and stops the core of a host: the store, task threads, queue manager and plugin watcher.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::{for_workers, machine, peers};
 use crate::config::Config;
 use crate::doctor;
 
-/// Opens the store. A second host over the same directory is refused here.
+/// Opens the local store. Fails if another host is using the same directory.
 fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
     if config.is_on("volatile") {
         let memory = machine::memory_capacity();
@@ -62,7 +62,7 @@ pub(super) fn unopened(error: OpenError) -> Failure {
     Failure::new(exit, error.to_string())
 }
 
-/// The parts of a host that runs.
+/// The components of a running host, except its listener.
 pub struct Host {
     manager: QueueManager,
     limits: SandboxLimits,
@@ -70,22 +70,22 @@ pub struct Host {
 }
 
 impl Host {
-    /// The queue manager to talk to.
+    /// Returns a handle to the host's queue manager.
     pub fn handle(&self) -> Handle {
         self.manager.handle()
     }
 
-    /// What looks at the process and the machine of this host.
+    /// Returns the checker that runs the `oncue doctor` checks inside this host.
     pub(crate) fn doctor(&self, config: &Config) -> Doctor {
         let member = self.handle().member().cloned();
         doctor::within(config.clone(), self.limits, Some(self.handle()), member)
     }
 }
 
-/// Starts all parts but the listener.
+/// Starts all of a host's components except the listener.
 ///
 /// # Errors
-/// What cannot be opened.
+/// Fails if the store cannot be opened or a component cannot be started.
 pub fn start_host(
     config: &Config,
     home: &Home,
@@ -102,7 +102,8 @@ pub fn start_host(
     start_on(config, home, &runtime, store, given)
 }
 
-/// The same over a store that is open. `given` has what does not follow from the settings.
+/// Starts a host on a store that is already open. `given` supplies the manager options that do not
+/// come from the settings.
 pub(super) fn start_on(
     config: &Config,
     home: &Home,
@@ -153,7 +154,7 @@ pub(super) fn start_on(
     })
 }
 
-/// How much is kept of task records: as set.
+/// Returns the configured retention limits for task records.
 fn retention(config: &Config) -> Retention {
     let defaults = Retention::default();
     let age = config.duration("task-records-age").as_millis();
@@ -163,10 +164,10 @@ fn retention(config: &Config) -> Retention {
     }
 }
 
-/// The keys that plugins must be signed with.
+/// Returns the public keys that plugins must be signed with.
 ///
 /// # Errors
-/// Usage, when the setting names none.
+/// Returns a usage error if the `plugin-keys` setting is given but contains no valid key.
 pub fn plugin_keys(config: &Config) -> Result<PluginKeys, Failure> {
     let Some(setting) = config.optional("plugin-keys") else {
         return Ok(PluginKeys::default());
@@ -206,10 +207,10 @@ pub(super) fn plugin_directory(
     })
 }
 
-/// Ends plugins, tasks and store, in this order.
+/// Shuts down the plugin watcher, the tasks and the store, in that order.
 pub async fn end_host(host: Host, deadline: Duration) {
     let plugins = host.plugins;
-    // It waits for its threads, which may wait for a compilation to notice.
+    // The shutdown blocks while it joins threads that may be waiting for a compilation to stop.
     if tokio::task::spawn_blocking(move || plugins.shutdown())
         .await
         .is_err()

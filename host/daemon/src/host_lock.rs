@@ -1,7 +1,8 @@
 //! The lock that keeps a restore out of a data directory while a host uses it.
 //!
-//! The store's own lock moves with the store, and the directory itself is locked by whoever writes
-//! tokens, so this is a file of its own. Hosts share the lock; a restore needs it alone.
+//! It is a separate file because the store's own lock moves with the store, and the directory
+//! itself is locked while tokens are written. Hosts take a shared lock and a restore takes an
+//! exclusive one.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -13,7 +14,7 @@ use oncue_terminal::exit::{Exit, Failure};
 
 const FILE: &str = "host.lock";
 
-/// Holds the lock until it is dropped.
+/// A lock on a data directory that keeps hosts and restores apart. It is released on drop.
 pub struct HostLock {
     _file: Option<File>,
 }
@@ -22,7 +23,7 @@ impl HostLock {
     /// Marks the data directory as in use by a host.
     ///
     /// # Errors
-    /// A restore is writing to it.
+    /// Fails if a restore is writing to the directory.
     pub(super) fn for_host(data: &Path) -> Result<Self, Failure> {
         let path = data.join(FILE);
         let opened = File::open(&path).or_else(|_| File::create(&path));
@@ -45,10 +46,10 @@ impl HostLock {
         }
     }
 
-    /// Checks that no host uses the data directory.
+    /// Locks the data directory for a restore.
     ///
     /// # Errors
-    /// A host does, or that cannot be found out.
+    /// Fails if a host is using the directory, or if the lock file cannot be locked.
     pub fn for_restore(data: &Path) -> Result<Self, Failure> {
         let path = data.join(FILE);
         let locked = File::open(&path)
@@ -64,7 +65,7 @@ impl HostLock {
                 );
                 Err(Failure::coded(Code::StoreInUse, message))
             }
-            // No host has run here, and the staging folder keeps a first one away.
+            // No host has run here, and the restore's staging directory stops one from starting.
             Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::NotFound => {
                 Ok(Self { _file: None })
             }

@@ -1,4 +1,4 @@
-//! The listener from the settings: its address, its bounds, the ready line.
+//! Binds and configures the HTTP listener from the settings, and prints the ready line.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -18,13 +18,14 @@ use super::host::Host;
 use super::{connections, for_workers, log, peers};
 use crate::config::Config;
 
-/// Longest that requests in flight may hold up the end.
+/// The maximum time that requests in flight may delay a shutdown.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
 
-/// Memory for all requests' bodies, as a multiple of the longest one.
+/// The total memory for request bodies, as a multiple of the `body-limit` setting.
 const BODIES_AT_ONCE: u64 = 16;
 
-/// Binds the address, and refuses one that others could reach.
+/// Binds the listen address. Fails if other machines could reach it without adequate security
+/// settings.
 pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure> {
     let listener = TcpListener::bind(address).map_err(|error| {
         let text = format!("address \"{address}\" cannot be listened on: {error}");
@@ -34,7 +35,8 @@ pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }
             io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),
-            // An address or a name may come later in a boot, so a supervisor should try again.
+            // The address or name may become available later in a boot, so a supervisor should
+            // retry.
             _ => Failure {
                 exit: Exit::Failed,
                 ..Failure::coded(Code::InvalidConfiguration, text)
@@ -53,7 +55,7 @@ pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Failure> {
         .context("read the address that is listened on")?)
 }
 
-/// Serves HTTP for a host with a store of its own, until the returned sender is dropped.
+/// Serves HTTP for a host with a local store, until the returned sender is dropped.
 pub fn spawn_server(
     config: &Config,
     host: &Host,
@@ -68,7 +70,7 @@ pub fn spawn_server(
     (stop, tokio::spawn(server))
 }
 
-/// The listener's bounds.
+/// Builds the HTTP server's options and limits from the settings.
 pub(super) fn server_options(config: &Config, security: Security) -> ServerOptions {
     let defaults = connections::options(config);
     let limit = config
@@ -80,7 +82,7 @@ pub(super) fn server_options(config: &Config, security: Security) -> ServerOptio
         body_limit: bytes(limit),
         body_memory: bytes(limit.saturating_mul(BODIES_AT_ONCE)),
         supplies: Some(for_workers::supplies(config)),
-        // Half of the time is for the tasks, whatever the requests do.
+        // Requests get at most half of the shutdown deadline, so that tasks get the rest.
         stop_time: MAX_STOP_TIME.min(config.duration("shutdown-deadline") / 2),
         idle_time: config.duration("idle-timeout"),
         max_connections_per_address: config.number("connections-per-address").map(bytes),
@@ -94,7 +96,7 @@ pub(super) fn scheme(config: &Config) -> &'static str {
     config.optional("tls-cert").map_or("http", |_| "https")
 }
 
-/// The ready line: scripts wait for it, and learn the port from it.
+/// Prints the `ready on` line, which scripts wait for and read the port from.
 pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
     let shown = |path: &Path| path.display().to_string();
     let (data, plugins) = (shown(&home.data), shown(&home.plugins));
@@ -114,7 +116,7 @@ pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
     }
 }
 
-/// How the listener ended.
+/// Converts the result of the HTTP server task into the host's exit status.
 pub fn server_result(ended: Result<io::Result<Stopped>, JoinError>) -> Result<(), Failure> {
     match ended {
         Ok(Ok(Stopped::Clean)) => Ok(()),

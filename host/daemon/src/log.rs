@@ -1,5 +1,4 @@
-//! The log: on stderr, as text for people or JSON for programs, filtered by the setting `log`,
-//! which may change while the host runs.
+//! Logging to stderr as text or JSON. The `log` setting filters it and can be reloaded at run time.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -16,22 +15,22 @@ use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
 
-/// What a guest could make warn as often as it likes: it is told itself what went wrong. The
-/// setting may say otherwise.
+/// The default filter that silences warnings which a handler could trigger without limit. The
+/// handler receives these errors itself, and the `log` setting can override this filter.
 const QUIET: &str = "wasmtime_wasi_http=error";
 
-/// Puts a filter in the place of the one that holds.
+/// A function that replaces the active log filter.
 type Replace = Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>;
 
-/// The log of this process.
+/// A handle to the process's logger, used to change its filter.
 pub struct Log {
     replace: Replace,
-    /// The filter as it is written in the settings.
+    /// The active filter, as written in the `log` setting.
     written: Mutex<String>,
 }
 
-/// Escapes what the formatters let stand of users' text. Each write is one whole entry. An entry
-/// that cannot be written is dropped, because the formatter panics if it cannot report the error.
+/// A stderr writer that escapes control characters left in user-supplied text. Each write is one
+/// log entry. Write errors are ignored, because the formatter panics if it cannot report them.
 struct Escaping(io::Stderr);
 
 impl Write for Escaping {
@@ -46,11 +45,10 @@ impl Write for Escaping {
     }
 }
 
-/// Starts the log of this process and installs its panic hook. The first entries name misspelt
-/// variables.
+/// Initializes logging, installs the panic hook, and warns about unknown `ONCUE_*` variables.
 ///
 /// # Errors
-/// Usage, when the filter cannot be read.
+/// Returns a usage error if the log filter is invalid.
 pub fn start(config: &Config) -> Result<Log, Failure> {
     super::panic_hook::install(is_json(config));
     let written = config.text("log");
@@ -85,24 +83,25 @@ pub(super) fn is_json(config: &Config) -> bool {
     config.text("log-format") == "json"
 }
 
-/// A line in the form of the JSON log, for what is said whatever the filter is. Journals and
-/// container logs mix both outputs, and their readers parse every line.
+/// Formats a line like a JSON log entry, for output that bypasses the log filter. Journals and
+/// container logs merge stdout and stderr, and their consumers parse every line as JSON.
 pub(super) fn json_line(level: &str, fields: &Value) -> String {
     let mut timestamp = String::new();
-    // Writing to a string does not fail.
+    // Writing to a `String` cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
     let entry =
         json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "oncue" });
     escape_json(&entry.to_string()).into_owned()
 }
 
-/// Writes why the host ends into a JSON log; answers with what is left to print as text.
+/// Writes a fatal error as a JSON log entry and returns it with an empty message, so that it is not
+/// printed twice. Returns the error unchanged if the log format is text.
 pub(super) fn last_words(config: &Config, failure: Failure) -> Failure {
     if !is_json(config) {
         return failure;
     }
     let fields = json!({ "message": failure.message, "faults": failure.faults });
-    // With nowhere left to say it, the exit code still tells.
+    // If stderr cannot be written, the exit code still reports the failure.
     let _ = writeln!(io::stderr(), "{}", json_line("ERROR", &fields));
     Failure::new(failure.exit, "")
 }
@@ -122,8 +121,8 @@ fn filter(written: &str) -> Result<EnvFilter, Failure> {
 }
 
 impl Log {
-    /// Filters as the settings say now, and writes a change down. Nothing changes when they cannot
-    /// be used.
+    /// Applies the log filter from reloaded settings and records a change in the audit log. Keeps
+    /// the current filter if the settings are invalid.
     pub(super) fn follow(&self, settings: Result<Config, Failure>, audit: Option<&Audit>) {
         match settings.and_then(|config| self.refilter(config.text("log"))) {
             Ok(None) => tracing::info!("the settings name the same filter of the log"),
@@ -141,7 +140,7 @@ impl Log {
         }
     }
 
-    /// Replaces the filter; answers with the change, if it is one.
+    /// Replaces the log filter. Returns a description of the change, or `None` if it is unchanged.
     fn refilter(&self, now: &str) -> Result<Option<String>, Failure> {
         let mut written = self.written.lock();
         if *written == now {

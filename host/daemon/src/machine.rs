@@ -1,7 +1,8 @@
-//! What this machine can give: memory, processors, and how much fuel they burn.
+//! Measures the machine's memory, processors and fuel rate, which give the defaults for task
+//! capacity.
 //!
-//! Every figure can be set; these are what holds when it is not. Where the system does not tell,
-//! a small figure is taken: a host that runs less is better than one that is killed.
+//! If the system does not report a value, a low one is assumed, because running fewer tasks is
+//! better than being killed for using too much memory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,19 +11,19 @@ use std::time::{Duration, Instant};
 
 use oncue_runtime::measure::MAX_FUEL_RATE;
 
-/// Memory that is assumed where the system does not tell, in bytes.
+/// The total memory in bytes that is assumed if the system does not report it.
 const ASSUMED_MEMORY: u64 = 2 << 30;
 
-/// How long a measured headroom holds: it is asked for at every start of a task.
+/// How long a measurement of free memory is cached. The value is needed at every task start.
 const HEADROOM_AGE: Duration = Duration::from_millis(100);
 
-/// Below this, a cgroup's limit is one; above, it is the kernel's way to say "none". In bytes.
+/// Cgroup memory limits of at least this many bytes are the kernel's way of saying "unlimited".
 const MAX_PLAUSIBLE: u64 = 1 << 50;
 
-/// Where the kernel tells of the machine's memory.
+/// The file in which the kernel reports the machine's memory usage.
 const MEMINFO: &str = "/proc/meminfo";
 
-/// Half of what this process may have: of the cgroup's limit, or of the machine's memory.
+/// Returns half of the memory available to this process (the cgroup limit or the machine's total).
 pub(crate) fn memory_capacity() -> u64 {
     let machine = fs::read_to_string(MEMINFO)
         .ok()
@@ -31,17 +32,17 @@ pub(crate) fn memory_capacity() -> u64 {
     all.unwrap_or(ASSUMED_MEMORY) / 2
 }
 
-/// The tightest limit of the memory cgroups that this process is in, in bytes.
+/// Returns the lowest memory limit of this process's cgroups, in bytes.
 pub(crate) fn cgroup_limit() -> Option<u64> {
     cgroups().iter().filter_map(|group| limit(group)).min()
 }
 
-/// Processors that this process may use.
+/// Returns the number of processors that this process may use.
 pub(crate) fn cores() -> u64 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
 }
 
-/// Measures how much memory is really free, not more often than [`HEADROOM_AGE`].
+/// Returns a function that reports the free memory in bytes, cached for [`HEADROOM_AGE`].
 pub(crate) fn headroom() -> impl Fn() -> Option<u64> + Send {
     let last: Mutex<Option<(Instant, Option<u64>)>> = Mutex::new(None);
     let groups = cgroups();
@@ -68,7 +69,7 @@ fn free_memory(groups: &[PathBuf]) -> Option<u64> {
     groups.chain(machine).min()
 }
 
-/// The value of a line such as `MemTotal:  16314264 kB`, in bytes.
+/// Returns the value in bytes of a `/proc/meminfo` line such as `MemTotal:  16314264 kB`.
 fn meminfo(text: &str, name: &str) -> Option<u64> {
     let line = text
         .lines()
@@ -77,8 +78,8 @@ fn meminfo(text: &str, name: &str) -> Option<u64> {
     kibibytes.checked_mul(1 << 10)
 }
 
-/// The memory cgroups of this process, the innermost first: each has a limit of its own. Both
-/// versions; in a container only its own is seen, at the root.
+/// Returns the directories of this process's memory cgroups (v1 or v2), innermost first. Each can
+/// have its own limit. A container sees only its own cgroup, mounted at the root.
 fn cgroups() -> Vec<PathBuf> {
     let Ok(text) = fs::read_to_string("/proc/self/cgroup") else {
         return Vec::new();
@@ -99,7 +100,7 @@ fn cgroups() -> Vec<PathBuf> {
     groups
 }
 
-/// The number in a file of a cgroup, unless it means "none".
+/// Reads a number from a cgroup file. Returns `None` if it is missing or means "unlimited".
 fn number(group: &Path, file: &str) -> Option<u64> {
     let text = fs::read_to_string(group.join(file)).ok()?;
     text.trim()
@@ -112,7 +113,7 @@ fn limit(group: &Path) -> Option<u64> {
     number(group, "memory.max").or_else(|| number(group, "memory.limit_in_bytes"))
 }
 
-/// What is left below a cgroup's limit; the page cache counts as free, since it gives way.
+/// Returns the memory left below a cgroup's limit. Reclaimable page cache counts as free.
 fn free_in(group: &Path) -> Option<u64> {
     let limit = limit(group)?;
     let used = number(group, "memory.current")
@@ -127,8 +128,8 @@ fn free_in(group: &Path) -> Option<u64> {
     Some(limit.saturating_sub(used.saturating_sub(cache)))
 }
 
-/// Fuel that one core burns in a second: the best that any start has measured with this engine,
-/// kept in the file. A busy machine measures too little, never too much.
+/// Returns the fuel that one core consumes per second. The highest rate measured with this engine
+/// is cached in `file`, because a busy machine can only make a measurement too low.
 pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64) -> u64 {
     let kept = fs::read_to_string(file).ok();
     let kept = kept.as_deref().and_then(|text| {

@@ -1,8 +1,8 @@
-//! What the service manager (systemd) is told: ready, alive, stopping. Where none has started us,
-//! nobody is told and nothing happens.
+//! Sends readiness, watchdog and stopping notifications to systemd. Without systemd it does
+//! nothing.
 //!
-//! Alive means that the queue manager's loop answers, not only that the process is there: a host
-//! that no longer decides is ended and started again, and loses nothing by that.
+//! The watchdog is fed only while the queue manager's event loop responds, so systemd restarts a
+//! host that hangs. The restart loses no acknowledged data.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use oncue_manager::Handle;
 use sd_notify::NotifyState;
 
-/// Of the time after which the service manager thinks us dead, so many parts may pass.
+/// The number of watchdog notifications sent per watchdog timeout.
 const PARTS: u32 = 3;
 
-/// How long the service manager's start waits for a database or a host. A boot or an upgrade waits
-/// with it.
+/// How long systemd is kept waiting for readiness while a database or host is unavailable. It is
+/// limited because a boot or a package upgrade waits too.
 const START_TIME: Duration = Duration::from_secs(20);
 
-/// The start is complete, so [`alive`] is running.
+/// Whether startup has completed, after which [`alive`] feeds the watchdog.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 
-/// The host serves.
+/// Notifies systemd that the host is ready to serve requests.
 pub(super) fn ready(address: SocketAddr) {
     ready_as(&format!("serving on http://{address}"));
 }
@@ -32,8 +32,8 @@ pub(super) fn ready_as(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// Reports that the start waits for another machine. After [`START_TIME`] the service manager is
-/// told that the start is over, although the process keeps waiting. Call it within a runtime.
+/// Notifies systemd that startup is waiting for another machine. After [`START_TIME`] it reports
+/// readiness although the process keeps waiting. Must be called within a Tokio runtime.
 pub(super) fn waiting(status: &str) {
     const MINUTE: u32 = 60_000_000;
     static SINCE: OnceLock<Instant> = OnceLock::new();
@@ -59,12 +59,13 @@ async fn alive_while_starting() {
     }
 }
 
-/// The host ends in order.
+/// Notifies systemd that the host is shutting down gracefully.
 pub(super) fn stopping() {
     tell(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
-/// Tells that we are alive as often as it is asked for. A follower has no `manager` to ask.
+/// Feeds the systemd watchdog for as long as the queue manager responds. If `manager` returns
+/// `None`, as on a follower, the watchdog is fed unconditionally.
 pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
@@ -72,7 +73,7 @@ pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let mut ticks = tokio::time::interval(limit / PARTS);
     loop {
         ticks.tick().await;
-        // An answer that does not come lets the time pass.
+        // If the manager does not respond, the watchdog is not fed and eventually expires.
         if let Some(handle) = manager()
             && handle.status().await.is_err()
         {

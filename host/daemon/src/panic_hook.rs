@@ -1,5 +1,6 @@
-//! Ends a host or worker when an essential thread or task panics, so that its supervisor restarts
-//! it. Nothing acknowledged is lost by that, whereas a process without that thread looks alive.
+//! Exits a host or worker when an essential thread or task panics, so that its supervisor restarts
+//! it. Exiting loses no acknowledged data, whereas a process without that thread would only appear
+//! healthy.
 
 use std::io::{self, Write as _};
 use std::panic::{self, PanicHookInfo};
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use super::log::json_line;
 
-/// Installs the hook. With `is_json` it writes in the form of the JSON log.
+/// Installs the panic hook. If `is_json` is set, panics are written as JSON log entries.
 pub(super) fn install(is_json: bool) {
     let report_as_text = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -35,7 +36,8 @@ fn describe(info: &PanicHookInfo<'_>) -> String {
     format!("thread \"{}\" {info}", thread_name())
 }
 
-/// Bypasses the log, which may be filtered or may be what has panicked.
+/// Writes an error directly to stderr, because the logger may filter it out or may itself have
+/// panicked.
 fn write_error(is_json: bool, message: &str) {
     let line = match is_json {
         true => json_line("ERROR", &json!({ "message": message })),

@@ -1,4 +1,4 @@
-//! What connections to other hosts need of the settings: secrets, and whom to trust.
+//! Supplies the secrets and CA certificates needed for connections to other hosts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::RootCertStore;
 
 use crate::config::{Config, tls};
 
-/// Clients that work on the threads of `io`.
+/// Creates the clients for other queue managers, which run on the Tokio runtime `io`.
 pub(super) fn of(config: &Config, io: runtime::Handle) -> Peers {
     let (for_secrets, for_roots) = (config.clone(), config.clone());
     Peers::new(
@@ -23,7 +23,7 @@ pub(super) fn of(config: &Config, io: runtime::Handle) -> Peers {
     )
 }
 
-/// The present value of a secret.
+/// Reads the current value of the named secret.
 pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
     let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
     let whose = config
@@ -34,28 +34,28 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
         .map_err(|error| error.0 + whose.unwrap_or_default())
 }
 
-/// The authorities of a channel's `ca-file`; if that is empty, the host's.
+/// Reads the CA certificates from a channel's `ca-file`, or the host's if `file` is empty.
 pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
     let file = Some(file).filter(|file| !file.is_empty());
     let found = read_roots(file.or(config.optional("ca-file")));
     found.map_err(|failure| Code::split(&failure.message).0.to_owned())
 }
 
-/// Returns the authorities of the setting `ca-file`, which follow changes of that file.
+/// Returns the CA certificates of the `ca-file` setting, which are reloaded when the file changes.
 pub(super) fn trust(config: &Config) -> Result<Trust, Failure> {
     let trust = Trust::from(Arc::new(read_roots(config.optional("ca-file"))?));
     follow_ca_file(config, &trust);
     Ok(trust)
 }
 
-/// Has `trust` follow changes of the file that the setting `ca-file` names, if any.
+/// Makes `trust` reload its certificates from the `ca-file` setting's file, if one is set.
 pub(super) fn follow_ca_file(config: &Config, trust: &Trust) {
     if let Some(file) = config.optional("ca-file").map(str::to_owned) {
         trust.reread_with(move || read_roots(Some(&file)).map_err(|it| it.message));
     }
 }
 
-/// Returns the authorities in a file, or else the system's.
+/// Returns the CA certificates in `file`, or the system's if no file is given.
 pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, Failure> {
     let found = tls::roots(file)?;
     let mut roots = RootCertStore::empty();

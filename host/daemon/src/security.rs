@@ -1,4 +1,4 @@
-//! Who may use the host, over what, and where it is written down: from the settings.
+//! Sets up authentication, TLS and the audit log from the settings.
 
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -12,10 +12,11 @@ use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
 
-/// Reads tokens and certificate.
+/// Loads the access tokens and the TLS certificate.
 ///
 /// # Errors
-/// Usage: what cannot be used. Failed: a certificate or key that cannot be read.
+/// Returns a usage error for invalid settings or files, and a general failure if the certificate or
+/// key cannot be read.
 pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     let mode = match config.text("auth") {
         "required" => Mode::Required,
@@ -38,11 +39,11 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     })
 }
 
-/// Opens the audit log. Not before the store is open: a data directory that is refused must not be
-/// touched.
+/// Opens the audit log. Call this only after the store has opened, because a rejected data
+/// directory must not be modified.
 ///
 /// # Errors
-/// `store-stopped`: it cannot be written.
+/// Returns `store-stopped` if the audit log cannot be written.
 pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failure> {
     let audit = Audit::open(data).map_err(|error| {
         let message = format!(
@@ -64,7 +65,7 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
     })
 }
 
-/// The certificate, if both of its files are named.
+/// Loads the TLS certificate and key, or returns `None` if neither is configured.
 fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
     let lonely = |there: &str, missing: &str| {
         let message = format!("setting \"{there}\" is there and \"{missing}\" is not; set both");
@@ -77,7 +78,7 @@ fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
         (Some(certificate), Some(key)) => {
             let loaded = Tls::load(Path::new(certificate), Path::new(key));
             let loaded = loaded.map_err(|error| {
-                // An agent may be about to write the file, so a supervisor should try again.
+                // A certificate agent may be about to write the file, so a supervisor should retry.
                 let may_pass = matches!(error, TlsError::Io { .. });
                 let exit = if may_pass { Exit::Failed } else { Exit::Usage };
                 Failure::new(exit, error.to_string())
@@ -88,7 +89,8 @@ fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
     }
 }
 
-/// systemd copies credentials when a service starts, so a renewal of the original goes unseen.
+/// Warns if a TLS file is a systemd credential. systemd copies those when the service starts, so
+/// the host would not see a renewal.
 fn warn_of_copies(files: [&str; 2]) {
     let Some(copies) = std::env::var_os("CREDENTIALS_DIRECTORY") else {
         return;

@@ -1,10 +1,11 @@
-//! `serve`: a host from its parts, and its orderly end.
+//! `oncue serve`: starts a host and shuts it down gracefully.
 //!
-//! Start: settings, log, who may ask, listener, store (one process at a time has it), sandbox,
-//! capacity, queue manager, plugins directory, HTTP. Only then the ready line. End, at the first
-//! signal: HTTP takes nothing new and finishes what is in flight, tasks drain within the deadline,
-//! the store is closed. A second signal ends the process at once; nothing acknowledged is lost by
-//! that. A host of a shared store has a life of its own: see the module `shared`.
+//! The startup order is settings, logging, access control, listener, store (locked to one process),
+//! sandbox, capacity, queue manager, plugin watcher, HTTP server, and finally the ready line.
+//!
+//! On the first signal, the server stops accepting requests and finishes those in flight, tasks
+//! drain until the deadline, and the store is closed. A second signal exits immediately, which
+//! loses no acknowledged data. The `shared` module runs a host of a shared store instead.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -22,18 +23,19 @@ use crate::otlp::Otlp;
 use crate::signals::{Signals, ended_at_once, start_runtime};
 use crate::{exit, for_workers, log, notify, security, shared};
 
-/// Runs a host until it is told to end.
+/// Runs a host until it receives SIGTERM or SIGINT.
 ///
 /// # Errors
-/// A setting is wrong, something cannot be opened, or the host was ended at once.
+/// Fails if a setting is invalid, startup fails, or a second signal forces an immediate exit.
 pub fn run(flags: &Flags, file: Option<&Path>) -> Result<(), Failure> {
-    // Most often a script's variable is not set, and this host would serve queues of its own.
+    // This usually means an unset variable in a script, and the host would silently use a local
+    // store.
     if flags.contains(&("store", String::new())) {
         let message = "--store is empty; give it a postgres:// URL, or leave it out";
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     let config = Config::load(flags.clone(), file)?;
-    // A follower would find it out only at its take-over.
+    // Validate this now, because a follower would otherwise fail only during a failover.
     for_workers::timeout(&config)?;
     let log = log::start(&config)?;
     let settings = || Config::load(flags.clone(), file);
@@ -44,7 +46,7 @@ pub fn run(flags: &Flags, file: Option<&Path>) -> Result<(), Failure> {
     ended.map_err(|failure| log::last_words(&config, failure))
 }
 
-/// `settings` reads them anew, for a reload.
+/// Runs a host with a local store. `settings` reloads the settings on SIGHUP.
 fn run_host(
     config: &Config,
     log: &log::Log,
@@ -54,7 +56,7 @@ fn run_host(
     let security = security::of(config, &home.data)?;
     let listener = listen(config.text("listen"), &security)?;
     let (runtime, signals) = start_runtime()?;
-    // Not from within the runtime: opening a host waits for the disk.
+    // The host is started outside the async runtime, because that blocks on disk I/O.
     let otlp = Otlp::make(config)?;
     let is_durable = !config.is_on("volatile");
     if is_durable {
@@ -80,18 +82,18 @@ fn run_host(
             log.follow(settings(), known.audit.as_ref());
         };
         let done = serve(config, &home, host, listener, security, signals, &reload).await;
-        // What tasks did until their end is sent, too. After an end at once nobody waits.
+        // Export the spans of the last tasks too, unless the exit was forced.
         if let (Some(sending), Ok(())) = (sending, &done) {
             sending.finish().await;
         }
         done
     });
-    // After an end at once, threads may still wait for a disk; the process does not wait for them.
+    // After a forced exit, threads may still be blocked on the disk, so do not wait for them.
     runtime.shutdown_background();
     done
 }
 
-/// Serves until a signal, then ends all parts.
+/// Serves requests until a signal arrives, then shuts the host down.
 async fn serve(
     config: &Config,
     home: &Home,
@@ -119,7 +121,7 @@ async fn serve(
     };
     let (begun, handle) = (Instant::now(), host.handle());
     let stop_all = async {
-        // While it drains, the deadline bounds it, not the service manager's patience.
+        // The shutdown deadline limits the drain, so the watchdog is no longer needed.
         alive.abort();
         for_workers::await_results(&handle, deadline).await;
         drop(stop);

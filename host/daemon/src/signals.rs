@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT: the first one asks for an end, a later one demands it. SIGHUP has tokens,
-//! certificates and the log's filter read again.
+//! Signal handling. The first SIGTERM or SIGINT requests a graceful shutdown, and a later one
+//! forces an exit. SIGHUP reloads the tokens, certificates and log filter.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals this soon after the first are the same request: `timeout` signals its child and then the
-/// whole group, and wrappers pass on what the terminal has sent already.
+/// Signals that arrive within this time of the first are treated as duplicates. `timeout` signals
+/// both its child and the process group, and wrapper scripts forward signals from the terminal.
 const SAME_REQUEST: Duration = Duration::from_secs(1);
 
-/// The signals that are caught.
+/// The handlers for SIGHUP, SIGTERM and SIGINT.
 pub struct Signals {
     hang_up: Signal,
     terminate: Signal,
@@ -22,10 +22,10 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Catches them from now on.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// The system refuses the handlers.
+    /// Fails if the operating system rejects a handler.
     pub fn catch() -> io::Result<Self> {
         Ok(Self {
             hang_up: signal(SignalKind::hangup())?,
@@ -35,8 +35,7 @@ impl Signals {
         })
     }
 
-    /// Resolves at the next one that asks for the end, with its name; what the other one asks for
-    /// is done meanwhile.
+    /// Waits for the next SIGTERM or SIGINT and returns its name. Calls `reload` for each SIGHUP.
     pub async fn next(&mut self, reload: impl Fn()) -> &'static str {
         loop {
             let name = tokio::select! {
@@ -65,14 +64,14 @@ pub(crate) fn ended_at_once(signal: &str) -> Failure {
     )
 }
 
-/// Starts the I/O threads and begins to catch signals.
+/// Starts the Tokio runtime and installs the signal handlers.
 pub fn start_runtime() -> Result<(Runtime, Signals), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("oncue-io")
         .build()
         .context("start the threads for input and output")?;
-    // Caught from the beginning: a signal during the start ends the host cleanly after it.
+    // Install the handlers first, so that a signal during startup leads to a clean shutdown.
     let signals = {
         let _entered = runtime.enter();
         Signals::catch().context("catch signals")?

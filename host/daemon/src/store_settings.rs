@@ -1,4 +1,4 @@
-//! The settings of a host of a shared store, checked before the database is asked.
+//! Validates the settings for a shared store before the host connects to the database.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::listener::scheme;
 const MIN_LEASE: Duration = Duration::from_millis(500);
 const MAX_LEASE: Duration = Duration::from_secs(3600);
 
-/// Bytes of a host's name.
+/// The maximum length of the `host-name` setting, in bytes.
 const MAX_NAME: usize = 255;
 
 pub(super) fn invalid(message: impl std::fmt::Display) -> Failure {
     Failure::coded(Code::InvalidConfiguration, message.to_string())
 }
 
-/// The database that the settings name, if they go together.
+/// Validates the shared store settings and returns a client for the configured database.
 pub(super) fn check(config: &Config) -> Result<Postgres, Failure> {
     if config.is_on("volatile") {
         return Err(invalid(
@@ -42,13 +42,13 @@ pub(super) fn check(config: &Config) -> Result<Postgres, Failure> {
             "setting \"host-name\" is no name; use up to {MAX_NAME} letters, digits and - _ . :"
         )));
     }
-    // A name in "listen" is looked at once it is bound.
+    // If `listen` contains a host name, it is checked later, once it has been bound.
     let unknown = SocketAddr::from(([127, 0, 0, 1], 0));
     url(config, config.text("listen").parse().unwrap_or(unknown))?;
     Postgres::new(config.text("store"), lease).map_err(invalid)
 }
 
-/// Who this host is to the others.
+/// Returns the name, URL and version that this host announces to the other hosts.
 pub(super) fn identity(config: &Config, bound: SocketAddr) -> Result<Identity, Failure> {
     let usual = || format!("{}:{}", machine(), bound.port());
     Ok(Identity {
@@ -77,7 +77,7 @@ fn url(config: &Config, bound: SocketAddr) -> Result<String, Failure> {
                  --advertise {scheme}://NAME:PORT"
             )));
         }
-        // The name as it was written: a certificate has that.
+        // Keep the host name as written, because the TLS certificate is issued for that name.
         let (name, _) = config.text("listen").rsplit_once(':').unwrap_or_default();
         return Ok(format!("{scheme}://{name}:{}", bound.port()));
     };
@@ -104,7 +104,7 @@ fn address(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Whether a host's URL leads to it from its own machine only.
+/// Returns whether a URL points to `localhost` or a loopback address.
 pub(super) fn is_loopback(url: &str) -> bool {
     let url = url.parse::<Uri>().unwrap_or_default();
     let host = url.host().unwrap_or_default();

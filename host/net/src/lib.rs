@@ -1,7 +1,8 @@
 //! Network plumbing for every protocol: bounded listeners, TLS, and connections to other hosts.
 //!
-//! This crate knows no route, credential or right. The [`listener`] parses no protocol: it yields
-//! byte streams, and a front end supplies the bytes with which a connection is refused.
+//! This crate knows nothing about routes, credentials or permissions. The [`listener`] parses no
+//! protocol. It yields byte streams, and a front end supplies the response sent to a rejected
+//! connection.
 
 #![forbid(unsafe_code)]
 

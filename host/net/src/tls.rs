@@ -1,7 +1,7 @@
-//! TLS of the listener: a certificate and its key from files, read again when they change.
+//! The listener's TLS certificate and key, which are reloaded when their files change.
 //!
-//! Connections keep the certificate that they began with. A new one that is no use changes nothing:
-//! the old one goes on, and a warning says why.
+//! Existing connections keep their certificate. If the new files are invalid, the previous
+//! certificate stays in use and a warning is logged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,44 +15,44 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsAcceptor, rustls};
 
-/// Longest file with certificates or a key, in bytes.
+/// The maximum size of a certificate or key file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
-/// Why a certificate cannot be used.
+/// An error from loading a TLS certificate or key.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read.
+    /// The certificate or key file cannot be read.
     #[error("{what} file \"{path}\" cannot be read: {source} [invalid-configuration]")]
     Io {
-        /// `certificate` or `key`.
+        /// The kind of file: `certificate` or `key`.
         what: &'static str,
         path: PathBuf,
         source: io::Error,
     },
-    /// A file is no PEM of its kind.
+    /// The file does not contain a valid PEM certificate or key.
     #[error("{what} file \"{path}\" has no {what} in PEM: {fact} [invalid-configuration]")]
     Malformed {
-        /// `certificate` or `key`.
+        /// The kind of file: `certificate` or `key`.
         what: &'static str,
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the parse error.
         fact: String,
     },
-    /// They do not go together.
+    /// The certificate and key were rejected, usually because they do not match.
     #[error(
         "certificate \"{certificate}\" and key \"{key}\" cannot be used together: {source} \
          [invalid-configuration]"
     )]
     Refused {
-        /// The certificate's file.
+        /// The path of the certificate file.
         certificate: PathBuf,
-        /// The key's file.
+        /// The path of the key file.
         key: PathBuf,
         source: rustls::Error,
     },
 }
 
-/// The certificate of a listener. Cheap to clone.
+/// A listener's reloadable TLS certificate and key. Cheap to clone.
 #[derive(Clone)]
 pub struct Tls(Arc<TlsInner>);
 
@@ -72,10 +72,10 @@ impl std::fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads a certificate with its chain, and its key, both in PEM.
+    /// Loads a certificate chain and its private key from PEM files.
     ///
     /// # Errors
-    /// A file cannot be read, or they do not go together.
+    /// Fails if a file cannot be read or parsed, or if the key does not match the certificate.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let stamps = [Stamp::of(certificate), Stamp::of(key)];
         let config = read(certificate, key)?;
@@ -87,8 +87,8 @@ impl Tls {
         })))
     }
 
-    /// Reads the files again if one has changed, or in any case. True when there is a new
-    /// certificate.
+    /// Reloads the certificate and key if a file has changed or `always` is set. Returns whether a
+    /// certificate was loaded.
     pub fn reload(&self, always: bool) -> bool {
         let shared = &*self.0;
         let now = [Stamp::of(&shared.certificate), Stamp::of(&shared.key)];
@@ -148,7 +148,7 @@ fn read(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsError> {
             Ok(chain)
         })?;
     let bytes = read_file("key", key)?;
-    // What is wrong with a key is not told in full: some of it could be the key.
+    // The parser's error is not reported, because it could quote part of the key.
     let key_of_pem = PrivateKeyDer::from_pem_slice(&bytes)
         .map_err(|_error| malformed("key", key, "none can be read in it".to_owned()))?;
     let refused = |source| TlsError::Refused {

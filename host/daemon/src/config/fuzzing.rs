@@ -1,8 +1,9 @@
-//! The settings file without a process around it, for `tests/fuzz`.
+//! An entry point to the settings parser for `tests/fuzz` that reads no files or environment.
 
 use super::{Config, DEFAULT_FILE, File, Flags};
 
-/// Every setting as it was written, from these flags and this file.
+/// Resolves the settings from `flags` and the file contents `text`, and returns each value as
+/// written.
 pub fn read_settings(flags: Flags, text: &str) -> Result<Flags, String> {
     let file = File {
         path: DEFAULT_FILE.into(),

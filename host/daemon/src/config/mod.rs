@@ -1,8 +1,9 @@
-//! Settings: flags, then `ONCUE_*`, then `oncue.toml`, then defaults; each value with its origin.
+//! Loads the settings from flags, `ONCUE_*` variables, `oncue.toml` and defaults, in that order of
+//! precedence, and records where each value came from.
 //!
-//! All settings stand in one list, [`SETTINGS`]: flag, variable, file and documentation follow
-//! from it. Whatever is wrong is named at once, with where it comes from. Nothing here opens or
-//! binds anything. The command line's flags are defined in `oncue-cli`.
+//! The flag, variable, file key and documentation of a setting are all derived from [`SETTINGS`].
+//! All invalid values are reported together, each with its origin. This module opens no store and
+//! binds no socket. The command line flags are defined in `oncue-cli`.
 
 pub mod fuzzing;
 #[cfg(test)]
@@ -23,16 +24,16 @@ use settings::{Value, read};
 
 pub use settings::{SETTINGS, Setting};
 
-/// The file that is read when no other is named and it is there.
+/// The settings file that is read from the working directory if `--config` is not given.
 pub const DEFAULT_FILE: &str = "oncue.toml";
 
-/// The settings of an installed host: read when the working directory has no [`DEFAULT_FILE`].
+/// The system-wide settings file, which is read if the working directory has no [`DEFAULT_FILE`].
 const SYSTEM_FILE: &str = "/etc/oncue/oncue.toml";
 
-/// Before a setting's name in the environment.
+/// The prefix of the environment variables that hold settings.
 const ENVIRONMENT_PREFIX: &str = "ONCUE_";
 
-/// Variables that are no settings: a token, secrets of plugins, and those of tests.
+/// Prefixes of the `ONCUE_*` variables that are not settings: the token, secrets and test options.
 const OTHERS: &[&str] = &[
     "ONCUE_CYCLES",
     "ONCUE_EVERY_BYTE",
@@ -44,26 +45,26 @@ const OTHERS: &[&str] = &[
     TOKEN_VARIABLE,
 ];
 
-/// The variable that carries a token. It is no setting: it has no flag and stands in no file, so
-/// that no other user of the machine can read it, and it is never shown.
+/// The environment variable that holds the access token. The token is deliberately not a setting,
+/// so that it never appears in flags, settings files or output that other users could read.
 pub const TOKEN_VARIABLE: &str = "ONCUE_TOKEN";
 
-/// Unknown variables that are named.
+/// The maximum number of unknown environment variables that are reported.
 const MAX_UNKNOWN: usize = 20;
 
-/// Longest settings file, in bytes.
+/// The maximum size of a settings file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
-/// Where a value comes from.
+/// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// `--NAME` on the command line.
     Flag(&'static str),
-    /// A variable of the environment.
+    /// An environment variable, with its name.
     Environment(String),
     /// The settings file.
     File(PathBuf),
-    /// Nobody said anything.
+    /// The built-in default, used because the setting was not given.
     Default,
 }
 
@@ -84,12 +85,12 @@ pub struct Resolved {
     pub setting: &'static Setting,
     /// The value as it was written.
     pub text: String,
-    /// Who wrote it.
+    /// The source that supplied the value.
     pub origin: Origin,
     value: Value,
 }
 
-/// All settings.
+/// The resolved values of all settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     values: Vec<Resolved>,
@@ -97,20 +98,20 @@ pub struct Config {
     file_is_named: bool,
 }
 
-/// What the command line says of settings: names of [`SETTINGS`], and values.
+/// The settings given on the command line, as (name in [`SETTINGS`], value) pairs.
 pub type Flags = Vec<(&'static str, String)>;
 
-/// A settings file: where it is, and what it says.
+/// The path and contents of a settings file.
 struct File {
     path: PathBuf,
     text: String,
 }
 
 impl File {
-    /// Reads the file that is named, or else the default one if it is there.
+    /// Reads the given settings file, or the default file if that exists.
     ///
     /// # Errors
-    /// Usage, when the file that is named, or is there, cannot be read.
+    /// Returns a usage error if the file cannot be read. A missing default file is not an error.
     fn find(named: Option<&Path>) -> Result<Option<Self>, Failure> {
         let path = named.unwrap_or(Path::new(DEFAULT_FILE));
         let opened = match std::fs::File::open(path) {
@@ -136,20 +137,21 @@ impl File {
 }
 
 impl Config {
-    /// Settings of this process: the command line's flags, its environment, its file.
+    /// Loads the settings from `flags`, the environment and the settings file, falling back to the
+    /// system-wide file.
     ///
     /// # Errors
-    /// Everything that is wrong, at once.
+    /// Returns one error that lists every invalid setting.
     pub fn load(flags: Flags, named: Option<&Path>) -> Result<Self, Failure> {
         let system = Path::new(SYSTEM_FILE);
         let applies = !Path::new(DEFAULT_FILE).exists() && system.exists();
         Self::load_local(flags, named.or(applies.then_some(system)))
     }
 
-    /// The same for a host that has nothing to do with an installed one.
+    /// Loads the settings like [`Self::load`], but never reads the system-wide settings file.
     ///
     /// # Errors
-    /// Everything that is wrong, at once.
+    /// Returns one error that lists every invalid setting.
     pub fn load_local(flags: Flags, named: Option<&Path>) -> Result<Self, Failure> {
         let file = File::find(named)?;
         let mut config = Self::resolve(flags, |name| std::env::var(name).ok(), file.as_ref())?;
@@ -157,10 +159,10 @@ impl Config {
         Ok(config)
     }
 
-    /// Settings of these sources.
+    /// Resolves every setting from the given flags, environment and file.
     ///
     /// # Errors
-    /// Everything that is wrong, at once: unknown names in the file, values that cannot be read.
+    /// Returns one error that lists every unknown name in the file and every invalid value.
     fn resolve(
         flags: Flags,
         environment: impl Fn(&str) -> Option<String>,
@@ -213,18 +215,19 @@ impl Config {
         Err(Failure::coded(Code::InvalidConfiguration, format!("{what} wrong")).with_faults(faults))
     }
 
-    /// All settings, in the order of the list.
+    /// Returns all settings in the order of [`SETTINGS`].
     pub fn all(&self) -> &[Resolved] {
         &self.values
     }
 
-    /// Whether anybody gave the setting a value, be it the default one.
+    /// Returns whether the setting was given explicitly, even if its value equals the default.
     pub fn is_set(&self, name: &str) -> bool {
         self.resolved(name).origin != Origin::Default
     }
 
-    /// Whether a file that merely lies in the current folder changes the setting. Anybody may have
-    /// written it: it comes with a clone or an archive.
+    /// Returns whether the setting is changed by an `oncue.toml` that was found in the working
+    /// directory rather than chosen by the user. Such a file is untrusted, because it may have come
+    /// with a cloned repository or an archive.
     pub fn is_changed_by_folder(&self, name: &str) -> bool {
         let resolved = self.resolved(name);
         !self.file_is_named
@@ -244,7 +247,7 @@ impl Config {
         found.expect("the name is one of SETTINGS")
     }
 
-    /// A text, word or address.
+    /// Returns the value of a text, keyword or address setting.
     pub fn text(&self, name: &str) -> &str {
         match self.value(name) {
             Value::Text(text) => text,
@@ -252,7 +255,8 @@ impl Config {
         }
     }
 
-    /// A size, count or time in milliseconds; `None` is `auto`.
+    /// Returns the value of a size, count or duration (in milliseconds) setting, or `None` for
+    /// `auto`.
     pub fn number(&self, name: &str) -> Option<u64> {
         match self.value(name) {
             Value::Number(number) => *number,
@@ -264,7 +268,7 @@ impl Config {
         std::time::Duration::from_millis(self.number(name).unwrap_or_default())
     }
 
-    /// A text that may be empty; `None` when it is.
+    /// Returns the value of an optional text setting, or `None` if it is empty.
     pub fn optional(&self, name: &str) -> Option<&str> {
         Some(self.text(name)).filter(|text| !text.is_empty())
     }
@@ -278,7 +282,7 @@ impl Config {
     }
 }
 
-/// The variable that carries a setting.
+/// Returns the name of the environment variable for a setting.
 fn variable_of(name: &str) -> String {
     format!(
         "{ENVIRONMENT_PREFIX}{}",
@@ -286,8 +290,8 @@ fn variable_of(name: &str) -> String {
     )
 }
 
-/// Variables of the environment that look like settings and are none, a sentence each: a misspelt
-/// one would else be passed over in silence.
+/// Returns a warning for each `ONCUE_*` variable that is not a setting, so that a misspelt name is
+/// not silently ignored.
 pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let known: Vec<String> = SETTINGS.iter().map(|it| variable_of(it.name)).collect();
     let foreign = |name: &String| {
@@ -308,7 +312,7 @@ pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<Stri
     unknown.iter().map(told).collect()
 }
 
-/// The file's values as texts; notes what does not belong there.
+/// Returns the settings in a file as strings, and adds an error to `faults` for each invalid entry.
 fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMap<String, String> {
     let mut found = std::collections::BTreeMap::new();
     let path = file.path.display();
@@ -338,7 +342,7 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
                 let labels: Vec<_> = labels.iter().map(ToString::to_string).collect();
                 found.insert(name, labels.join(","));
             }
-            // It may hold a password.
+            // The value is not quoted in the error, because it may contain a password.
             _ if name == "store" => faults.push(format!("\"store\" (file {path}) must be a URL")),
             _ => faults.push(format!("\"{name}\" (file {path}) is {value}; use a text")),
         }

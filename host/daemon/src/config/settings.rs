@@ -1,4 +1,4 @@
-//! Every setting of the host and of the commands, in one list, and how its value is read.
+//! The list of all settings of the host and the CLI, and the parser for their values.
 
 use std::collections::BTreeSet;
 
@@ -6,29 +6,29 @@ use oncue_core::names::Label;
 use oncue_core::placement::{HOST, MAX_LABELS, WORKER};
 use oncue_core::quantity::{parse_millis, parse_size};
 
-/// The word for a value that the host measures for itself.
+/// The value that lets the host choose a setting automatically.
 const AUTO: &str = "auto";
 
-/// What a setting's value is.
+/// The type of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SettingKind {
-    /// A text that is not empty.
+    /// A non-empty string.
     Text,
-    /// A text; empty is none.
+    /// A string, where the empty string means "not set".
     OptionalText,
-    /// Labels between commas.
+    /// A comma-separated list of labels.
     Labels,
-    /// `HOST:PORT`.
+    /// A network address in the form `HOST:PORT`.
     Address,
-    /// One of these words.
+    /// One of the listed keywords.
     Word(&'static [&'static str]),
     /// A size or count such as `2 GiB`, or `auto`.
     SizeOrAuto,
     /// A size such as `64 MiB`.
     Size,
-    /// A time such as `30s`.
+    /// A duration such as `30s`.
     Millis,
-    /// A time from one second to one day.
+    /// A duration between one second and one day.
     Timeout,
     /// A number from 0 to 1.
     Share,
@@ -38,12 +38,13 @@ pub(super) enum SettingKind {
 
 #[derive(Debug)]
 pub struct Setting {
-    /// The name in the file; the flag is `--NAME`, the variable `ONCUE_NAME` with underscores.
+    /// The setting's key in the settings file. Its flag is `--NAME` and its variable is
+    /// `ONCUE_NAME`.
     pub name: &'static str,
-    /// The value when nobody says another.
+    /// The value used if the setting is not given.
     pub default: &'static str,
     pub(super) kind: SettingKind,
-    /// What it means.
+    /// The description shown in the help text and the reference page.
     pub meaning: &'static str,
 }
 
@@ -335,7 +336,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
 ];
 
-/// A value that was read.
+/// The parsed value of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Text(String),
@@ -343,7 +344,7 @@ pub(super) enum Value {
     Switch(bool),
 }
 
-/// Reads a value; the error says what to use.
+/// Parses a setting's value. The error describes the accepted values.
 pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
     match kind {
         SettingKind::Text if text.is_empty() => Err("use a text that is not empty".to_owned()),

@@ -1,4 +1,4 @@
-//! Whom a client believes over TLS: the system's certificates, or those of a file.
+//! The CA certificates that a TLS client trusts: the system's, or those in a given file.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use tokio_rustls::rustls::{self, CertificateError};
 use ureq::http::Uri;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
 
-/// Longest file with certificates, in bytes.
+/// The maximum size of a CA certificate file, in bytes.
 const MAX_FILE: u64 = 4 << 20;
 
-/// The settings of TLS: with `ca_file` only its certificates vouch for a server.
+/// Returns the TLS client configuration. If `ca_file` is given, only its certificates are trusted.
 ///
 /// # Errors
-/// Usage, when the file cannot be read or has no certificate.
+/// Returns a usage error if the file cannot be read or contains no certificate.
 pub fn config(ca_file: Option<&str>) -> Result<TlsConfig, Failure> {
     let roots = roots(ca_file)?;
     Ok(TlsConfig::builder()
@@ -29,15 +29,15 @@ pub fn config(ca_file: Option<&str>) -> Result<TlsConfig, Failure> {
         .build())
 }
 
-/// The certificates that vouch for a server.
+/// Returns the trusted CA certificates from `ca_file`, or the system's if no file is given.
 ///
 /// # Errors
-/// As [`config`].
+/// Returns a usage error if the file cannot be read or contains no certificate.
 pub fn roots(ca_file: Option<&str>) -> Result<Vec<Certificate<'static>>, Failure> {
     ca_file.map_or_else(|| Ok(of_system()), |file| of_file(Path::new(file)))
 }
 
-/// The system's. One that cannot be read is passed over: the others may do.
+/// Returns the system's CA certificates, skipping any that cannot be read.
 fn of_system() -> Vec<Certificate<'static>> {
     let found = rustls_native_certs::load_native_certs();
     let ders = found.certs.iter();
@@ -66,8 +66,8 @@ fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
     Ok(found)
 }
 
-/// Cause and cure, if the server at `url` has a certificate that no file can vouch for. The
-/// defaults of `openssl req` and `openssl x509` make such ones.
+/// Returns an explanation and a fix if the server at `url` has a certificate that cannot be
+/// verified with any CA file. `openssl req` and `openssl x509` create such certificates by default.
 pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
     let fact = match distrusted(error)? {
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
@@ -94,7 +94,7 @@ pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
     ))
 }
 
-/// Why the host's certificate was not believed, if that is what happened.
+/// Returns the certificate verification error that caused `error`, if there is one.
 pub fn distrusted(error: &ureq::Error) -> Option<&CertificateError> {
     let inner = match error {
         ureq::Error::Rustls(inner) => inner,

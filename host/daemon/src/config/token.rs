@@ -1,5 +1,5 @@
-//! The token that a command sends: from the environment or a file, since every user of the machine
-//! can read a command line. Only a worker also takes it from there.
+//! Reads the access token that a command sends. It comes from the environment or a file, because
+//! other users of the machine can read a command line. Only a worker also accepts it as a flag.
 
 use std::path::Path;
 
@@ -10,22 +10,23 @@ use ureq::http::HeaderValue;
 
 use crate::config::{Config, DEFAULT_FILE, TOKEN_VARIABLE};
 
-/// Longest file with a token, in bytes.
+/// The maximum size of a token file, in bytes.
 const MAX_FILE: u64 = 4 << 10;
 
-/// A token. It is never printed.
+/// An access token. It does not implement `Debug` or `Display`, so it cannot be printed by
+/// accident.
 #[derive(Clone)]
 pub struct Token {
     header: HeaderValue,
-    /// Where it comes from, for people.
+    /// A description of the token's source, for error messages.
     whence: String,
 }
 
 impl Token {
-    /// The token of the environment, or else of the file, if one is named.
+    /// Reads the token from `ONCUE_TOKEN`, or else from `file`. Returns `None` if neither is set.
     ///
     /// # Errors
-    /// Usage, when the file cannot be read or what is there is no token.
+    /// Returns a usage error if the file cannot be read or the token is malformed.
     pub fn find(file: Option<&str>) -> Result<Option<Self>, Failure> {
         let named = std::env::var(TOKEN_VARIABLE).ok();
         match (named.filter(|token| !token.trim().is_empty()), file) {
@@ -61,9 +62,11 @@ impl Token {
         })
     }
 
-    /// Why the token is not sent, if it is not. A settings file that nobody named decides where a
-    /// token goes only when the token is that folder's own. `route` has the settings that decide
-    /// who gets to see it.
+    /// Returns the reason why the token must not be sent, if there is one.
+    ///
+    /// `route` lists the settings that determine who receives the token. An `oncue.toml` that was
+    /// only found in the working directory may change them only if the token comes from that
+    /// directory too.
     pub fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
         let setting = route
             .iter()
@@ -80,19 +83,19 @@ impl Token {
         })
     }
 
-    /// The token itself.
+    /// Returns the token as a string.
     pub fn text(&self) -> String {
         let header = self.header.to_str().unwrap_or_default();
         header.trim_start_matches("Bearer ").to_owned()
     }
 
-    /// The authorization header.
+    /// Returns the value of the `Authorization` header.
     pub fn header(&self) -> HeaderValue {
         self.header.clone()
     }
 }
 
-/// Whether a file lies in or below the current folder, once links are followed.
+/// Returns whether a file is inside the working directory, after resolving symbolic links.
 fn is_in_current_folder(file: &Path) -> bool {
     match (file.canonicalize(), Path::new(".").canonicalize()) {
         (Ok(file), Ok(folder)) => file.starts_with(folder),
@@ -100,8 +103,8 @@ fn is_in_current_folder(file: &Path) -> bool {
     }
 }
 
-/// A refusal for want of a token that the host knows, with what to do about it here. `refused` is
-/// what the host says.
+/// Builds the error for a request that was rejected because its token was missing or invalid, with
+/// advice for the user. `refused` is the host's own error.
 pub fn wanted(base: &str, token: Option<&Token>, refused: &Failure) -> Failure {
     let message = match token {
         None => format!(

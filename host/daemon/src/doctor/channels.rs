@@ -1,4 +1,4 @@
-//! Channels, as their host sees them. No other manager is asked.
+//! Checks the channels using only this host's state, without contacting other queue managers.
 
 use oncue_manager::Handle;
 use oncue_manager::contract::channel::{ChannelView, DEFAULT_NAME, StopCause};
@@ -7,14 +7,14 @@ use super::line::{FindingState, Line};
 use crate::config::Config;
 use crate::peers;
 
-/// Lines for homes that cannot be reached.
+/// The maximum number of findings about unreachable home queue managers.
 const MAX_HOMES: usize = 20;
 
-/// A line for each channel that needs a person, else one for all.
+/// Returns a finding for each channel with a problem, or a single "ok" finding if there is none.
 pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
     let view = handle.channels().list();
     let (mut all, senders) = view.map(|it| (it.channels, it.senders)).unwrap_or_default();
-    // One file for all managers gives each a channel to itself, which is never used.
+    // A definitions file shared by all managers gives each one an unused channel to itself.
     all.retain(|channel| channel.name.as_str() != handle.manager_name());
     let mut lines: Vec<_> = all.iter().filter_map(|it| judge(config, it)).collect();
     if lines.is_empty() && !all.is_empty() {

@@ -1,5 +1,5 @@
-//! Clocks: whether wall time goes as steadily as the machine's own, is plausible, and is kept right
-//! by somebody.
+//! Checks that the wall clock is plausible, keeps pace with the monotonic clock, and is
+//! synchronized by a time service.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -10,13 +10,13 @@ use oncue_terminal::render::time::{format_duration, format_timestamp};
 
 use super::line::Line;
 
-/// Times before this program was written, in seconds since the epoch: 2026-01-01.
+/// The earliest plausible time (2026-01-01), in seconds since the Unix epoch.
 const WRITTEN: u64 = 1_767_225_600;
 
-/// The two clocks may drift apart by so much while the other checks run.
+/// The maximum tolerated drift between the wall clock and the monotonic clock while the checks run.
 const STEADY: Duration = Duration::from_millis(50);
 
-/// How long a step that a host has noticed is warned of, milliseconds: a day.
+/// How long a clock jump detected by the host is still reported, in milliseconds (one day).
 const RECENT: Millis = 86_400_000;
 
 const NAME: &str = "clock";
@@ -24,23 +24,23 @@ const NAME: &str = "clock";
 const STEP_CURE: &str = "Something sets the clock in steps. Check that it is right, and have it \
                          slewed (chrony, ntpd): schedules and the ends of tokens go by it.";
 
-/// Where systemd's time service says that the clock is right.
+/// The file that systemd-timesyncd creates once the clock is synchronized.
 const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
 
-/// Files and folders of other services that keep the clock.
+/// Paths whose existence shows that another time service is running, with the service's name.
 const KEEPERS: &[(&str, &str)] = &[
     ("/run/chrony", "chrony"),
     ("/run/ntpd.pid", "ntpd"),
     ("/var/run/openntpd", "openntpd"),
 ];
 
-/// Both clocks at the beginning.
+/// The readings of the monotonic clock and the wall clock when the checks started.
 pub(super) struct Begun {
     steady: Instant,
     wall: SystemTime,
 }
 
-/// Reads both clocks.
+/// Reads the monotonic clock and the wall clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "this check is about the clocks themselves"
@@ -53,7 +53,8 @@ pub(super) fn begin() -> Begun {
 }
 
 impl Begun {
-    /// Compares them with what they say now. `step` is the last one that a host has noticed.
+    /// Reads both clocks again and reports any drift. `step` is the last clock jump that the host
+    /// detected.
     pub(super) fn end(&self, step: Option<ClockStep>) -> Line {
         let now = begin();
         let steady = now.steady.saturating_duration_since(self.steady);
@@ -100,7 +101,7 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
     }
 }
 
-/// Whether somebody keeps the clock right, as far as that can be seen.
+/// Checks whether a known time service synchronizes the clock.
 pub(super) fn synchronised() -> Line {
     let keeper = KEEPERS
         .iter()
@@ -109,7 +110,8 @@ pub(super) fn synchronised() -> Line {
     kept(Path::new(SYNCHRONISED).exists(), keeper, is_contained())
 }
 
-/// A container has the clock of its machine, and does not see who keeps it.
+/// Returns whether this process runs in a container, where the machine's time service is not
+/// visible.
 fn is_contained() -> bool {
     Path::new("/.dockerenv").exists()
         || Path::new("/run/.containerenv").exists()

@@ -1,5 +1,5 @@
-//! The data and plugins directories: there, writable, closed to others; how quick a sync is, how
-//! much room there is, whether changes are noticed.
+//! Checks the data and plugins directories: permissions, file system type, free space, fsync
+//! latency and change notifications.
 
 use std::fs;
 use std::io::{self, Write};
@@ -14,16 +14,16 @@ use rustix::fs::inotify;
 use super::line::{FindingState, Line};
 use crate::config::Config;
 
-/// Syncs that are timed.
+/// The number of fsync calls timed by the latency check.
 const SYNCS: usize = 16;
 
-/// Bytes of each.
+/// The number of bytes written before each timed fsync.
 const SYNC_BYTES: usize = 4_096;
 
-/// A median sync beyond this makes each put that waits alone slow.
+/// The fsync latency above which the check warns that unbatched puts will be slow.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 
-/// No disk answers sooner than this: whatever does keeps nothing.
+/// The fsync latency below which the data cannot have reached a disk, so it is not durable.
 const IMPLAUSIBLE_SYNC: Duration = Duration::from_micros(5);
 
 /// With fewer free inodes, the store may be unable to create its next files.
@@ -31,10 +31,11 @@ const FEW_INODES: u64 = 100;
 
 const NO_INODES: &str = "The file system is out of inodes (df -i): delete files on it.";
 
-/// File systems in memory: a power cut takes all of it.
+/// The magic numbers and names of in-memory file systems, which lose all data on a power failure.
 const IN_MEMORY: &[(u32, &str)] = &[(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
-/// File systems over a network: locks, syncs and notices are not to be relied on.
+/// The magic numbers and names of network and FUSE file systems, whose locking, fsync and change
+/// notifications are unreliable.
 const OVER_NETWORK: &[(u32, &str)] = &[
     (0x6969, "NFS"),
     (0x517b, "SMB"),
@@ -46,8 +47,8 @@ const OVER_NETWORK: &[(u32, &str)] = &[
     (0x6573_5546, "FUSE"),
 ];
 
-/// Looks at the data directory. `measured` are the syncs of a host that writes there; without them
-/// a few are tried.
+/// Checks the data directory. `measured` holds the fsync latencies of a running host. Without them,
+/// the check times a few fsync calls of its own.
 pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>) -> Vec<Line> {
     const NAME: &str = "data directory";
     if config.is_on("volatile") {
@@ -81,7 +82,7 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
     lines
 }
 
-/// Looks at the plugins directory.
+/// Checks the plugins directory.
 pub(super) fn plugins(path: &Path, config: &Config) -> Vec<Line> {
     let there = nearest(path);
     let rescan = format_duration(config.number("plugin-rescan").unwrap_or_default());
@@ -92,7 +93,8 @@ pub(super) fn plugins(path: &Path, config: &Config) -> Vec<Line> {
     ]
 }
 
-/// A host only reads its plugins: a directory that it cannot write to is in order.
+/// Checks the plugins directory's permissions. It need not be writable, because a host only reads
+/// it.
 fn plugins_directory(path: &Path, there: &Path) -> Line {
     const NAME: &str = "plugins directory";
     match fs::read_dir(path).and_then(|_| fs::metadata(path)) {
@@ -101,7 +103,7 @@ fn plugins_directory(path: &Path, there: &Path) -> Line {
     }
 }
 
-/// The path itself, or what is there of it: the host makes the rest.
+/// Returns `path` if it exists, or else its nearest existing ancestor.
 fn nearest(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let there = absolute.ancestors().find(|path| path.exists());
@@ -173,7 +175,7 @@ fn judge_mode(name: &'static str, shown: &str, mode: u32, owner: u32) -> Line {
 
 fn kind(name: &'static str, there: &Path, is_data: bool) -> Line {
     match rustix::fs::statfs(there) {
-        // The number fits: it is a magic of 32 bits on every system.
+        // File system magic numbers fit in 32 bits on every platform.
         Ok(found) => judge_kind(name, u32::try_from(found.f_type).unwrap_or(0), is_data),
         Err(error) => Line::warn(name, error.to_string(), "Check that the disk is mounted."),
     }
@@ -236,7 +238,7 @@ fn judge_space(free: u64, kept: u64) -> Line {
     }
 }
 
-/// Times a few syncs of a file that is taken away again.
+/// Times several fsync calls on a temporary file in the directory `there`.
 fn time_syncs(there: &Path) -> io::Result<Vec<Duration>> {
     let mut file = tempfile::tempfile_in(there)?;
     let block = [0x5a_u8; SYNC_BYTES];
@@ -250,15 +252,15 @@ fn time_syncs(there: &Path) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// How long syncs take.
+/// A summary of fsync latencies.
 struct Syncs {
-    /// The usual one.
+    /// The typical latency (the median or the mean).
     usual: Duration,
-    /// In words.
+    /// A description of the latencies for the report.
     fact: String,
 }
 
-/// Tries a few syncs.
+/// Measures fsync latency in the directory `there`.
 fn tried(there: &Path) -> io::Result<Syncs> {
     let mut times = time_syncs(there)?;
     times.sort_unstable();
@@ -270,7 +272,7 @@ fn tried(there: &Path) -> io::Result<Syncs> {
     })
 }
 
-/// What a host has measured at its own syncs since it started.
+/// Summarizes the fsync latencies that a host has recorded since it started.
 fn told(times: &Distribution) -> Syncs {
     let count = times.count().max(1);
     let usual = Duration::from_micros(times.micros / count);
@@ -315,7 +317,7 @@ fn short(time: Duration) -> String {
     }
 }
 
-/// Whether the system reports changes of the plugins directory.
+/// Checks whether inotify is available to report changes in the plugins directory.
 fn watching(rescan: &str) -> Line {
     let tried = inotify::init(inotify::CreateFlags::CLOEXEC).map(drop);
     let number = |name: &str| {

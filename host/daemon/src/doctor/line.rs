@@ -1,17 +1,17 @@
-//! The result of one check.
+//! The result of one `oncue doctor` check.
 
 use std::borrow::Cow;
 
 use oncue_service::{Finding, Standing};
 
-/// How it stands with one thing.
+/// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FindingState {
-    /// As it should be.
+    /// The check found no problem.
     Ok,
-    /// It works, and may not for long or not well.
+    /// The host works, but may perform badly or fail later.
     Warn,
-    /// It does not work.
+    /// The problem prevents the host from working correctly.
     Fail,
 }
 
@@ -27,12 +27,12 @@ impl FindingState {
     }
 }
 
-/// Who has looked, and so what it is about.
+/// The process that ran a check, and whose environment the result therefore describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Of {
-    /// The host, at its own process and machine.
+    /// The running host checked its own process and machine.
     Host,
-    /// This process, as a host that is started here would.
+    /// The CLI checked the local machine, as a host started there would find it.
     Here,
 }
 
@@ -45,15 +45,15 @@ impl Of {
     }
 }
 
-/// One thing that was looked at.
+/// The result of one check, shown as one line of the `oncue doctor` report.
 #[derive(Clone, Debug)]
 pub struct Line {
     pub of: Of,
     pub name: Cow<'static, str>,
     pub state: FindingState,
-    /// What was found.
+    /// A description of what the check found.
     pub fact: String,
-    /// What to do; empty when all is well.
+    /// The suggested fix. Empty if the check passed.
     pub cure: String,
 }
 

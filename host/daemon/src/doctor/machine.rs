@@ -1,4 +1,4 @@
-//! What the machine allows: open files, memory mappings, address space, memory, processors.
+//! Checks the machine's limits: open files, memory mappings, address space, memory and processors.
 
 use std::fs;
 
@@ -10,21 +10,22 @@ use super::line::Line;
 use crate::config::Config;
 use crate::machine;
 
-/// Open files that a host needs under full load: connections, the store's files, and spare ones.
+/// The minimum open file limit for a host under full load, including connections and store files.
 const FILES_NEEDED: u64 = 1_500;
 
-/// Open files with which a store of very many files is at ease too.
+/// The recommended open file limit, which also suits a store with very many files.
 const FILES_WANTED: u64 = 4_096;
 
-/// Memory of one task of the usual demand, and as much for the host.
+/// The minimum free memory in bytes: enough for one task with default limits, plus as much for the
+/// host.
 const MEMORY_NEEDED: u64 = 128 << 20;
 
-/// Files that may stay unopened before it is told, in percent of the limit.
+/// The percentage of the open file limit that must be unused to avoid a warning.
 const FILES_SPARE: u64 = 20;
 
-/// How many files this process may open, and how many it has.
+/// Checks this process's open file limit against its current usage.
 pub(super) fn open_files() -> Line {
-    // The directory's own is open while it is read.
+    // Do not count the descriptor used to read this directory.
     let open = fs::read_dir("/proc/self/fd").ok();
     let open = open.map(|files| (files.count() as u64).saturating_sub(1));
     judge_files(getrlimit(Resource::Nofile).current, open)
@@ -52,7 +53,7 @@ fn judge_files(limit: Option<u64>, open: Option<u64>) -> Line {
     }
 }
 
-/// How many task slots the system's bound of memory mappings allows.
+/// Checks how many task slots the kernel's limit on memory mappings allows.
 pub(super) fn mappings(configured: Option<u64>) -> Line {
     let maps = fs::read_to_string("/proc/sys/vm/max_map_count").ok();
     let maps = maps.and_then(|text| text.trim().parse().ok());
@@ -93,14 +94,14 @@ fn wanted_slots(configured: Option<u64>) -> Option<u32> {
     configured.map(|slots| u32::try_from(slots).unwrap_or(u32::MAX))
 }
 
-/// The pool of instances that this process has.
+/// Checks the size of the Wasm instance pool that this process has already reserved.
 pub(super) fn pool_of(configured: Option<u64>, limits: SandboxLimits) -> Line {
     let wanted = engine::slots(wanted_slots(configured));
     let address_space = getrlimit(Resource::As).current;
     judge_pool(wanted, limits.slots, limits.pooled, address_space)
 }
 
-/// Whether the pool of instances can be reserved: tried, and given back.
+/// Checks whether the Wasm instance pool can be reserved, by creating and dropping one.
 pub(super) fn pool(configured: Option<u64>) -> Line {
     let slots = wanted_slots(configured);
     match Sandbox::new(SandboxConfig {
@@ -136,7 +137,7 @@ fn judge_pool(wanted: u32, slots: u32, pooled: bool, address_space: Option<u64>)
     }
 }
 
-/// Memory for tasks, against what is there.
+/// Checks the memory configured for tasks against the free memory and the cgroup limit.
 pub(super) fn memory(config: &Config) -> Line {
     let capacity = config
         .number("memory")
@@ -171,7 +172,7 @@ fn judge_memory(capacity: u64, free: Option<u64>, cgroup: Option<u64>) -> Line {
     }
 }
 
-/// Processors, against the threads that run tasks.
+/// Checks the number of task threads against the number of processors.
 pub(super) fn processors(workers: Option<u64>) -> Line {
     judge_processors(machine::cores(), workers)
 }

@@ -22,14 +22,15 @@ use oncue_service::{Doctor, Finding};
 pub use self::line::{FindingState, Line, Of};
 use crate::config::Config;
 
-/// What a start here would meet.
+/// Runs the checks locally, to find the problems that a host started with these settings would
+/// have.
 pub fn own(config: &Config) -> Vec<Line> {
     let mut lines = process(config, machine::pool(config.number("slots")), None);
     lines.extend(shared::start(config));
     lines
 }
 
-/// Looks at this process, its machine and its directories.
+/// Checks this process, its machine and its directories.
 fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
     let syncs = host.map(|host| host.store_status().sync_times);
     let clock = clock::begin();
@@ -52,7 +53,7 @@ fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
     lines
 }
 
-/// What looks at a host from within.
+/// Returns the checker that a running host uses to serve `/v1/doctor`.
 pub(crate) fn within(
     config: Config,
     limits: SandboxLimits,

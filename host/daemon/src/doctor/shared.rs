@@ -1,4 +1,4 @@
-//! A shared store: the settings of its database, and its hosts.
+//! Checks a shared store's database settings and hosts.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,7 +12,8 @@ use super::line::Line;
 use crate::config::Config;
 use crate::{home, store_settings};
 
-/// Why the settings of the store do not fit each other or the data directory.
+/// Returns a failed finding if the store settings conflict with each other or with the data
+/// directory.
 pub(super) fn start(config: &Config) -> Option<Line> {
     let failure = match config.optional("store") {
         Some(_) => store_settings::check(config)
@@ -25,7 +26,7 @@ pub(super) fn start(config: &Config) -> Option<Line> {
     Some(Line::fail("store", failure.message, cure))
 }
 
-/// Nothing where no database is set.
+/// Checks the PostgreSQL database. Returns no findings if the store is not shared.
 pub(super) fn database(config: &Config) -> Vec<Line> {
     let Some(url) = config.optional("store") else {
         return Vec::new();
@@ -50,7 +51,7 @@ pub(super) fn database(config: &Config) -> Vec<Line> {
     }
 }
 
-/// Nothing while the roster is stale.
+/// Checks the hosts of a shared store. Returns no findings if the host list could not be refreshed.
 pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     const NAME: &str = "hosts";
     if view.database_error.is_some() {
@@ -72,7 +73,7 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
             Alarm::DatabaseRefusing => {
                 Line::fail("database writes", cause, Alarm::DatabaseRefusing.cure(""))
             }
-            // The checks of the database find these by themselves.
+            // The database checks already report these conditions.
             _ => continue,
         });
     }

@@ -1,5 +1,5 @@
-//! Spans as the exporter takes them. Names and attributes follow OpenTelemetry's conventions for
-//! messaging and for functions where there is one.
+//! Converts spans to the exporter's types. Names and attributes follow OpenTelemetry's semantic
+//! conventions for messaging and FaaS where those apply.
 
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use opentelemetry::trace::{Event, Link, SpanContext, SpanKind, Status, TraceFlag
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 
-/// A span for the exporter.
+/// Converts a span to the OpenTelemetry SDK's representation.
 pub(super) fn span_data(span: Span) -> SpanData {
     let context = span_context(span.context, span.state.as_deref(), false);
     let mut data = SpanData {
@@ -70,7 +70,7 @@ pub(super) fn span_data(span: Span) -> SpanData {
     data
 }
 
-/// A step of a consumer outside of the host.
+/// Fills in the span for an operation of an external consumer, such as a get or an acknowledgement.
 fn consumer(data: &mut SpanData, consumed: Consumed) {
     let step = consumed.step;
     data.span_kind = SpanKind::Client;
@@ -174,7 +174,7 @@ fn span_context(context: TraceContext, state: Option<&str>, is_remote: bool) -> 
     } else {
         TraceFlags::NOT_SAMPLED
     };
-    // What a later version of the standard allows in a state may be unknown here.
+    // An unparsable trace state is dropped, as it may follow a later version of the standard.
     let state = state.and_then(|state| TraceState::from_str(state).ok());
     SpanContext::new(
         context.trace.0.into(),

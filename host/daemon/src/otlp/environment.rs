@@ -1,5 +1,6 @@
-//! The `OTEL_*` variables, read by the rules of OpenTelemetry's specification: an empty one is not
-//! set, words are read in any case, and a value that cannot be used is a warning, not an error.
+//! Reads the `OTEL_*` variables as the OpenTelemetry specification requires: an empty variable
+//! counts as unset, keywords are case-insensitive, and an invalid value causes a warning rather
+//! than an error.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,11 @@ const SAMPLER_ARG: &str = "OTEL_TRACES_SAMPLER_ARG";
 const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
 const TRACES_PROTOCOL: &str = "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL";
 
-/// The variables that are set, by name.
+/// The non-empty `OTEL_*` environment variables, by name.
 pub(super) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
-    /// The variables of this process.
+    /// Reads the `OTEL_*` variables from this process's environment.
     pub(super) fn of_process() -> Self {
         Self::new(std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -35,7 +36,7 @@ impl Environment {
         Self(set.collect())
     }
 
-    /// A variable's value, if it is set.
+    /// Returns the trimmed value of a variable, if it is set.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|value| value.trim())
     }
@@ -50,7 +51,7 @@ impl Environment {
         exporters.any(|name| name.trim().eq_ignore_ascii_case("otlp"))
     }
 
-    /// Why no traces are sent, wherever the collector is.
+    /// Returns the reason if the variables disable tracing, regardless of the configured endpoint.
     pub(super) fn turned_off(&self) -> Option<String> {
         if self.is(DISABLED, "true") {
             return Some(format!("{DISABLED} is true"));
@@ -64,13 +65,13 @@ impl Environment {
         ))
     }
 
-    /// The specification's collector, for those who ask for the exporter and name none.
+    /// Returns the specification's default endpoint if `OTEL_TRACES_EXPORTER` asks for OTLP.
     pub(super) fn default_endpoint(&self) -> Option<String> {
         self.asks_for_otlp()
             .then(|| format!("http://localhost:4318{PATH}"))
     }
 
-    /// The share of new traces that the sampler records, if it is one that is known.
+    /// Returns the fraction of new traces to sample, or `None` if no supported sampler is set.
     pub(super) fn ratio(&self) -> Option<f64> {
         let sampler = self.get(SAMPLER)?.to_ascii_lowercase();
         match sampler.trim_start_matches("parentbased_") {
@@ -86,7 +87,7 @@ impl Environment {
         share.filter(|share| (0.0..=1.0).contains(share))
     }
 
-    /// The attributes that are given; none of them if one is malformed.
+    /// Parses `OTEL_RESOURCE_ATTRIBUTES`. Returns `None` if any attribute is malformed.
     fn attributes(&self) -> Option<Vec<KeyValue>> {
         let decoded = |text: &str| decode(text.trim().as_bytes()).ok();
         let pairs = self.get(ATTRIBUTES)?.split_terminator(',').map(|pair| {
@@ -96,7 +97,8 @@ impl Environment {
         pairs.collect()
     }
 
-    /// Who sends the spans: the queue manager of that name, unless the variables say otherwise.
+    /// Returns the OpenTelemetry resource that identifies this queue manager, with any overrides
+    /// from the variables.
     pub(super) fn resource(&self, manager: &str) -> Resource {
         let service = self.get(SERVICE_NAME);
         Resource::builder_empty()
@@ -110,7 +112,7 @@ impl Environment {
             .build()
     }
 
-    /// A sentence for each variable about traces that does not do what it says.
+    /// Returns a warning for each tracing variable that is invalid or not fully supported.
     pub(super) fn warnings(&self) -> Vec<String> {
         let warning = |name: &String| Some(format!("variable {name} {}", self.fault(name)?));
         self.0.keys().filter_map(warning).collect()

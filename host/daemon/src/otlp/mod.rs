@@ -1,8 +1,8 @@
-//! Spans to a collector: OTLP in protobuf over HTTP, or HTTPS.
+//! Exports spans to an OpenTelemetry collector, as OTLP protobuf over HTTP or HTTPS.
 //!
-//! The queue manager hands finished spans over and never waits. Here they are gathered in batches
-//! and sent, one batch at a time, each within a bound of time. A collector that does not answer
-//! costs its spans, which are counted, and one line in the log; nothing else waits for it.
+//! The queue manager submits finished spans without waiting. They are sent in batches, one batch at
+//! a time and with a timeout. If the collector is unavailable, spans are dropped and counted, one
+//! warning is logged, and nothing else is delayed.
 
 mod data;
 mod environment;
@@ -27,59 +27,60 @@ use crate::config::Config;
 use environment::Environment;
 use tls::TlsClient;
 
-/// The word for no endpoint.
+/// The value of the `otlp-endpoint` setting that disables tracing.
 const OFF: &str = "off";
 
-/// Where a collector takes traces, under its address.
+/// The URL path at which a collector accepts traces.
 const PATH: &str = "/v1/traces";
 
-/// How the address of a collector with TLS begins.
+/// The URL prefix of a collector that uses TLS.
 const HTTPS: &str = "https://";
 
-/// Spans of one request.
+/// The maximum number of spans per export request.
 const BATCH: usize = 512;
 
-/// How long a span waits for others.
+/// How long a span waits for its batch to fill before it is sent.
 const DELAY: Duration = Duration::from_secs(1);
 
-/// How long one request may take, tries and waits between them included.
+/// The timeout for exporting one batch, including retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the end of the host waits for the last spans to be sent.
+/// How long shutdown waits for the remaining spans to be exported.
 const LAST: Duration = Duration::from_secs(3);
 
-/// Variables that OpenTelemetry gives the same meaning everywhere; the first wins, and needs no
-/// path to be added.
+/// The standard variables for the collector's endpoint in order of precedence, each with whether
+/// [`PATH`] must be appended to its value.
 const VARIABLES: [(&str, bool); 2] = [
     ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", false),
     ("OTEL_EXPORTER_OTLP_ENDPOINT", true),
 ];
 
-/// The same for a file of certificates that vouch for a collector.
+/// The standard variables for the collector's CA certificate file, in order of precedence.
 const CA_VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 ];
 
-/// The same for headers of each request, such as a collector's key. The exporter reads them itself,
-/// and passes over what it does not understand.
+/// The standard variables for request headers such as an API key, in order of precedence. The
+/// exporter reads them itself and silently ignores malformed headers.
 const HEADER_VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_TRACES_HEADERS",
     "OTEL_EXPORTER_OTLP_HEADERS",
 ];
 
-/// What a host records, and who sends it.
+/// The tracing configuration for the queue manager, together with the exporter that is not yet
+/// started.
 pub(crate) struct Otlp {
     config: TraceConfig,
     sender: Sender,
 }
 
 impl Otlp {
-    /// As the settings say, and OpenTelemetry's variables where they are silent; `None` when no
-    /// collector is named or either turns traces off.
+    /// Configures tracing from the settings, falling back to the `OTEL_*` variables. Returns `None`
+    /// if no collector is configured or tracing is disabled.
     ///
     /// # Errors
-    /// Usage: an endpoint that is none, certificates that cannot be read, headers that are none.
+    /// Returns a usage error if the endpoint, the CA file or the headers are invalid.
     pub(crate) fn make(config: &Config) -> Result<Option<Self>, Failure> {
         let setting = config.text("otlp-endpoint");
         if setting == OFF && config.is_set("otlp-endpoint") {
@@ -128,12 +129,12 @@ impl Otlp {
         }))
     }
 
-    /// For the queue manager.
+    /// Returns the tracing configuration to pass to the queue manager.
     pub(crate) fn config(&self) -> TraceConfig {
         self.config.clone()
     }
 
-    /// Begins to send. Called within the runtime.
+    /// Starts the background task that exports spans. Must be called within a Tokio runtime.
     pub(crate) fn start(self) -> Sending {
         let (stop, stopping) = oneshot::channel();
         let sender = self.sender;
@@ -144,16 +145,16 @@ impl Otlp {
     }
 }
 
-/// Spans are being sent.
+/// A handle to the background task that exports spans.
 pub(crate) struct Sending {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Sending {
-    /// Sends what is there and ends; not longer than a bound.
+    /// Exports the remaining spans and stops the task, waiting at most [`LAST`].
     pub(crate) async fn finish(self) {
-        // One that has ended already needs no word.
+        // Sending fails only if the task has already ended.
         let _ = self.stop.send(());
         if tokio::time::timeout(LAST, self.task).await.is_err() {
             tracing::warn!("the last spans could not be sent in time");
@@ -161,7 +162,7 @@ impl Sending {
     }
 }
 
-/// The first variable of a list that says something, with what it says.
+/// Returns the name and value of the first of these variables that is set and not empty.
 fn first(
     names: &[&'static str],
     variable: impl Fn(&str) -> Option<String>,
@@ -172,8 +173,8 @@ fn first(
     said.next()
 }
 
-/// Headers that would be passed over in silence: a collector would refuse every span for want of
-/// them. Their values are secrets, and are not shown.
+/// Rejects malformed OTLP headers, which the exporter would silently drop so that the collector
+/// rejects every span. The error omits header values because they are secrets.
 fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
     let Some((name, text)) = first(&HEADER_VARIABLES, variable) else {
         return Ok(());
@@ -197,7 +198,7 @@ fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failur
     Ok(())
 }
 
-/// The address to send to, with its path.
+/// Returns the collector's full URL from the setting or the variables, or `None` if none is set.
 fn endpoint(
     setting: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -228,7 +229,7 @@ fn endpoint(
         .or_else(|| address.strip_prefix(HTTPS));
     let authority = host.and_then(|host| host.split(['/', '?', '#']).next());
     if authority.is_some_and(|authority| authority.contains('@')) {
-        // Not told with its address, which has a password in it.
+        // The error omits the address, because it contains a password.
         let message = format!(
             "{origin} has a name or a password in it, which would stand in logs; put it into a \
              header, by the variable OTEL_EXPORTER_OTLP_HEADERS"
@@ -259,13 +260,13 @@ fn exporter(endpoint: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failu
     Ok(exporter)
 }
 
-/// Takes spans and sends them.
+/// The background task's state for receiving spans and exporting them in batches.
 struct Sender {
     taken: mpsc::Receiver<Span>,
     exporter: SpanExporter,
     counts: Arc<TraceCounts>,
     endpoint: String,
-    /// The last batch could not be sent.
+    /// Whether the last export failed. This limits the log to one warning per outage.
     is_lost: bool,
 }
 
@@ -293,7 +294,7 @@ impl Sender {
         }
     }
 
-    /// Lets a batch grow for a while; true when the end has come.
+    /// Adds spans to `batch` until it is full or [`DELAY`] has passed. Returns `true` on shutdown.
     async fn gather(&mut self, batch: &mut Vec<Span>, stop: &mut oneshot::Receiver<()>) -> bool {
         let mut over = std::pin::pin!(tokio::time::sleep(DELAY));
         while batch.len() < BATCH {

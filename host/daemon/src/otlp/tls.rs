@@ -1,5 +1,5 @@
-//! The way to a collector over TLS: by the client that the commands have, too. What it blocks is a
-//! thread of the runtime that is there for that, one at a time.
+//! The HTTPS client for the OTLP exporter. It uses the same blocking client as the CLI, on one of
+//! Tokio's blocking threads at a time.
 
 use std::pin::Pin;
 use std::sync::{Arc, Once};
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::TIMEOUT;
 use crate::config::tls::{self, unfit_certificate};
 
-/// Longest answer that is read, in bytes: a collector says little.
+/// The maximum size of a collector's response, in bytes.
 const MAX_ANSWER: u64 = 1 << 20;
 
-/// Sends over TLS.
+/// An HTTPS client that sends spans to a collector.
 #[derive(Debug)]
 pub(super) struct TlsClient {
     agent: Arc<Mutex<ureq::Agent>>,
@@ -22,10 +22,11 @@ pub(super) struct TlsClient {
 }
 
 impl TlsClient {
-    /// A client; with `ca_file` only its certificates vouch for a collector, else the system's.
+    /// Creates a client that trusts the certificates in `ca_file`, or the system's if none is
+    /// given.
     ///
     /// # Errors
-    /// Usage, when the file cannot be read or has no certificate.
+    /// Returns a usage error if the file cannot be read or contains no certificate.
     pub(super) fn new(ca_file: Option<&str>) -> Result<Self, Failure> {
         Ok(Self {
             agent: Arc::new(Mutex::new(new_agent(ca_file)?)),
@@ -44,7 +45,7 @@ fn new_agent(ca_file: Option<&str>) -> Result<ureq::Agent, Failure> {
     Ok(config.build().new_agent())
 }
 
-/// An answer that is not yet there.
+/// A future that resolves to the collector's HTTP response.
 type PendingAnswer<'a> =
     Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'a>>;
 

@@ -1,4 +1,5 @@
-//! The owner's periodic work on the database: it vacuums, and looks for a second primary.
+//! The store owner's periodic database maintenance: it vacuums, and checks for a second primary
+//! server.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -8,13 +9,14 @@ use std::time::{Duration, Instant};
 use oncue_postgres::{Postgres, Vacuum};
 use oncue_store::cluster::{Condition, Member, Role};
 
-/// The time between two rounds is a lease, or this if it is shorter.
+/// The maximum interval between maintenance rounds. The lease duration is used if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// A vacuum that an old snapshot blocks scans in vain, so it rests so many times as long as it ran.
+/// When an old snapshot makes a vacuum ineffective, the next one waits this many times its run
+/// time.
 const REST_WHEN_BLOCKED: u32 = 4;
 
-/// Starts a thread that ends with the member.
+/// Starts the maintenance thread, which exits once `member` is dropped.
 pub(super) fn start(database: &Postgres, member: &Arc<Member>) -> io::Result<()> {
     let (database, member) = (database.clone(), Arc::downgrade(member));
     let thread = thread::Builder::new().name("oncue-vacuum".to_owned());

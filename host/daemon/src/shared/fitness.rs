@@ -18,31 +18,32 @@ use tokio::task::block_in_place;
 
 use crate::config::Config;
 
-/// The note in which the owner names the secrets that processes and channels use.
+/// The key of the status note in which the owner lists the secrets that processes and channels use.
 const NEEDED: &str = "secrets-needed";
 
-/// The note in which each host names those of them that it has.
+/// The key of the status note in which each host lists the required secrets that it has.
 const PRESENT: &str = "secrets-present";
 
-/// The note in which a host says why it cannot write its tokens file.
+/// The key of the status note in which a host reports why it cannot write its tokens file.
 pub(super) const TOKENS_FILE: &str = "tokens-file";
 
-/// The most secrets that are compared. It bounds both notes.
+/// The maximum number of secrets compared between hosts, which limits the size of the status notes.
 const MAX_SECRETS: usize = 256;
 
-/// The time between two checks is a beat, or this if it is shorter.
+/// The maximum interval between fitness checks. The heartbeat interval is used if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The owner reads its definitions at every so many checks.
+/// The number of fitness checks between two refreshes of the owner's list of required secrets.
 const CHECKS_PER_READ: usize = 3;
 
-/// Hosts probe each other once a lease, and a single failed probe proves little.
+/// The number of lease periods for which a host must be unreachable to count as unfit. Hosts probe
+/// each other once per lease, and a single failed probe is inconclusive.
 const UNREACHED_LEASES: u32 = 2;
 
 pub(super) struct Fitness {
     member: Arc<Member>,
     secrets: Secrets,
-    /// As the last owner has named them.
+    /// The space-separated names of the required secrets, as last published by an owner.
     needed: String,
     unreached_since: Option<Instant>,
 }
@@ -57,7 +58,7 @@ impl Fitness {
         }
     }
 
-    /// Checks until the front is gone.
+    /// Checks this host's fitness to own the store periodically, until `front` is dropped.
     pub(super) async fn watch(mut self, front: Weak<Front>) {
         for round in (0..CHECKS_PER_READ).cycle() {
             let Some(handle) = front

@@ -1,5 +1,5 @@
-//! A host's way onto the roster: it waits for the database, and refuses to join where it would
-//! confuse the others.
+//! Joins a host to a shared store. It waits for the database, and refuses to join if the host's
+//! name, address or data would conflict with the other hosts.
 
 use std::io;
 use std::path::Path;
@@ -17,13 +17,14 @@ use crate::store_settings::{self, invalid};
 
 const RETRY: Duration = Duration::from_millis(500);
 
-/// How often the log says that the host still waits.
+/// The interval between log messages while the host waits for the database.
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// The note in which a host with a loopback address names its machine.
+/// The key of the status note in which a host with a loopback address reports its machine's name.
 const MACHINE: &str = "loopback-of";
 
-/// Asks the database until it answers, or says what only an operator can mend.
+/// Runs a database operation, retrying until it succeeds or fails with an error that needs an
+/// operator.
 pub(super) async fn patiently<T: Send + 'static>(
     database: &Postgres,
     ask: impl FnOnce(Postgres) -> io::Result<T> + Clone + Send + 'static,
@@ -49,7 +50,7 @@ pub(super) async fn patiently<T: Send + 'static>(
     }
 }
 
-/// Makes the schema, and warns of the database's settings. Answers the store's secret.
+/// Creates the schema, logs warnings about the database's settings, and returns the store's secret.
 pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
     let (secret, checks) = patiently(database, |it| Ok((it.prepare()?, it.checks()?))).await?;
     for check in checks {
@@ -60,7 +61,8 @@ pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
     Ok(secret)
 }
 
-/// Refuses a host of another store, before it exchanges tokens and plugins with this one.
+/// Fails if the local replica belongs to a different store. This must run before the host shares
+/// its tokens and plugins.
 pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(), Failure> {
     let Some(origin) = origin_of_copy(copy) else {
         return Ok(());
@@ -76,7 +78,8 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
     )))
 }
 
-/// Has the host ask every listed server and the last owner before it claims the store.
+/// Makes the host check every listed database server and the previous owner before it claims the
+/// store.
 fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
     let (database, front) = (database.clone(), Arc::downgrade(front));
     let runtime = tokio::runtime::Handle::current();
@@ -96,7 +99,7 @@ fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
     });
 }
 
-/// Puts the host on the roster.
+/// Registers this host in the store's host list, after checking for name and address conflicts.
 pub(super) async fn enrol(
     database: &Postgres,
     member: &Arc<Member>,
@@ -110,7 +113,7 @@ pub(super) async fn enrol(
     for row in roster.hosts.iter().filter(|row| roster.is_alive(row)) {
         let (name, url) = (&row.report.identity.name, &row.report.identity.url);
         if *name == me.name {
-            // Most often it is this host's last process, which was killed.
+            // The entry usually belongs to this host's previous process, which was killed.
             if *url != me.url && front.reaches(&row.report).await {
                 return Err(invalid(format!(
                     "a host named \"{name}\" runs at {url}; give this one another --host-name"

@@ -1,8 +1,9 @@
-//! `serve --store`: one of the hosts of a shared store.
+//! `oncue serve --store`: runs one of the hosts of a shared store.
 //!
-//! Start: settings, database, who may ask, listener, the copy (one process at a time has it),
-//! sandbox, roster, the ready line. From then on it follows and owns in [`turns`], behind one
-//! listener. At the first signal an owner hands over, and only then the listener ends.
+//! The startup order is settings, database, access control, listener, local replica (locked to one
+//! process), sandbox, registration in the host list, and finally the ready line. The host then
+//! alternates between follower and owner (see [`terms`]) behind the same listener. On the first
+//! signal, an owner hands the store over before its listener closes.
 
 mod database_watch;
 mod files;
@@ -41,10 +42,10 @@ use super::{notify, peers, security, store_settings};
 use crate::config::Config;
 use crate::doctor;
 
-/// How long the end waits for the database to take this host off the roster.
+/// How long shutdown waits for this host to be removed from the host list in the database.
 const LEAVING_TIME: Duration = Duration::from_secs(2);
 
-/// What lasts through all turns.
+/// The state of a shared store's host that persists while it switches between follower and owner.
 struct SharedHost<'a> {
     config: &'a Config,
     home: &'a Home,
@@ -57,7 +58,8 @@ struct SharedHost<'a> {
     is_stopping: watch::Sender<bool>,
 }
 
-/// `read_settings` reads them anew, for a reload.
+/// Runs a host of a shared store until it is stopped. `read_settings` reloads the settings on
+/// SIGHUP.
 pub(super) fn run(
     config: &Config,
     log: &Log,
@@ -161,7 +163,7 @@ impl<'a> SharedHost<'a> {
         let address = address_of(&listener)?;
         let presence = self.member.attend().context("start the roster's thread")?;
         let (leave, leaving) = oneshot::channel::<()>();
-        // Dropping it waits for the database, which an end at once must not.
+        // Dropping `presence` blocks on the database, and a forced exit must not wait for that.
         let left = spawn_blocking(move || {
             let _ = leaving.blocking_recv();
             drop(presence);
@@ -184,7 +186,7 @@ impl<'a> SharedHost<'a> {
         };
         let server = async {
             let ended = server.await;
-            // A host that nobody can reach must not keep the store.
+            // A host without a listener is unreachable, so it must give up the store.
             self.is_stopping.send_replace(true);
             server_result(ended)
         };
@@ -192,7 +194,7 @@ impl<'a> SharedHost<'a> {
         turns.and(server)
     }
 
-    /// Begins the end at the first signal, and resolves at the second.
+    /// Starts a graceful shutdown on the first signal, and returns an error on the second.
     async fn obey(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
         let signal = signals.next(reload).await;
         if let Some(handle) = self.front.backend().map(oncue_manager::Handle::from) {

@@ -1,7 +1,7 @@
-//! Keeps a host of one queue manager out of the store of another, by the setting `name`.
+//! Uses the `name` setting to stop a host from joining another queue manager's store.
 //!
-//! The database records the name under which the store was last served. The default name is not a
-//! choice, so it is neither recorded nor compared.
+//! The database records the name under which the store was last served. The default name is neither
+//! recorded nor compared, because the operator did not choose it.
 
 use std::path::Path;
 
@@ -16,8 +16,8 @@ use crate::store_settings::invalid;
 
 const FACT: &str = "name";
 
-/// Refuses a new host whose name differs from the store's, and warns a host that is a member
-/// already. This must come before the host shares its tokens and plugins.
+/// Rejects a new host whose queue manager name differs from the store's. An existing member only
+/// gets a warning. This must run before the host shares its tokens and plugins.
 pub(super) async fn check(
     database: &Postgres,
     config: &Config,
@@ -29,7 +29,7 @@ pub(super) async fn check(
     }
     let state = patiently(database, |it| it.connect().look()).await?;
     let is_member = origin_of_copy(copy) == Some(state.origin);
-    // A stranger must not name a store that others have used without recording a name.
+    // A new host must not set the name of a store that other hosts have used without one.
     let proposal = (is_member || state.lease.epoch == 0).then(|| name.to_owned());
     let recorded = patiently(database, move |it| {
         let mut files = Files::new(&it);
@@ -58,7 +58,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Records the name under which this host serves, which is how a store is renamed. It blocks.
+/// Records this host's queue manager name in the database, replacing any earlier name. Blocks.
 pub(super) fn record(files: &mut Files, name: &str) {
     if name != DEFAULT_NAME
         && let Err(error) = files.record_fact(FACT, name, true)

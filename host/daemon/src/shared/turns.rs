@@ -1,4 +1,4 @@
-//! The loop of a host of a shared store: follow, own, follow again.
+//! The main loop of a shared store's host, which alternates between following and owning the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,10 +21,11 @@ use crate::home::{self, Home};
 use crate::host::{Host, end_host, start_on, store_options, unopened};
 use crate::peers;
 
-/// What tasks get once clients are waiting for the next owner.
+/// How long remaining tasks may run once clients are already waiting for the next owner.
 const LAST_TASKS: Duration = Duration::from_millis(100);
 
-/// Milliseconds for held requests to reach an owner, and for clients to obey a `Retry-After`.
+/// The extra milliseconds added to message leases after a failover, so that held requests can reach
+/// the new owner and clients can honour `Retry-After`.
 const LEASE_GRACE: u64 = 3000;
 
 pub(super) fn open_copy(
@@ -37,7 +38,7 @@ pub(super) fn open_copy(
 }
 
 impl SharedHost<'_> {
-    /// Until the host is asked to stop.
+    /// Alternates between following and owning the store until the host is asked to stop.
     pub(super) async fn take_turns(&self, mut follower: Follower) -> Result<(), Failure> {
         let fitness = Fitness::new(self.config, Arc::clone(&self.member));
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
@@ -54,7 +55,8 @@ impl SharedHost<'_> {
         Ok(())
     }
 
-    /// The store, once this host owns it; `None` at a stop.
+    /// Follows the store until this host becomes its owner. Returns `None` if the host is stopped
+    /// first.
     async fn follow(&self, follower: Follower) -> Result<Option<EmbeddedStore>, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
@@ -69,7 +71,8 @@ impl SharedHost<'_> {
         ended.context("follow the store")?.map_err(unopened)
     }
 
-    /// `None` when the store was lost meanwhile.
+    /// Starts the queue manager as the new owner. Returns `None` if ownership was lost in the
+    /// meantime.
     fn start_host(&self, store: Arc<dyn Store>) -> Result<Option<Host>, Failure> {
         let given = ManagerConfig {
             lease_grace: LEASE_GRACE,
@@ -86,7 +89,7 @@ impl SharedHost<'_> {
             }
             Err(failure) => failure,
         };
-        // A database that refuses the first commit would end one host after the other.
+        // Exiting because the database rejects the first commit would stop every host in turn.
         let is_own_fault = self.member.is_confirmed() && failure.exit != Exit::Refused;
         store.close();
         if is_own_fault {
@@ -112,8 +115,8 @@ impl SharedHost<'_> {
         end_host(host, LAST_TASKS).await;
     }
 
-    /// Waits for a handover, a stop, a drain or a fitter host, and does all for it that needs no
-    /// client to wait.
+    /// Waits for a reason to give up the store (a handover request, a stop, a drain or a fitter
+    /// host). Then lets tasks finish and picks a successor, while clients are still being served.
     async fn prepare_handover(&self, turn: &Turn) {
         let named = tokio::select! {
             biased;
@@ -123,7 +126,7 @@ impl SharedHost<'_> {
         };
         let deadline = self.config.duration("shutdown-deadline");
         tracing::info!(?deadline, "giving the store up once its tasks have ended");
-        // What still runs then is cut off with the host, uncharged.
+        // Tasks still running at the deadline are aborted without counting a failed attempt.
         let _ = tokio::time::timeout(deadline, turn.finish_work()).await;
         let successor = match named {
             Some(name) => Ok(name),

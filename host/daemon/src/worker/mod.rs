@@ -1,7 +1,7 @@
-//! `worker`: a sandbox without a store, which runs the tasks of a host on another machine.
+//! `oncue worker`: a sandbox without a store, which runs tasks for a host on another machine.
 //!
-//! Exchanges run on the threads for input and output, guests on their own and the compiler in a
-//! child process, so no amount of computing makes a worker fall silent.
+//! Network I/O, handlers and the compiler run on separate threads or processes, so CPU-heavy work
+//! cannot make a worker miss its heartbeats.
 
 mod plugins;
 mod settings;
@@ -36,16 +36,17 @@ use super::signals::{Signals, ended_at_once, start_runtime};
 use super::{log, notify};
 use crate::config::{Config, Flags};
 
-/// For each step after the deadline: telling the owner, and ending the compiler.
+/// The time allowed for each final shutdown step: notifying the host and stopping the compiler.
 const LAST_STEP: Duration = Duration::from_secs(1);
 
-/// Reasons that are remembered as logged; each host may give its own.
+/// The number of distinct join errors remembered so that each is logged only once.
 const MAX_REASONS: usize = 16;
 
-/// Runs a worker until it is told to end.
+/// Runs a worker until it receives SIGTERM or SIGINT.
 ///
 /// # Errors
-/// A setting is wrong, its first join is refused, or it was ended at once.
+/// Fails if a setting is invalid, the host rejects the first join, or a second signal forces an
+/// exit.
 pub fn run(flags: &Flags, file: Option<&Path>, options: &WorkerOptions) -> Result<(), Failure> {
     let read = || Config::load(flags.clone(), file);
     let config = read()?;
@@ -70,7 +71,7 @@ fn run_worker(config: &Config, options: &WorkerOptions, reload: &impl Fn()) -> R
     done
 }
 
-/// Logs each join, and each reason for a failed one once.
+/// Logs each successful join to a host, and each distinct join error once.
 async fn log_joins(worker: Worker) {
     let (mut standing, mut said) = (worker.standing(), Vec::new());
     standing.mark_changed();
@@ -190,7 +191,7 @@ impl Parts {
         if left.is_err() {
             tracing::warn!("calls are cut off at the deadline; their messages go elsewhere");
             self.worker.cut_off();
-            // An owner that does not hear of it waits for its worker-timeout.
+            // If the host is not notified in time, it falls back to its `worker-timeout`.
             let _ = timeout(LAST_STEP, running).await;
         }
         tracing::info!("stopped");
@@ -206,7 +207,7 @@ impl Parts {
                 _ => "joining".to_owned(),
             };
             notify::waiting(&status);
-            // Each join that fails is a change, and none takes long.
+            // Every failed join changes the state promptly, so systemd's status stays current.
             tokio::select! {
                 (code, why) = self.owner.shut_out() => return Err(Failure::coded(code, why)),
                 _ = standing.changed() => {}
@@ -220,7 +221,7 @@ impl Parts {
         if log::is_json(config) {
             line = log::json_line("INFO", &json!({ "message": line }));
         }
-        // Whoever started the worker may not want to read.
+        // The parent process may have closed stdout.
         let _ = writeln!(io::stdout(), "{line}");
         notify::ready_as(&status);
     }

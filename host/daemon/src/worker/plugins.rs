@@ -1,4 +1,5 @@
-//! Keeps loaded what the owner orders, one version at a time, and tells it how that went.
+//! Loads the plugin versions that the host assigns to a worker, one at a time, and reports the
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +12,14 @@ use oncue_runtime::plugin::{MAX_COMPONENT_BYTES, NotLoaded, ReceivedPlugins};
 use oncue_server::OwnerClient;
 use tokio::time::{Instant, timeout_at};
 
-/// After a first failure; it doubles with each further one.
+/// The delay before the first retry of a failed plugin load. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// What became of a version.
+/// The retry state of a plugin version that the worker has tried to load.
 #[derive(Default)]
 struct Tried {
-    /// `None` when it is loaded, or never will be.
+    /// The time of the next attempt. `None` if the version is loaded or was rejected permanently.
     again: Option<Instant>,
     pause: Duration,
     reported: Option<String>,
@@ -58,7 +59,8 @@ pub(super) async fn keep(worker: Worker, owner: Arc<OwnerClient>, plugins: Arc<R
 }
 
 impl Keeper {
-    /// The version to try next, and when. New ones go before those that have failed.
+    /// Returns the next plugin version to load and when it is due. New versions come before
+    /// retries.
     fn next<'a>(&self, orders: &'a Orders) -> Option<(Option<Instant>, &'a ComponentVersion)> {
         let open =
             orders

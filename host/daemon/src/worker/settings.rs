@@ -1,4 +1,4 @@
-//! Whom a worker works for, and under which name.
+//! Determines a worker's name, its hosts and its token from the settings.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::config::Config;
 use crate::config::token::Token;
 use crate::peers;
 
-/// Between two reads of the token file.
+/// The interval at which the token file is reread.
 const TOKEN_AGE: Duration = Duration::from_secs(1);
 
 /// The options of a worker that are not settings. It has no `Debug`, because it holds a token.
 pub struct WorkerOptions {
     /// The token, if it was given on the command line.
     pub token: Option<String>,
-    /// The default is the machine's name.
+    /// The worker's name. Defaults to the machine's host name.
     pub name: Option<WorkerName>,
     /// The directory for compiled plugins.
     pub cache: Option<PathBuf>,
@@ -63,7 +63,7 @@ pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerCli
         .ok_or_else(|| invalid("no host is named; add --of https://NAME:PORT"))
 }
 
-/// Takes a new token from the file. While the file is unusable, the last token holds.
+/// Rereads the token file periodically. The previous token stays in use while the file is invalid.
 pub(super) async fn follow_token(owner: Arc<OwnerClient>, file: String) {
     loop {
         tokio::time::sleep(TOKEN_AGE).await;

@@ -1,4 +1,4 @@
-//! Chooses among the hosts of one queue manager: stay with a host until a request to it fails.
+//! Chooses among the hosts of one queue manager. The same host is used until a request to it fails.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -13,8 +13,8 @@ pub struct Failover {
     current: AtomicUsize,
 }
 
-/// One request to one host. Dropping it without [`Self::succeeded`] moves on to the next host,
-/// because a host that hangs shows only by the caller giving up.
+/// A guard for one request to one host. Dropping it without calling [`Self::succeeded`] fails over
+/// to the next host, because a hanging host is detected only when the caller cancels the request.
 pub struct Attempt<'a> {
     failover: &'a Failover,
     index: usize,
@@ -48,10 +48,11 @@ impl Failover {
         }
     }
 
-    /// Sends a request to the first host that can be reached, and therefore at most once.
+    /// Sends a request to the first reachable host. The request is delivered at most once.
     ///
     /// # Errors
-    /// The error of the host that got the request, or why no host did.
+    /// Returns the error of the host that received the request, or the reasons why no host was
+    /// reachable.
     pub async fn ask<T, F>(&self, mut send: impl FnMut(Peer) -> F) -> Result<T, LinkError>
     where
         F: Future<Output = Result<T, LinkError>>,
@@ -69,7 +70,7 @@ impl Failover {
 }
 
 impl Attempt<'_> {
-    /// Makes this host the one that is tried first.
+    /// Marks the request as successful, so that its host is tried first next time.
     pub fn succeeded(mut self) {
         self.has_succeeded = true;
     }
@@ -81,7 +82,7 @@ impl Drop for Attempt<'_> {
         if self.has_succeeded {
             current.store(self.index, Relaxed);
         } else {
-            // A late failure must not undo the move of another request.
+            // A late failure must not undo a failover that another request has already made.
             let next = (self.index + 1) % hosts.len();
             let _ = current.compare_exchange(self.index, next, Relaxed, Relaxed);
         }

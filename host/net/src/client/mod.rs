@@ -1,4 +1,4 @@
-//! HTTP clients for other hosts, with the one connection pool and the one failover rule.
+//! HTTP clients for other hosts. They all share the same connection pooling and failover logic.
 
 mod failover;
 mod peer;

@@ -1,7 +1,7 @@
-//! The client with which workers and managers call a host.
+//! The HTTP client that workers and queue managers use to call a host.
 //!
-//! It never repeats a request that may have left, follows no redirect and uses no proxy: its
-//! callers must know what may have been done, and where their token goes.
+//! It never retries a request that may have been sent, follows no redirects and uses no proxy,
+//! because callers must know whether a request may have taken effect and who receives their token.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -22,23 +22,23 @@ use tokio::time::{Instant, timeout};
 use super::pool::{Connection, Pool};
 use crate::dial::{Trust, host_of};
 
-/// For connecting and TLS together.
+/// The timeout for connecting to a host, including the TLS handshake.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// A connection is used again within this time. An older one may be closing, or forgotten by a
-/// firewall, which would put the next request in doubt.
+/// How long an idle connection may be reused. An older one may be closing or dropped by a firewall,
+/// which would leave the outcome of the next request unknown.
 const REUSE_TIME: Duration = Duration::from_secs(2);
 
-/// Unused connections that are kept.
+/// The maximum number of idle connections kept per host.
 const MAX_IDLE: usize = 64;
 
-/// Bytes of an error's body that are read.
+/// The maximum number of bytes read from the body of an error response.
 const MAX_PROBLEM_BYTES: usize = 64 << 10;
 
-/// Characters of it that are passed on.
+/// The maximum number of characters of a remote error message that are passed to the caller.
 const MAX_PROBLEM_CHARACTERS: usize = 1_000;
 
-/// One host. Clones share their connections.
+/// An HTTP client for one host. Clones share the same connection pool.
 #[derive(Clone)]
 pub struct Peer(Arc<Inner>);
 
@@ -61,10 +61,10 @@ impl std::fmt::Debug for Peer {
 }
 
 impl Peer {
-    /// A client for the host at that URL, which may end in a path that a proxy needs.
+    /// Creates a client for the host at `url`, which may include a path prefix for a reverse proxy.
     ///
     /// # Errors
-    /// What is wrong with the URL.
+    /// Returns a message if the URL is invalid.
     pub fn new(url: &str, trust: impl Into<Trust>) -> Result<Self, String> {
         let shown = url.trim().trim_end_matches('/').to_owned();
         let parsed = shown.parse::<Uri>().ok().filter(|url| {
@@ -88,13 +88,14 @@ impl Peer {
         })))
     }
 
-    /// Its URL, which holds no secret.
+    /// Returns the host's URL, which never contains credentials.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.0.shown
     }
 
-    /// Whether nobody on the network can read along: TLS, or this machine.
+    /// Returns whether traffic to the host is safe from eavesdropping, because it uses TLS or
+    /// loopback.
     #[must_use]
     pub fn is_private(&self) -> bool {
         let host = host_of(&self.0.url);
@@ -103,10 +104,10 @@ impl Peer {
             || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// Sends a body of [`MEDIA_TYPE`], or none, and reads the whole answer.
+    /// Sends a request with an optional [`MEDIA_TYPE`] body and returns the whole response body.
     ///
     /// # Errors
-    /// See [`LinkError`].
+    /// The [`LinkError`] tells whether the request was not sent, was not answered, or was rejected.
     pub async fn call(
         &self,
         method: Method,
@@ -152,10 +153,11 @@ impl Peer {
         })
     }
 
-    /// Sends a request, of whose URI only path and query count. Any status is an answer.
+    /// Sends a request to this host, using only the path and query of its URI. Any HTTP status is
+    /// returned as `Ok`.
     ///
     /// # Errors
-    /// [`LinkError::NotSent`] or [`LinkError::Unanswered`].
+    /// Returns [`LinkError::NotSent`] or [`LinkError::Unanswered`].
     pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, LinkError> {
         self.address(&mut request)
             .map_err(|error| self.not_sent(error))?;
@@ -216,13 +218,15 @@ impl Peer {
     }
 }
 
-/// Another machine's text goes into logs and onto terminals.
+/// Removes control characters from a remote host's text and truncates it, so that it is safe to
+/// log.
 fn fit_to_show(text: &str) -> String {
     let passive = text.chars().filter(|character| !is_active(*character));
     passive.take(MAX_PROBLEM_CHARACTERS).collect()
 }
 
-/// The body of an answer. Its connection is kept if it was read to the end, and else closed.
+/// A response body that returns its connection to the pool if it was read completely, and closes it
+/// otherwise.
 struct Answer {
     body: Incoming,
     has_ended: bool,

@@ -1,4 +1,4 @@
-//! The way to other queue managers: for each channel its connections and its token.
+//! The clients for other queue managers, with the connections and the token of each channel.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,16 +23,16 @@ use super::peer::Peer;
 /// The route at which a queue manager receives the batches of a channel.
 pub const TRANSFERS_PATH: &str = "/v1/transfers";
 
-/// How long certificates are trusted before their file is read again. A failure ends it at once.
+/// How long a channel's CA certificates are cached. A connection failure makes them reload sooner.
 const TRUST_TIME: Duration = Duration::from_secs(60);
 
-/// What was made longer ago is forgotten, as its channel may be gone.
+/// The age at which a channel's cached client is dropped, since the channel may have been deleted.
 const KEEP_TIME: Duration = Duration::from_secs(3600);
 
 type ReadSecret = dyn Fn(&str) -> Result<String, String> + Send + Sync;
 type ReadRoots = dyn Fn(&str) -> Result<RootCertStore, String> + Send + Sync;
 
-/// The clients of all channels. Clones share them.
+/// The HTTP clients of all channels. Clones share the same clients.
 #[derive(Clone)]
 pub struct Peers {
     runtime: runtime::Handle,
@@ -41,7 +41,7 @@ pub struct Peers {
     known: Arc<Mutex<HashMap<ManagerName, Arc<Hosts>>>>,
 }
 
-/// The hosts of one manager.
+/// The cached clients for the hosts of one remote queue manager.
 struct Hosts {
     attributes: ChannelAttributes,
     peers: Failover,
@@ -49,9 +49,9 @@ struct Hosts {
     has_failed: AtomicBool,
 }
 
-/// What one request to a manager needs.
+/// The token and the hosts needed to send a request to a remote queue manager.
 pub struct Reach {
-    /// The channel's token, as its secret has it now.
+    /// The current value of the channel's token secret, if it has one.
     pub token: Option<String>,
     hosts: Arc<Hosts>,
 }
@@ -63,7 +63,8 @@ impl std::fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// `secret` reads a secret by its name, `roots` a channel's `ca-file`. Both may block.
+    /// Creates an empty set of clients. `secret` reads a secret by name, and `roots` reads a
+    /// channel's `ca-file`. Both may block.
     pub fn new(
         runtime: runtime::Handle,
         secret: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
@@ -77,10 +78,10 @@ impl Peers {
         }
     }
 
-    /// Reads the channel's token, and finds its hosts.
+    /// Reads a channel's token and returns it with the clients for the channel's hosts.
     ///
     /// # Errors
-    /// [`LinkError::NotSent`]: a secret, a certificate or a URL cannot be used.
+    /// Returns [`LinkError::NotSent`] if the secret, the CA file or a URL is invalid.
     pub async fn reach(
         &self,
         manager: &ManagerName,
@@ -132,11 +133,12 @@ impl Hosts {
 }
 
 impl Reach {
-    /// Sends a request to the first host that can be reached, so at most once. After an error, or
-    /// if the caller gives up, the next request begins with the next host.
+    /// Sends a request to the first reachable host, at most once. After an error or a cancellation,
+    /// the next request starts with the next host.
     ///
     /// # Errors
-    /// That of the host that got the request, or why none did.
+    /// Returns the error of the host that received the request, or the reasons why no host was
+    /// reachable.
     pub async fn ask<T, F>(&self, send: impl FnMut(Peer) -> F) -> Result<T, LinkError>
     where
         F: Future<Output = Result<T, LinkError>>,
@@ -178,7 +180,8 @@ async fn transfer(to: &ManagerName, reach: Reach, batch: Bytes) -> Result<Bytes,
     reach.ask(post).await
 }
 
-/// A refusal speaks of "this host" and "the token", which a reader here takes for their own.
+/// Adds the remote host's URL to its error message. Otherwise a local reader would take phrases
+/// such as "this host" to mean the local host.
 fn as_read_here(error: LinkError, url: &str, to: &ManagerName, secret: &str) -> LinkError {
     let LinkError::Refused { code, message } = error else {
         return error;

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 
 use crate::dial::{DialError, Dialer, Driver, Trust};
 
-/// One connection. Dropping it closes it.
+/// An HTTP connection to another host. Dropping it closes the connection.
 pub struct Connection<T> {
     pub sender: SendRequest<Body>,
-    /// When the other end last responded. The holder updates it.
+    /// When the remote host last responded. The user of the connection must update this.
     pub answered: Instant,
-    /// What the holder knows about the other end.
+    /// Caller-defined data about the remote end of the connection.
     pub state: T,
     _driver: Driver,
 }
@@ -38,7 +38,7 @@ impl<T> Pool<T> {
     /// Creates an empty pool.
     ///
     /// # Errors
-    /// TLS cannot be set up.
+    /// Fails if the TLS client cannot be configured.
     pub fn new(trust: Trust, max_idle: usize, idle_time: Duration) -> io::Result<Self> {
         Ok(Self {
             dialer: Dialer::new(trust)?,

@@ -1,8 +1,9 @@
-//! Connects to one of the addresses of a name, so that a silent address does not block the rest.
+//! Connects to one of a host name's IP addresses, so that an unresponsive address does not block
+//! the rest.
 //!
-//! Attempts overlap as in RFC 8305 ("Happy Eyeballs"). An address may also accept connections and
-//! then say nothing, which only the caller's timeout reveals, so such an address is tried last from
-//! then on.
+//! Attempts overlap as in RFC 8305 ("Happy Eyeballs"). An address may also accept a connection and
+//! then never respond, which only the caller's timeout reveals. Such an address is tried last
+//! afterwards.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,14 +19,14 @@ use tokio::task::JoinSet;
 
 use super::DialError;
 
-/// How long an attempt runs alone before the next address is tried beside it.
+/// How long a connection attempt runs before the next address is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Silent addresses that are remembered.
+/// The maximum number of unresponsive addresses that are remembered.
 const MAX_SILENT: usize = 256;
 
-/// Addresses whose last connection ended without a byte from them, the most recent last. It is
-/// process-wide because clients are replaced after a failure.
+/// The addresses whose last connection closed without receiving any data, most recent last. The
+/// list is process-wide because clients are replaced after a failure.
 static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
 /// Returns the result of the first attempt that succeeds, or else the last error.
@@ -58,7 +59,7 @@ where
     }
 }
 
-/// Records its address as silent if it is dropped before a byte has come from there.
+/// A guard that records an address as unresponsive if it is dropped before any data was received.
 struct Unanswered(Option<SocketAddr>);
 
 impl Unanswered {
@@ -82,7 +83,7 @@ impl Drop for Unanswered {
     }
 }
 
-/// The reading half of a TCP connection, which notes whether its address ever answers.
+/// The read half of a TCP connection, which tracks whether the remote address ever sends data.
 pub(super) struct Reader {
     // Dropped first, so the address is recorded before the socket closes.
     unanswered: Unanswered,

@@ -23,13 +23,14 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use self::addresses::{first_to_answer, open};
 pub use self::trust::Trust;
 
-/// Headers of an answer; a message's properties are among them.
+/// The maximum number of response headers. It is high because message properties are sent as
+/// headers.
 const MAX_HEADERS: usize = 512;
 
 /// Why a connection could not be opened.
 pub type DialError = Box<dyn Error + Send + Sync>;
 
-/// Moves the bytes of one connection. Dropping it closes that.
+/// A handle to the task that drives an HTTP connection's I/O. Dropping it closes the connection.
 pub(crate) struct Driver(AbortHandle);
 
 impl Drop for Driver {
@@ -40,7 +41,7 @@ impl Drop for Driver {
 
 pub(crate) struct Dialer {
     pub(crate) trust: Trust,
-    /// The connector, with the authorities that it was made for.
+    /// The cached TLS connector, with the CA certificates that it was built from.
     tls: Mutex<(Arc<RootCertStore>, TlsConnector)>,
 }
 
@@ -77,7 +78,8 @@ impl Dialer {
         speak_http(first_to_answer(addresses, connect).await?).await
     }
 
-    /// Returns a connector for the current authorities. A new one resumes no earlier session.
+    /// Returns a TLS connector for the current CA certificates. After they change, no earlier TLS
+    /// session is resumed.
     fn connector(&self) -> io::Result<TlsConnector> {
         let (roots, mut tls) = (self.trust.last_read(), self.tls.lock());
         if !Arc::ptr_eq(&roots, &tls.0) {
@@ -96,7 +98,7 @@ fn connector(roots: Arc<RootCertStore>) -> io::Result<TlsConnector> {
     Ok(Arc::new(tls).into())
 }
 
-/// The name or address, without the brackets of IPv6.
+/// Returns the host name or IP address in a URL, without the brackets around an IPv6 address.
 pub(crate) fn host_of(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }

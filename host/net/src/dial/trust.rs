@@ -1,4 +1,4 @@
-//! The certificate authorities that vouch for other hosts, reread so that they can be replaced
+//! The CA certificates used to verify other hosts. They are reloaded, so that they can be replaced
 //! without a restart.
 
 use std::sync::{Arc, OnceLock};
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_rustls::rustls::RootCertStore;
 
-/// Time between two reads, at least.
+/// The minimum interval between two reloads of the CA certificates.
 const REREAD_TIME: Duration = Duration::from_secs(1);
 
 type ReadRoots = dyn Fn() -> Result<RootCertStore, String> + Send + Sync;
 
-/// The authorities for new connections. Clones share them.
+/// The CA certificates trusted for new connections. Clones share the same certificates.
 #[derive(Clone)]
 pub struct Trust {
     read: Arc<OnceLock<Arc<ReadRoots>>>,
@@ -40,8 +40,8 @@ impl From<Arc<RootCertStore>> for Trust {
 }
 
 impl Trust {
-    /// Has `read`, which may block, replace the authorities before a connection is opened. While it
-    /// fails, the previous ones stay in effect.
+    /// Sets the function, which may block, that reloads the CA certificates before a connection is
+    /// opened. If it fails, the previous certificates stay in effect.
     pub fn reread_with(
         &self,
         read: impl Fn() -> Result<RootCertStore, String> + Send + Sync + 'static,
@@ -50,12 +50,13 @@ impl Trust {
         self.read.get_or_init(|| read);
     }
 
-    /// Returns the authorities as they were last read. The pointer changes only when they do.
+    /// Returns the most recently loaded CA certificates. The `Arc` is replaced only when they
+    /// change.
     pub(super) fn last_read(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.known.lock().roots)
     }
 
-    /// Rereads the authorities, unless that was done a moment ago.
+    /// Reloads the CA certificates, unless they were loaded within [`REREAD_TIME`].
     pub(super) async fn refresh(&self) {
         let Some(read) = self.read.get().filter(|_| self.claim_read()).cloned() else {
             return;

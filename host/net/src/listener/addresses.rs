@@ -1,4 +1,4 @@
-//! How many connections each address has: one machine must not take all places.
+//! Limits the connections per client address, so that one machine cannot use all of them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -6,21 +6,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use oncue_access::quota::network_of;
 
-/// What part of all connections another machine may have.
+/// By default, one remote address may use `max-connections` divided by this number.
 const PART: usize = 4;
 
-/// Connections by address. There are never more entries than connections.
+/// The number of open connections per client address. Addresses without connections have no entry.
 #[derive(Clone)]
 pub(crate) struct Addresses {
-    /// `None`: a part of all, but for this machine.
+    /// The configured limit per address. If `None`, the default applies and loopback is unlimited.
     limit: Option<usize>,
     usual: usize,
     counts: Arc<Mutex<HashMap<u128, usize>>>,
 }
 
 impl Addresses {
-    /// At most `limit` connections of each address; without one a part of `all`, and no bound for
-    /// this machine.
+    /// Creates a counter that allows `limit` connections per address. Without a limit, each remote
+    /// address gets a quarter of `all` and loopback addresses are unlimited.
     pub(crate) fn new(limit: Option<usize>, all: usize) -> Self {
         Self {
             limit,
@@ -29,8 +29,8 @@ impl Addresses {
         }
     }
 
-    /// A place for one connection of an address, until it is dropped; `None` inside where it is not
-    /// counted, and outside when it has too many.
+    /// Acquires a permit for a connection from `address`. Returns `None` if the address has reached
+    /// its limit, and `Some(None)` if the address is exempt.
     pub(crate) fn take(&self, address: IpAddr) -> Option<Option<AddressPlace>> {
         let address = address.to_canonical();
         if self.limit.is_none() && address.is_loopback() {
@@ -50,7 +50,7 @@ impl Addresses {
     }
 }
 
-/// One connection of an address.
+/// A permit that counts one connection against its client address's limit until it is dropped.
 pub(crate) struct AddressPlace {
     addresses: Addresses,
     network: u128,

@@ -21,7 +21,7 @@ use super::socket::Stream;
 /// How long the rest of a request is read and discarded after the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// The connections that are being closed.
+/// Limits and runs the connections that are being rejected or drained before they close.
 pub(crate) struct Closing {
     capacity: usize,
     permits: Arc<Semaphore>,
@@ -38,7 +38,8 @@ impl Closing {
         }
     }
 
-    /// Returns whether a connection that is refused now could not wait for its request.
+    /// Returns whether the limit on closing connections is reached, so that a newly rejected one
+    /// could not wait for its request.
     pub(crate) fn is_full(&self) -> bool {
         self.capacity > 0 && self.permits.available_permits() == 0
     }

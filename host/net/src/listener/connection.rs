@@ -15,15 +15,15 @@ use super::connections::{Activity, ConnectionSlot};
 use super::options::{Limits, Protocol};
 use super::socket::Stream;
 
-/// A connection that is closed when nothing happens on it for too long: no request is worked on,
-/// and no byte of an answer could be sent. Bytes that come in do not count, so a request head that
-/// comes in drops is cut off too, and so is a greeting.
+/// An accepted connection with an idle timeout. It is idle while no request is being processed and
+/// no response bytes are sent. Received bytes do not reset the timer, so slowly sent request
+/// headers and TLS handshakes time out too.
 pub struct Connection {
     stream: Stream,
-    /// Sent if the connection must make room before its first response.
+    /// The response sent if the connection is evicted before its first response.
     refusal: Bytes,
     rejected_preface: &'static [u8],
-    /// Bytes of `rejected_preface` that it began with; `None` once it has begun otherwise.
+    /// The number of bytes of `rejected_preface` matched so far, or `None` after a mismatch.
     other: Option<usize>,
     idle_time: Duration,
     idle: Pin<Box<Sleep>>,
@@ -60,7 +60,7 @@ impl Connection {
         &self.place.activity
     }
 
-    /// Has the connection in a state in which it can be used.
+    /// Drives the TLS handshake to completion, if one is pending, subject to its timeout.
     fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.stream.poll_greeted(context) {
             Poll::Ready(Ok(true)) => {
@@ -75,7 +75,7 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Refuses the protocol that is not spoken here, by the first bytes that came.
+    /// Fails if the first bytes received are the preface of a protocol that is not supported.
     fn check_protocol(&mut self, bytes: &[u8]) -> io::Result<()> {
         for byte in bytes {
             let Some(known) = self.other else {
@@ -95,7 +95,8 @@ impl Connection {
         self.idle.as_mut().reset(now + self.idle_time);
     }
 
-    /// Called when nothing can be read or written now: ready when that has lasted too long.
+    /// Resolves to an error when the connection has timed out or must close. Called when I/O is
+    /// pending.
     fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while self.asked_to_close.as_mut().poll(context).is_ready() {
             let activity = &self.place.activity;
@@ -110,7 +111,7 @@ impl Connection {
             self.asked_to_close
                 .set(self.place.activity.asked_to_close());
         }
-        // Bounded: a reset timer is not over, so the second turn ends it.
+        // The loop runs at most twice, because a timer that was just reset is pending.
         loop {
             ready!(self.idle.as_mut().poll(context));
             if !self.place.activity.is_working() {
@@ -176,13 +177,13 @@ impl AsyncWrite for Connection {
     }
 
     fn is_write_vectored(&self) -> bool {
-        // So does TLS, which is not yet there when this is asked for.
+        // The TLS stream supports vectored writes too, but does not exist yet when this is called.
         true
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_greeted(context))?;
-        // Bytes of an answer may still be in what TLS has written.
+        // The TLS layer may still have response bytes buffered.
         let polled = self.stream.open().poll_flush(context);
         self.place.activity.set_sending(polled.is_pending());
         self.or_too_long(polled, context)

@@ -1,11 +1,12 @@
-//! The open connections, and which of them makes room when all places are taken.
+//! Tracks the open connections, and chooses which to evict when the limit is reached.
 //!
-//! Requests that may last (changes, gets, streams) occupy at most `max-connections` of them, and a
-//! few more are kept open than that. So some connection is always either silent, and is closed for
-//! a newcomer, or about to be answered, and ends with that answer. A health probe gets in either
-//! way, and no request that is worked on is cut off. An answer that waits for its reader is cut off
-//! only when no idle connection is left. A connection that is closed before its first response
-//! is refused by [`super::closing`], because its client has no reason to expect a closed socket.
+//! Long-running requests (changes, gets, streams) occupy at most `max-connections` connections, and
+//! a few more than that may be open. So there is always a connection that is idle and can be
+//! evicted, or that is about to get its response and can close afterwards. A health probe therefore
+//! always gets in, and no request in progress is aborted. A response that waits for a slow reader
+//! is aborted only if no idle connection is left. A connection evicted before its first response
+//! gets an error response from [`super::closing`], because its client does not expect a closed
+//! socket.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,13 +23,15 @@ use super::addresses::AddressPlace;
 use super::closing::Closing;
 use super::options::Limits;
 
-/// Most connections beyond `max-connections`; an eighth of it where that is less.
+/// The maximum number of spare connections beyond `max-connections`. An eighth of that setting is
+/// used if it is smaller.
 const MAX_SPARE: usize = 32;
 
-/// How often a newcomer looks again for a connection that has been silent long enough.
+/// How often a waiting new connection checks again for an idle connection to evict.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// How many times longer a new connection may stay silent when it could not be refused properly.
+/// The factor by which a new connection's idle grace period grows while it could not be sent a
+/// proper rejection.
 const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
@@ -38,44 +41,45 @@ pub struct Connections {
     open: Mutex<HashMap<usize, Arc<Activity>>>,
     next_id: AtomicUsize,
     closed: Notify,
-    /// A newcomer waits, and no connection is silent.
+    /// Whether a new connection is waiting for a slot and no idle connection can be evicted.
     is_crowded: AtomicBool,
     is_cut_off: AtomicBool,
     warnings: Throttle,
     pub(crate) closing: Closing,
 }
 
-/// The start of a connection's present silence.
+/// Records when a connection became idle, and whether it has ever sent a response.
 #[derive(Clone, Copy)]
 struct Silence {
-    /// When bytes were last sent on the connection, or it was opened.
+    /// When the connection last sent bytes, or when it was opened if it has sent none.
     since: Instant,
     has_responded: bool,
 }
 
-/// What goes on on one connection.
+/// The activity on one connection, which decides whether it is idle and may be evicted.
 pub struct Activity {
     all: Arc<Connections>,
-    /// Requests that are worked on.
+    /// The number of requests being processed on the connection.
     requests: AtomicUsize,
-    /// The place of the event stream that it carries to its end.
+    /// The permit of the event stream served on this connection, held until the connection closes.
     stream: OnceLock<Box<dyn Send + Sync>>,
     silence: Mutex<Silence>,
-    /// The client may still be sending a request that has been answered.
+    /// Whether the client may still be sending the body of a request that has been answered.
     has_unread_body: AtomicBool,
-    /// An answer waits for room in the socket. Even with a steady reader that takes seconds.
+    /// Whether a response is waiting for socket buffer space. This can take seconds even if the
+    /// client reads steadily.
     is_sending: AtomicBool,
     asked_to_close: Arc<Notify>,
     of_address: Mutex<Option<AddressPlace>>,
 }
 
-/// A connection's place, until it is dropped.
+/// A guard that counts a connection against the listener's limit until it is dropped.
 pub(crate) struct ConnectionSlot {
     id: usize,
     pub(crate) activity: Arc<Activity>,
 }
 
-/// A request that is worked on, until it is dropped: also when the client has gone.
+/// A guard that marks a request as in progress until it is dropped, even if the client disconnects.
 pub struct Working<'a>(&'a Activity);
 
 impl Connections {
@@ -94,7 +98,8 @@ impl Connections {
         })
     }
 
-    /// A place for a new connection; makes room if there is none. One caller at a time.
+    /// Waits for a free connection slot, evicting an idle connection if necessary. Must not be
+    /// called concurrently.
     pub(crate) async fn admit(self: &Arc<Self>) -> ConnectionSlot {
         let places = self.max.saturating_add(MAX_SPARE.min(self.max / 8));
         loop {
@@ -103,7 +108,7 @@ impl Connections {
                 break;
             }
             self.make_room();
-            // Either way the places are counted again.
+            // The slots are counted again whether or not the wait timed out.
             let _ = tokio::time::timeout(RETRY, closed).await;
         }
         self.is_crowded.store(false, Ordering::Relaxed);
@@ -125,7 +130,8 @@ impl Connections {
         ConnectionSlot { id, activity }
     }
 
-    /// Asks the connection to close that has been silent longest; those that send come last.
+    /// Asks the connection that has been idle longest to close. Connections that are still sending
+    /// a response are chosen last.
     fn make_room(&self) {
         if self.warnings.is_due() {
             tracing::warn!(
@@ -150,7 +156,7 @@ impl Connections {
         }
     }
 
-    /// Ends every connection, whatever it is doing.
+    /// Closes all connections, including those with requests in progress.
     pub fn cut_off(&self) {
         self.is_cut_off.store(true, Ordering::SeqCst);
         for activity in self.open.lock().values() {
@@ -160,18 +166,19 @@ impl Connections {
 }
 
 impl Activity {
-    /// Counts a request: waiting for its answer is not silence.
+    /// Marks a request as in progress, so that the connection is not idle until the guard is
+    /// dropped.
     pub fn work(&self) -> Working<'_> {
         self.requests.fetch_add(1, Ordering::SeqCst);
         Working(self)
     }
 
-    /// Whether a request is worked on.
+    /// Returns whether a request is in progress on the connection.
     pub(crate) fn is_working(&self) -> bool {
         self.requests.load(Ordering::SeqCst) > 0
     }
 
-    /// Keeps a stream's place for as long as the connection lasts.
+    /// Holds an event stream's permit until the connection closes.
     pub fn carry_stream(&self, place: impl Send + Sync + 'static) {
         // The connection ends with its stream, so there is no second one.
         let _ = self.stream.set(Box::new(place));
@@ -182,12 +189,12 @@ impl Activity {
         self.count_for_address(None);
     }
 
-    /// Sets or gives back its place among the connections of one address.
+    /// Sets or releases the permit that counts this connection against its address's limit.
     pub(crate) fn count_for_address(&self, place: Option<AddressPlace>) {
         *self.of_address.lock() = place;
     }
 
-    /// Notes that bytes were sent.
+    /// Records that response bytes were sent, which restarts the idle period.
     pub(crate) fn sent(&self, now: Instant) {
         *self.silence.lock() = Silence {
             since: now,
@@ -218,22 +225,25 @@ impl Activity {
         &self.all.closing
     }
 
-    /// Notes whether bytes of an answer wait for room in the socket.
+    /// Records whether response bytes are waiting for socket buffer space.
     pub(crate) fn set_sending(&self, is_sending: bool) {
         self.is_sending.store(is_sending, Ordering::Relaxed);
     }
 
-    /// Whether the connection should end with its next answer, to let another in.
+    /// Returns whether the connection should close after its next response, to free a slot for a
+    /// new one.
     pub fn should_give_way(&self) -> bool {
         self.all.is_crowded.load(Ordering::Relaxed)
     }
 
-    /// Resolves when the connection should look at [`must_close`](Self::must_close).
+    /// Returns a future that resolves when the connection should check
+    /// [`must_close`](Self::must_close).
     pub(crate) fn asked_to_close(&self) -> OwnedNotified {
         Arc::clone(&self.asked_to_close).notified_owned()
     }
 
-    /// Whether being asked to close still holds: a request may have come in since.
+    /// Returns whether the connection must still close. A request may have arrived since it was
+    /// asked to.
     pub(crate) fn must_close(&self) -> bool {
         self.all.is_cut_off.load(Ordering::SeqCst) || self.is_silent(Instant::now())
     }

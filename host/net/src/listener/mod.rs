@@ -28,8 +28,8 @@ pub use self::options::{Limits, Protocol};
 use self::socket::Stream;
 use crate::tls::Tls;
 
-/// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at
-/// once would burn a core without gaining one.
+/// The delay after a failed accept. The usual cause is a lack of file descriptors, so retrying
+/// immediately would only waste CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Connections that may wait to be accepted. Linux caps this at `net.core.somaxconn`.
@@ -47,10 +47,10 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Takes over a bound socket. Must be called within a Tokio runtime.
+    /// Creates a listener from a bound socket. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The socket cannot be used.
+    /// Fails if the socket cannot be configured.
     pub fn new(
         socket: std::net::TcpListener,
         limits: Limits,
@@ -115,7 +115,7 @@ impl Listener {
     /// Returns the address that the listener is bound to.
     ///
     /// # Errors
-    /// The system cannot report it.
+    /// Fails if the operating system cannot report the address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.inner.local_addr()
     }

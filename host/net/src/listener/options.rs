@@ -7,11 +7,14 @@ use bytes::Bytes;
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Connections that long requests may occupy. A few more are accepted for short ones.
+    /// The number of connections that long-running requests may occupy. A few more are accepted for
+    /// short requests.
     pub max_connections: usize,
-    /// Connections per address. `None` is a quarter of all, and no limit for loopback addresses.
+    /// The connection limit per client address. `None` means a quarter of `max_connections`, with
+    /// no limit for loopback addresses.
     pub max_connections_per_address: Option<usize>,
-    /// Further connections that only wait to be refused, or to be closed without a reset.
+    /// The number of extra connections that may stay open only to be rejected or closed without a
+    /// reset.
     pub max_closing: usize,
     /// How long a connection may go without a request in progress and without sending a byte.
     pub idle_time: Duration,
@@ -26,7 +29,7 @@ pub struct Limits {
 pub struct Protocol {
     /// The protocol's ALPN identifier.
     pub alpn: &'static [u8],
-    /// A connection that begins with these bytes is closed. If empty, none is.
+    /// Connections that start with these bytes are closed. An empty slice disables the check.
     pub rejected_preface: &'static [u8],
     /// Sent to a new connection that is closed because all slots are taken.
     pub refusal_when_full: Bytes,

@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-/// The bytes of a connection, in the clear or not.
+/// The byte stream of an accepted connection, either plain TCP or TLS.
 pub(crate) enum Stream {
     Plain(TcpStream),
-    /// TLS is being agreed on.
+    /// The TLS handshake is in progress.
     Greeting(Box<Accept<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
     /// The socket was handed over to be closed.
@@ -32,7 +32,7 @@ impl Stream {
         std::mem::replace(self, Self::Closed)
     }
 
-    /// Agrees on TLS, where that is still to be done.
+    /// Drives the TLS handshake if one is pending. Returns `true` if this call completed it.
     #[inline]
     pub(crate) fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let accept = match self {
@@ -48,7 +48,8 @@ impl Stream {
         Poll::Ready(Ok(true))
     }
 
-    /// What bytes are read from and written to, once TLS is agreed on.
+    /// Returns the stream for reading and writing. Panics if the handshake is pending or it is
+    /// closed.
     #[inline]
     pub(crate) fn open(&mut self) -> Pin<&mut dyn Io> {
         match self {

@@ -1,4 +1,4 @@
-//! What the hosts of a store share beside its log: plugins, tokens and the console's sessions.
+//! Shares plugins, tokens and console sessions between the hosts of a store through the database.
 
 mod plugins;
 mod sessions;
@@ -18,7 +18,8 @@ use oncue_terminal::exit::{Exit, Failure};
 
 pub(super) use self::tokens::SharedTokens;
 
-/// It lives as long as the process. All its calls block.
+/// Synchronizes plugins, tokens and sessions with the database for the lifetime of the process. All
+/// its methods block.
 pub(super) struct SharedFiles {
     member: Arc<Member>,
     tokens: SharedTokens,
@@ -39,7 +40,8 @@ impl SharedFiles {
         let store = plugins::store(database, member.clone());
         let plugins = PluginSharing::start(directory, sandbox, store)
             .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
-        // What is copied after the ready line must not pass for something found at the start.
+        // Wait, so that a file copied in after the ready line is not mistaken for one found at
+        // startup.
         plugins.shared().wait_until_sent();
         Ok(Self {
             member: member.clone(),
@@ -52,7 +54,8 @@ impl SharedFiles {
         self.plugins.shared()
     }
 
-    /// Before the manager starts: no owner serves by stale tokens.
+    /// Loads the current tokens and console sessions when this host becomes the owner. Call it
+    /// before starting the queue manager, so that an owner never uses stale tokens.
     pub(super) fn begin_turn(&self, access: &Access) -> Result<(), Failure> {
         while let Err(error) = self.tokens.refresh() {
             if error.kind() == io::ErrorKind::Unsupported
@@ -75,7 +78,8 @@ impl SharedFiles {
         super::store_name::record(&mut self.tokens.line(), name);
     }
 
-    /// After the last request, and before the lease is released.
+    /// Saves the console sessions for the next owner. Call it after the last request and before
+    /// releasing the lease.
     pub(super) fn end_turn(&self, access: &Access) {
         if let Some(all) = sessions::take(&self.member, access) {
             warn_of_sessions(sessions::swap(&mut self.tokens.line(), &self.member, &all).map(drop));

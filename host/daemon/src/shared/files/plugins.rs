@@ -1,4 +1,4 @@
-//! PostgreSQL as the place of plugin files.
+//! Stores shared plugin files in PostgreSQL.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The console's sessions go from an owner that steps down to the next. They are in one place at a
-//! time, so a logout is never undone; a crash ends them.
+//! Passes console login sessions from an owner that steps down to its successor. The sessions exist
+//! in only one place at a time, so a logout is never undone. A crash ends them.
 
 use std::io;
 
@@ -9,7 +9,8 @@ use oncue_store::cluster::Member;
 
 const NAME: &str = "sessions";
 
-/// Ends them here; answers them if the lease is still held.
+/// Removes all login sessions from this host, and returns them serialized if it still holds the
+/// lease.
 pub(super) fn take(member: &Member, access: &Access) -> Option<Vec<u8>> {
     access
         .take_sessions(now(member))
@@ -25,7 +26,8 @@ fn now(member: &Member) -> u64 {
     member.database_now().unwrap_or_default().0
 }
 
-/// Answers what was there; nothing if this host is not the owner.
+/// Replaces the sessions stored in the database with `body` and returns the previous ones. Returns
+/// an empty vector if this host is not the owner.
 pub(super) fn swap(files: &mut Files, member: &Member, body: &[u8]) -> io::Result<Vec<u8>> {
     let (revision, before) = files.read(NAME, "")?.unwrap_or_default();
     let new = Document {

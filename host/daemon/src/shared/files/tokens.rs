@@ -1,5 +1,5 @@
-//! Keeps the tokens file and the database alike, on a connection of its own, so that no large
-//! plugin holds up a revocation.
+//! Synchronizes the tokens file with the database. It uses a separate connection, so that a large
+//! plugin upload cannot delay a revocation.
 //!
 //! The store's tokens take effect in memory even if the file cannot be written. Each host reports
 //! the revision that is in effect, and a revocation is complete once all running hosts have it.
@@ -22,10 +22,10 @@ use crate::shared::joining::patiently;
 
 const NAME: &str = "tokens";
 
-/// The note in which a host reports the revision of the tokens that it has in effect.
+/// The key of the status note in which a host reports the revision of the tokens that it is using.
 const IN_EFFECT: &str = "tokens-revision";
 
-/// Its thread ends with the last clone.
+/// A handle to the token synchronizer. Its thread exits when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct SharedTokens(Arc<Mutex<Exchange>>);
 
@@ -34,21 +34,21 @@ struct Exchange {
     files: Files,
     revision: String,
     set: TokenSet,
-    /// The host's side when it was merged with this revision.
+    /// The state of the local tokens file when it was last merged with `revision`.
     merged: Option<Local>,
-    /// `None` while the host starts.
+    /// This host's membership and access control. `None` until startup is complete.
     host: Option<(Arc<Member>, Access)>,
-    /// The revision that this host has reported last.
+    /// The token revision that this host last reported to the other hosts.
     reported: String,
 }
 
-/// Why the file is behind the store's tokens.
+/// The reason why the local tokens file is not in sync with the database.
 enum Behind {
-    /// The file cannot be read or written.
+    /// The tokens file cannot be read or written.
     File(TokensError),
-    /// This host's changes cannot be stored.
+    /// This host's token changes cannot be written to the database.
     Database(io::Error),
-    /// This host has revoked a token, and the named one has not confirmed that.
+    /// This host revoked a token, and the named host has not yet confirmed the revocation.
     Unconfirmed(String),
 }
 
@@ -65,7 +65,8 @@ impl From<Behind> for io::Error {
 }
 
 impl SharedTokens {
-    /// Merges once, before the host decides whether it may listen.
+    /// Merges the local tokens with the database's. This must happen before the host decides
+    /// whether it is safe to listen.
     pub(crate) async fn fetch(database: &Postgres, data: &Path) -> Result<Self, Failure> {
         let tokens = Self(Arc::new(Mutex::new(Exchange {
             path: Tokens::path(data),
@@ -80,7 +81,7 @@ impl SharedTokens {
             let behind = tokens.0.lock().merge()?;
             behind.map_or(Ok(tokens), |behind| Err(behind.into()))
         });
-        // A full disk is no wrong setting: systemd is to try again.
+        // A full disk is not a configuration error, so use an exit code that lets systemd retry.
         let failed = |failure: Failure| Failure::new(Exit::Failed, failure.message);
         merged.await.map_err(failed)
     }
@@ -91,12 +92,12 @@ impl SharedTokens {
         self.0.lock().merge().map(drop)
     }
 
-    /// Lends its line, which is open already.
+    /// Locks and returns the synchronizer's open database connection.
     pub(super) fn line(&self) -> MappedMutexGuard<'_, Files> {
         MutexGuard::map(self.0.lock(), |exchange| &mut exchange.files)
     }
 
-    /// Goes on merging.
+    /// Starts the background thread that keeps the tokens synchronized.
     pub(super) fn follow(&self, member: Arc<Member>, access: Access) -> io::Result<()> {
         self.0.lock().host = Some((member.clone(), access));
         let exchange = Arc::downgrade(&self.0);
@@ -107,7 +108,7 @@ impl SharedTokens {
                 let error = done.map_or_else(Some, |behind| behind.map(io::Error::from));
                 let trouble = error.map(|why| format!("tokens are not shared for now: {why}"));
                 match trouble.as_ref().filter(|_| trouble != said) {
-                    // Every revocation waits for a moment.
+                    // A short wait is normal after a revocation, so it is not a warning.
                     Some(why) if is_waiting => tracing::info!("{why}"),
                     Some(why) => tracing::warn!("{why}"),
                     None => {}
@@ -125,7 +126,8 @@ impl SharedTokens {
 }
 
 impl Exchange {
-    /// Unless this fails, the store's tokens are in effect. Returns why the file is behind them.
+    /// Synchronizes the tokens and puts the store's tokens into effect. Returns the reason if the
+    /// local file is still out of sync.
     fn merge(&mut self) -> io::Result<Option<Behind>> {
         let behind = loop {
             self.read()?;
@@ -134,7 +136,7 @@ impl Exchange {
                     self.merged = Some(local);
                     break None;
                 }
-                // A copy over the file gets a moment to end.
+                // The file has changed. Wait briefly in case it is still being written.
                 Some(_) => thread::sleep(POLL / 10),
                 None => {}
             }
@@ -152,14 +154,15 @@ impl Exchange {
             if self.reported != self.revision {
                 self.reported.clone_from(&self.revision);
                 member.note(IN_EFFECT, Some(self.revision.clone()));
-                // Another host may be waiting for this. After a failure the next beat reports it.
+                // Another host may be waiting for this. If it fails, the next heartbeat reports it.
                 let _ = member.refresh();
             }
         }
         Ok(behind)
     }
 
-    /// Takes one step: sends this host's changes to the store, or the store's to the file.
+    /// Performs one synchronization step: writes local changes to the database, or the database's
+    /// tokens to the file.
     fn merge_file(&mut self) -> Result<(), Behind> {
         let local = Local::read(&self.path).map_err(Behind::File)?;
         let set = local.merge(&self.set);
@@ -205,7 +208,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Does nothing if another host was faster. The next read shows the result.
+    /// Writes the tokens to the database, unless another host has changed them since the last read.
     fn write(&mut self, set: &TokenSet) -> io::Result<()> {
         let written = self.files.write(&Document {
             name: NAME,
