@@ -35,7 +35,7 @@ const ENTER: &str = "cannot enter component instance";
 
 /// A guest's limits and state at the end of a call, used to explain a failure.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct GuestSnapshot {
     /// The fuel that the guest was given.
     pub(crate) fuel: u64,
     /// The last request to grow a memory or table that was denied.
@@ -45,10 +45,10 @@ pub(crate) struct Facts {
     /// The maximum number of bytes that the guest may pass in one host call.
     pub(crate) host_call_bytes: u64,
     /// The panic or exception message found at the end of the guest's standard error.
-    pub(crate) last_words: String,
+    pub(crate) trap_cause: String,
 }
 
-impl Facts {
+impl GuestSnapshot {
     /// Captures the state of `guest`, which ran under `limits`.
     pub(crate) fn new(limits: &Limits, guest: &Guest) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Facts {
             denied: guest.limiter.denied(),
             handles: limits.handles,
             host_call_bytes: limits.host_call_bytes(),
-            last_words: guest.log.last_words(),
+            trap_cause: guest.log.trap_cause(),
         }
     }
 }
@@ -71,7 +71,7 @@ pub(crate) fn sentence(end: &CallEnd) -> String {
 }
 
 /// Converts the error from a guest call into a guest failure or a host failure.
-pub(crate) fn classify(error: &wasmtime::Error, facts: &Facts) -> CallEnd {
+pub(crate) fn classify(error: &wasmtime::Error, facts: &GuestSnapshot) -> CallEnd {
     if let Some(reason) = host_failure(error) {
         return CallEnd::HostFailed(reason);
     }
@@ -105,7 +105,7 @@ fn host_failure(error: &wasmtime::Error) -> Option<String> {
 fn guest_failure(
     error: &wasmtime::Error,
     backtrace: Option<&WasmBacktrace>,
-    facts: &Facts,
+    facts: &GuestSnapshot,
 ) -> (Outcome, String) {
     if let Some(Stop::Limit { outcome, detail }) = error.downcast_ref::<Stop>() {
         return (*outcome, detail.clone());
@@ -130,7 +130,7 @@ fn guest_failure(
         let detail = format!("passed more than {most} to the host in one call");
         return (Outcome::HostCallLimit, detail);
     }
-    let trap = with_last_words(trap_sentence(error, backtrace, &text), &facts.last_words);
+    let trap = with_cause(trap_sentence(error, backtrace, &text), &facts.trap_cause);
     match facts.denied {
         None => (Outcome::Trapped, trap),
         Some(denied) => (
@@ -230,11 +230,11 @@ fn demangled(name: &str) -> String {
     }
 }
 
-fn with_last_words(sentence: String, last_words: &str) -> String {
-    if last_words.is_empty() {
+fn with_cause(sentence: String, trap_cause: &str) -> String {
+    if trap_cause.is_empty() {
         return sentence;
     }
-    format!("{sentence}{LAST_WORDS}{last_words}")
+    format!("{sentence}{LAST_WORDS}{trap_cause}")
 }
 
 #[cfg(test)]
@@ -243,17 +243,17 @@ mod tests {
 
     use super::*;
 
-    fn facts() -> Facts {
-        Facts {
+    fn facts() -> GuestSnapshot {
+        GuestSnapshot {
             fuel: 20_000_000,
             denied: None,
             handles: 10,
             host_call_bytes: 1 << 20,
-            last_words: String::new(),
+            trap_cause: String::new(),
         }
     }
 
-    fn check(error: impl Into<Error>, facts: &Facts, outcome: Outcome, sentence: &str) {
+    fn check(error: impl Into<Error>, facts: &GuestSnapshot, outcome: Outcome, sentence: &str) {
         match classify(&error.into(), facts) {
             CallEnd::Stopped {
                 outcome: found,
@@ -302,7 +302,7 @@ mod tests {
             wanted: 70 << 20,
             limit: 64 << 20,
         };
-        let facts = Facts {
+        let facts = GuestSnapshot {
             denied: Some(denied),
             ..facts()
         };
@@ -321,8 +321,8 @@ mod tests {
     #[test]
     fn a_trap_says_what_the_guest_said_last() {
         let words = "thread 'x' panicked at src/lib.rs:7:37: boom".to_owned();
-        let facts = Facts {
-            last_words: words,
+        let facts = GuestSnapshot {
+            trap_cause: words,
             ..facts()
         };
         let sentence = "panicked or aborted (it reached an unreachable instruction); its last \

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-use crate::classify::{Facts, classify, sentence};
+use crate::classify::{GuestSnapshot, classify, sentence};
 use crate::error::PluginError;
 use crate::interfaces::Guest;
 use crate::pool::{
@@ -35,7 +35,7 @@ pub use crate::pool::{pools, slots};
 
 /// The minimum time allowed for a smoke test, even if the plugin's deadline is shorter. A host that
 /// is busy compiling must not refuse a plugin for being slow. Fuel still limits the guest's work.
-const TRY_OUT_MIN: Duration = Duration::from_secs(10);
+const MIN_SMOKE_TEST_TIME: Duration = Duration::from_secs(10);
 
 /// The settings for creating a [`Sandbox`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,7 +63,7 @@ pub struct SandboxLimits {
 
 /// The measured cost of instantiating a component once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Smoked {
+pub struct InstantiationCost {
     /// The time taken, including the type check of the exports.
     pub time: Duration,
     /// The fuel that the guest's start-up code consumed before any message.
@@ -204,8 +204,8 @@ impl Sandbox {
     }
 
     /// Reserves a slot for one instance, preferring the pool of the current executor thread.
-    pub(crate) fn place(&self) -> PoolSlot<'_> {
-        self.0.pools.place(worker_number())
+    pub(crate) fn reserve_slot(&self) -> PoolSlot<'_> {
+        self.0.pools.reserve_slot(worker_number())
     }
 
     pub(crate) fn ticker(&self) -> &Ticker {
@@ -246,19 +246,19 @@ impl Sandbox {
         &self,
         loaded: &Loaded,
         attributes: &ProcessAttributes,
-    ) -> Result<Smoked, PluginError> {
+    ) -> Result<InstantiationCost, PluginError> {
         let limits = Limits::new(attributes);
         let log = Log::new(limits.log);
         let [each, task] =
-            [limits.deadline, limits.task_deadline].map(|time| time.max(TRY_OUT_MIN));
+            [limits.deadline, limits.task_deadline].map(|time| time.max(MIN_SMOKE_TEST_TIME));
         let deadline = Arc::new(Deadline::new(each, task));
         let guest = Guest::new(None, &limits, &log, &deadline, false, None);
-        let place = self.place();
-        let mut store = new_store(place.engine(), guest, &limits).map_err(host_fault)?;
+        let slot = self.reserve_slot();
+        let mut store = new_store(slot.engine(), guest, &limits).map_err(host_fault)?;
         let running = self.ticker().running();
         let (fuel, started) = (store.get_fuel().unwrap_or_default(), Instant::now());
         let ended = {
-            let tried = pin!(loaded.in_pool(place.number()).try_out(&mut store));
+            let tried = pin!(loaded.in_pool(slot.number()).smoke_test(&mut store));
             within(
                 loaded.tag.attribute(tried),
                 &deadline,
@@ -272,13 +272,13 @@ impl Sandbox {
             PluginError::Smoke(format!("the component cannot be instantiated: it {what}"))
         };
         match ended {
-            Ended::Done(Ok(())) => Ok(Smoked {
+            Ended::Done(Ok(())) => Ok(InstantiationCost {
                 time,
                 fuel: fuel.saturating_sub(store.get_fuel().unwrap_or_default()),
                 memory: store.data().limiter.peak_memory(),
             }),
             Ended::Done(Err(error)) => {
-                let facts = Facts::new(&limits, store.data());
+                let facts = GuestSnapshot::new(&limits, store.data());
                 match classify(&error, &facts) {
                     // The host lacks resources at the moment. The plugins directory retries later.
                     CallEnd::HostFailed(reason) => Err(PluginError::Io(format!(

@@ -22,7 +22,6 @@ pub mod watch;
 mod classify;
 mod contract;
 mod interfaces;
-mod last_words;
 mod limiter;
 mod loaded;
 mod repair;
@@ -31,12 +30,13 @@ mod stop;
 mod style;
 mod task;
 mod ticker;
+mod trap_cause;
 mod worker;
 
 /// The version of wasmtime that this program is built with.
 pub const WASMTIME_VERSION: &str = "48.0.12";
 
-pub use engine::{Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits, Smoked};
+pub use engine::{InstantiationCost, Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits};
 pub use error::PluginError;
 pub use host::{Components, WasmTaskHost};
 pub use secrets::{SecretError, Secrets};

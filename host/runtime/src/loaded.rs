@@ -99,7 +99,7 @@ impl Linked {
     }
 
     /// Instantiates the component and checks the type of every handler that it exports.
-    pub(crate) async fn try_out(&self, store: &mut Store<Guest>) -> wasmtime::Result<()> {
+    pub(crate) async fn smoke_test(&self, store: &mut Store<Guest>) -> wasmtime::Result<()> {
         let instance = self.instantiate(store).await?;
         for (_, bound) in &self.bound {
             match bound {

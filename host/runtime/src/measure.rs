@@ -68,9 +68,9 @@ impl Sandbox {
         let limits = Limits::new(&ProcessAttributes::default());
         let deadline = Arc::new(Deadline::new(limits.deadline, limits.task_deadline));
         let guest = Guest::new(None, &limits, &Log::new(0), &deadline, false, None);
-        let place = self.place();
-        let mut store = new_store(place.engine(), guest, &limits)?;
-        let module = Module::new(place.engine(), LOOP)?;
+        let slot = self.reserve_slot();
+        let mut store = new_store(slot.engine(), guest, &limits)?;
+        let module = Module::new(slot.engine(), LOOP)?;
         let took = finish(turn(&mut store, &module))?;
         let burnt = limits.fuel.saturating_sub(store.get_fuel()?);
         let nanos = took.as_nanos().max(1);

@@ -38,7 +38,7 @@ const USUAL_MAPS: u64 = 65_530;
 
 /// Extra slots in each pool, so that a new plugin can be smoke-tested while all regular slots are
 /// in use.
-const SPARE_PLACES: u32 = 2;
+const SPARE_SLOTS: u32 = 2;
 /// The maximum number of linear memories in all pools. They reserve 80 TiB of a process's 128 TiB
 /// of address space.
 const ALL_MEMORIES: u32 = 2 * MAX_SLOTS;
@@ -60,7 +60,7 @@ const KEEP_TABLE: usize = 64 << 10;
 /// The number of unused slots, in all pools together, that keep their memory resident.
 const WARM_SLOTS: u32 = 100;
 /// The number of freed slots that are decommitted in one batch if `PAGEMAP_SCAN` is unavailable.
-const GIVE_BACK: usize = 16;
+const DECOMMIT_BATCH: usize = 16;
 /// The native stack that a guest may use, in bytes. Compilers give a guest a 1 MiB stack in linear
 /// memory, and interpreters limit their recursion to fit it. The native stack is large enough for
 /// that stack to run out first.
@@ -153,15 +153,15 @@ pub(crate) fn worker_number() -> usize {
 fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     let count = |limit: usize| u32::try_from(limit).unwrap_or(u32::MAX);
     let mut pool = PoolingAllocationConfig::new();
-    let places = slots.saturating_add(SPARE_PLACES);
-    let for_all = |each: u32| places.saturating_mul(each);
+    let total_slots = slots.saturating_add(SPARE_SLOTS);
+    let for_all = |each: u32| total_slots.saturating_mul(each);
     // Every slot fits the largest component allowed. Core instances are only counted, but memories
     // and tables use address space, which caps their number in the largest pools.
-    pool.total_component_instances(places)
+    pool.total_component_instances(total_slots)
         .total_core_instances(for_all(CORE_INSTANCES))
         .total_memories(for_all(count(MAX_MEMORIES)).min(ALL_MEMORIES / pools))
         .total_tables(for_all(count(MAX_TABLES)).min(ALL_TABLES / pools))
-        .total_stacks(places)
+        .total_stacks(total_slots)
         .max_core_instances_per_component(CORE_INSTANCES)
         .max_memories_per_component(count(MAX_MEMORIES))
         .max_tables_per_component(count(MAX_TABLES))
@@ -179,7 +179,7 @@ fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     } else {
         // Without the scan, all resident memory is zeroed on release, which costs more than new
         // pages.
-        pool.decommit_batch_size(GIVE_BACK);
+        pool.decommit_batch_size(DECOMMIT_BATCH);
     }
     pool
 }
@@ -286,14 +286,14 @@ impl Pools {
 
     /// Reserves a slot in the pool of executor thread `worker`, or in another pool if that one is
     /// full. If all are full, takes a spare slot. Once those run out, instantiation fails.
-    pub(crate) fn place(&self, worker: usize) -> PoolSlot<'_> {
+    pub(crate) fn reserve_slot(&self, worker: usize) -> PoolSlot<'_> {
         let (from, to) = self.all.split_at(worker % self.all.len());
         let (from, to) = (from.iter().enumerate(), to.iter().enumerate());
         let near = to.map(|(at, pool)| (from.len() + at, pool));
         for (number, pool) in near.chain(from.clone()) {
-            let place = PoolSlot::take(number, pool);
-            if place.taken <= pool.slots {
-                return place;
+            let slot = PoolSlot::take(number, pool);
+            if slot.taken <= pool.slots {
+                return slot;
             }
         }
         let pools = self.all.iter().enumerate();
@@ -406,21 +406,22 @@ mod tests {
     #[test]
     fn a_worker_has_its_own_pool_while_there_is_room_and_then_any() {
         let pools = Pools::reserve(32, 2, false).expect("made");
-        let number = |places: &[PoolSlot<'_>]| places.iter().map(PoolSlot::number).sum::<usize>();
+        let number =
+            |total_slots: &[PoolSlot<'_>]| total_slots.iter().map(PoolSlot::number).sum::<usize>();
         for worker in 0..4 {
-            let mut places: Vec<_> = (0..16).map(|_| pools.place(worker)).collect();
+            let mut total_slots: Vec<_> = (0..16).map(|_| pools.reserve_slot(worker)).collect();
             assert_eq!(
-                number(&places),
+                number(&total_slots),
                 16 * (worker % 2),
                 "all in the worker's own"
             );
-            places.extend((0..16).map(|_| pools.place(worker)));
-            assert_eq!(number(&places), 16, "the rest in the other");
+            total_slots.extend((0..16).map(|_| pools.reserve_slot(worker)));
+            assert_eq!(number(&total_slots), 16, "the rest in the other");
             // One more than there is takes a spare place, and nothing is lost by it.
-            drop(pools.place(worker));
-            places.remove(3);
+            drop(pools.reserve_slot(worker));
+            total_slots.remove(3);
             assert_eq!(
-                pools.place(worker).number(),
+                pools.reserve_slot(worker).number(),
                 worker % 2,
                 "a place is free again"
             );

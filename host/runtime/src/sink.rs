@@ -165,8 +165,8 @@ impl Log {
     }
 
     /// Returns the panic or exception message from standard error, or an empty string.
-    pub(crate) fn last_words(&self) -> String {
-        crate::last_words::of(&self.error_tail())
+    pub(crate) fn trap_cause(&self) -> String {
+        crate::trap_cause::of(&self.error_tail())
     }
 
     /// Returns the stream for the guest's standard output.
@@ -326,10 +326,10 @@ mod tests {
             .write(Bytes::from(vec![b'x'; 1 << 20]))
             .expect("never fails");
         assert_eq!(
-            log.last_words(),
+            log.trap_cause(),
             "thread 'x' panicked at src/lib.rs:7:37: boom"
         );
-        assert_eq!(Log::new(16).last_words(), "");
+        assert_eq!(Log::new(16).trap_cause(), "");
     }
 
     #[test]
@@ -338,7 +338,7 @@ mod tests {
             let log = Log::new(1 << 10);
             let sent = log.error().write(Bytes::from(text.to_owned()));
             sent.expect("never fails");
-            assert_eq!(log.last_words(), wanted);
+            assert_eq!(log.trap_cause(), wanted);
         };
         let traceback = "Traceback (most recent call last):\n  File \"/0/app.py\", line 7, in f\n";
         let panic = "thread 'x' panicked at lib.rs:1:2:\nPython function threw\n";

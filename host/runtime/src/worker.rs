@@ -33,7 +33,7 @@ pub(crate) mod meter;
 /// On a saturated machine, the producer of the next messages needs this core. A sleeping thread
 /// would be woken by the first message, preempt the producer, and find only that message. On an
 /// idle machine, each check takes less than a microsecond.
-const LOOKS: u32 = 4;
+const IDLE_POLLS: u32 = 4;
 
 type Future_ = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -74,12 +74,12 @@ impl Wake for WorkerTask {
 }
 
 /// A guard that removes a task from the list of live tasks when its future is dropped.
-struct Listed {
+struct LiveTaskGuard {
     pool: Arc<WorkerPool>,
     number: u64,
 }
 
-impl Drop for Listed {
+impl Drop for LiveTaskGuard {
     fn drop(&mut self) {
         self.pool.tasks.lock().remove(&self.number);
     }
@@ -159,22 +159,22 @@ impl WorkerPool {
     fn wake_for_one(&self, lanes: MutexGuard<'_, Lanes>) {
         let waiting = lanes.high.len() + lanes.low.len();
         let (both, high) = (lanes.idle > 0, lanes.high_idle > 0);
-        let short_of_hands = waiting > lanes.idle && !lanes.high.is_empty();
+        let needs_more_threads = waiting > lanes.idle && !lanes.high.is_empty();
         drop(lanes);
         if both {
             self.both.notify_one();
         }
-        if high && short_of_hands {
+        if high && needs_more_threads {
             self.high.notify_one();
         }
     }
 
     /// Requeues the task that just yielded, if any, and waits for the next task to poll. Returns
     /// `None` once the executor is closed.
-    fn next(&self, high_only: bool, gave_way: Option<Arc<WorkerTask>>) -> Option<Arc<WorkerTask>> {
-        let gave_way = gave_way.map(|work| (work.meter.is_high(), work));
+    fn next(&self, high_only: bool, yielded: Option<Arc<WorkerTask>>) -> Option<Arc<WorkerTask>> {
+        let yielded = yielded.map(|work| (work.meter.is_high(), work));
         let mut lanes = self.lanes.lock();
-        if let Some((is_high, work)) = gave_way {
+        if let Some((is_high, work)) = yielded {
             if lanes.closed {
                 drop(lanes);
                 drop(work);
@@ -191,7 +191,7 @@ impl WorkerPool {
                 return next;
             }
         }
-        let mut looks = LOOKS;
+        let mut polls_left = IDLE_POLLS;
         loop {
             if lanes.closed {
                 return None;
@@ -199,8 +199,8 @@ impl WorkerPool {
             if let Some(work) = lanes.take(high_only) {
                 return Some(work);
             }
-            if looks > 0 {
-                looks -= 1;
+            if polls_left > 0 {
+                polls_left -= 1;
                 MutexGuard::unlocked(&mut lanes, std::thread::yield_now);
                 continue;
             }
@@ -266,7 +266,7 @@ impl Workers {
     {
         let meter = Arc::new(Meter::default());
         let number = self.pool.started.fetch_add(1, Ordering::Relaxed);
-        let listed = Listed {
+        let listed = LiveTaskGuard {
             pool: Arc::clone(&self.pool),
             number,
         };
@@ -349,10 +349,10 @@ impl Drop for Workers {
 fn work(pool: &Arc<WorkerPool>, timers: &Handle, number: usize, high_only: bool) {
     crate::pool::set_worker_number(number);
     let _entered = timers.enter();
-    let mut gave_way = None;
-    while let Some(work) = pool.next(high_only, gave_way.take()) {
+    let mut yielded = None;
+    while let Some(work) = pool.next(high_only, yielded.take()) {
         let running = pool.sandbox.ticker().running();
-        gave_way = poll(work);
+        yielded = poll(work);
         drop(running);
     }
 }

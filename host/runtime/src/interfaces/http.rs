@@ -50,7 +50,7 @@ const BETWEEN_BYTES_TIME: Duration = Duration::from_secs(60);
 /// The maximum size of a request body or response body, in bytes.
 const MAX_BODY: u64 = 64 << 20;
 /// The maximum total size of the header names and values in a response, in bytes.
-const MAX_ANSWER_HEADERS: usize = 64 << 10;
+const MAX_RESPONSE_HEADERS: usize = 64 << 10;
 /// The maximum memory for a set of headers that a guest builds, in bytes. A guest that exceeds it
 /// is terminated.
 pub(super) const MAX_OWN_HEADERS: usize = 128 << 10;
@@ -71,18 +71,18 @@ static ALL_CONNECTIONS: LazyLock<Arc<Semaphore>> =
 /// The HTTP state of one instance. It costs nothing until the guest makes a request.
 pub(crate) struct Http {
     context: WasiHttpCtx,
-    gate: Gate,
+    filter: RequestFilter,
 }
 
 impl Http {
     pub(super) fn new(session: Option<&Arc<TaskSession>>) -> Self {
         let mut context = WasiHttpCtx::new();
         context.set_field_size_limit(MAX_OWN_HEADERS);
-        let gate = Gate {
+        let filter = RequestFilter {
             session: session.cloned(),
-            places: None,
+            permits: None,
         };
-        Self { context, gate }
+        Self { context, filter }
     }
 }
 
@@ -91,7 +91,7 @@ impl WasiHttpView for Guest {
         WasiHttpCtxView {
             ctx: &mut self.http.context,
             table: &mut self.table,
-            hooks: &mut self.http.gate,
+            hooks: &mut self.http.filter,
         }
     }
 }
@@ -107,7 +107,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         |mut store: StoreContextMut<'_, Guest>, (error,): (Resource<wasmtime::Error>,)| -> Code {
             let guest = store.data_mut();
             let error = guest.table.get(&error)?;
-            Ok((code(error, &mut guest.http.gate),))
+            Ok((code(error, &mut guest.http.filter),))
         },
     )?;
     linker.allow_shadowing(false);
@@ -115,13 +115,13 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 }
 
 /// Returns the `wasi:http` error code for a stream error, or `None` if it is not an HTTP error.
-fn code(error: &wasmtime::Error, gate: &mut Gate) -> Option<ErrorCode> {
+fn code(error: &wasmtime::Error, filter: &mut RequestFilter) -> Option<ErrorCode> {
     if let Some(code) = error.downcast_ref::<ErrorCode>() {
         return Some(code.clone());
     }
     Some(match error.downcast_ref::<Error>()? {
-        Error::Hyper(error) => gate.p2_error_from_hyper(error),
-        Error::Tls(error) => gate.p2_error_from_tls(error),
+        Error::Hyper(error) => filter.p2_error_from_hyper(error),
+        Error::Tls(error) => filter.p2_error_from_tls(error),
         Error::HttpRequestBodySize(size) => ErrorCode::HttpRequestBodySize(*size),
         Error::HttpResponseBodySize(size) => ErrorCode::HttpResponseBodySize(*size),
         Error::HttpResponseTimeout => ErrorCode::HttpResponseTimeout,
@@ -135,11 +135,11 @@ fn code(error: &wasmtime::Error, gate: &mut Gate) -> Option<ErrorCode> {
 
 /// Checks outgoing HTTP requests against the task's grants, and sends those that are allowed.
 #[derive(Default)]
-struct Gate {
+struct RequestFilter {
     /// The task's session. It is `None` during a smoke test, when all requests are denied.
     session: Option<Arc<TaskSession>>,
     /// The permits for this instance's connections, created by the first request.
-    places: Option<Arc<Semaphore>>,
+    permits: Option<Arc<Semaphore>>,
 }
 
 /// A future that drives a connection while the response body is being received.
@@ -147,7 +147,7 @@ type Driver = Box<dyn Future<Output = Result<()>> + Send>;
 /// A future that sends a request and resolves to the response.
 type Sending = Box<dyn Future<Output = Result<(Response<WasiBody>, Driver)>> + Send>;
 
-impl Gate {
+impl RequestFilter {
     /// Rejects requests that are not granted or not ordinary HTTP requests. Returns the normalised
     /// URI, so that the connection goes to exactly the origin that was checked.
     fn admit<B>(&self, request: &Request<B>) -> Result<Uri> {
@@ -189,13 +189,13 @@ impl Gate {
             .map_err(|_invalid| Error::HttpRequestUriInvalid)
     }
 
-    fn places(&mut self) -> Arc<Semaphore> {
+    fn permits(&mut self) -> Arc<Semaphore> {
         let make = || Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        Arc::clone(self.places.get_or_insert_with(make))
+        Arc::clone(self.permits.get_or_insert_with(make))
     }
 }
 
-impl WasiHttpHooks for Gate {
+impl WasiHttpHooks for RequestFilter {
     fn send_request(
         &mut self,
         mut request: Request<WasiBody>,
@@ -211,7 +211,7 @@ impl WasiHttpHooks for Gate {
                 }
                 let exchange =
                     session.and_then(|session| record::Exchange::begin(session, &request));
-                let sending = send(request, times(options), self.places());
+                let sending = send(request, times(options), self.permits());
                 Box::new(record::recorded(exchange, sending))
             }
             Err(error) => Box::new(ready(Err(error))),
@@ -269,7 +269,7 @@ fn times(options: Option<RequestOptions>) -> RequestOptions {
 }
 
 /// Acquires a connection permit from the instance's semaphore and from the global one.
-async fn place(
+async fn acquire_permits(
     own: Arc<Semaphore>,
     all: Arc<Semaphore>,
 ) -> std::result::Result<[OwnedSemaphorePermit; 2], AcquireError> {
@@ -284,8 +284,8 @@ async fn send(
 ) -> Result<(Response<WasiBody>, Driver)> {
     let connect = times.connect_timeout.unwrap_or(CONNECT_TIME);
     let first_byte = times.first_byte_timeout.unwrap_or(FIRST_BYTE_TIME);
-    let place = match timeout(connect, place(own, Arc::clone(&ALL_CONNECTIONS))).await {
-        Ok(Ok(place)) => place,
+    let permits = match timeout(connect, acquire_permits(own, Arc::clone(&ALL_CONNECTIONS))).await {
+        Ok(Ok(permits)) => permits,
         Ok(Err(_)) | Err(_) => return Err(Error::ConnectionLimitReached),
     };
     let request = request.map(|body| {
@@ -296,7 +296,7 @@ async fn send(
     let whole = connect * 2 + first_byte;
     let sent = timeout(whole, default_send_request(request, Some(times))).await;
     let (response, driver) = sent.map_err(|_late| Error::ConnectionTimeout)??;
-    refuse_size(response.headers())?;
+    check_size(response.headers())?;
     let response = response.map(|body| {
         let over = || Error::HttpResponseBodySize(Some(MAX_BODY));
         Bounded::new(body.boxed_unsync(), MAX_BODY, over).boxed_unsync()
@@ -304,7 +304,7 @@ async fn send(
     let driver = async move {
         // The response body reports any connection error.
         let _ = driver.await;
-        drop(place);
+        drop(permits);
         Ok(())
     };
     Ok((response, Box::new(driver)))
@@ -315,12 +315,12 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
 }
 
 /// Rejects a response whose headers or declared content length exceed the limits.
-fn refuse_size(headers: &HeaderMap) -> Result<()> {
+fn check_size(headers: &HeaderMap) -> Result<()> {
     let size = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
         name.as_str().len() + value.as_bytes().len()
     };
     let bytes: usize = headers.iter().map(size).sum();
-    if bytes > MAX_ANSWER_HEADERS {
+    if bytes > MAX_RESPONSE_HEADERS {
         let bytes = u32::try_from(bytes).ok();
         return Err(Error::HttpResponseHeaderSectionSize(bytes));
     }
@@ -407,9 +407,9 @@ mod tests {
         let (own, all) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(2)));
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut take = |own: &Arc<Semaphore>| {
-            let taking = std::pin::pin!(place(Arc::clone(own), Arc::clone(&all)));
+            let taking = std::pin::pin!(acquire_permits(Arc::clone(own), Arc::clone(&all)));
             match taking.poll(&mut context) {
-                Poll::Ready(place) => Some(place.expect("open")),
+                Poll::Ready(permits) => Some(permits.expect("open")),
                 Poll::Pending => None,
             }
         };
@@ -451,24 +451,24 @@ mod tests {
     fn an_answer_that_says_it_is_too_large_is_refused() {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_LENGTH, MAX_BODY.into());
-        assert!(refuse_size(&headers).is_ok());
+        assert!(check_size(&headers).is_ok());
         headers.insert(CONTENT_LENGTH, (MAX_BODY + 1).into());
-        assert!(refuse_size(&headers).is_err());
+        assert!(check_size(&headers).is_err());
         headers.remove(CONTENT_LENGTH);
-        let long = "x".repeat(MAX_ANSWER_HEADERS);
+        let long = "x".repeat(MAX_RESPONSE_HEADERS);
         headers.insert("x", long.parse().expect("a value"));
-        assert!(refuse_size(&headers).is_err());
+        assert!(check_size(&headers).is_err());
     }
 
     #[test]
     fn nothing_is_granted_to_a_component_that_is_tried_out() {
-        let gate = Gate {
+        let filter = RequestFilter {
             session: None,
-            places: None,
+            permits: None,
         };
         let refused = |uri: &str| {
             let request = Request::builder().uri(uri).body(()).expect("a request");
-            gate.admit(&request).expect_err("refused")
+            filter.admit(&request).expect_err("refused")
         };
         assert!(matches!(refused("http://a.b/"), Error::HttpRequestDenied));
         assert!(matches!(

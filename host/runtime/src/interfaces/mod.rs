@@ -27,7 +27,7 @@ pub(crate) mod caller;
 mod clocks;
 mod config;
 mod cursors;
-mod held;
+mod handle_memory;
 mod http;
 pub(crate) mod keyvalue;
 pub(crate) mod linker;
@@ -134,7 +134,7 @@ impl Guest {
 impl Guest {
     /// Records that the guest is yielding to other tasks at an epoch tick.
     pub(crate) fn gives_way(&self) {
-        self.deadline.give_way();
+        self.deadline.note_yield();
         if let Some(session) = &self.session {
             session.gives_way();
         }

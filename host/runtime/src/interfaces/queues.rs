@@ -91,18 +91,18 @@ const NOBODY: MessageId = MessageId {
 };
 
 /// The failure of a host call: either an error returned to the guest, or one that terminates it.
-enum No {
+enum CallError {
     Refused(Error),
     Ended(wasmtime::Error),
 }
 
-impl From<wasmtime::Error> for No {
+impl From<wasmtime::Error> for CallError {
     fn from(error: wasmtime::Error) -> Self {
         Self::Ended(error)
     }
 }
 
-impl From<port::PortError> for No {
+impl From<port::PortError> for CallError {
     fn from(error: port::PortError) -> Self {
         match refusal(error) {
             Ok(error) => Self::Refused(error),
@@ -111,20 +111,20 @@ impl From<port::PortError> for No {
     }
 }
 
-fn answer<T>(result: Result<T, No>) -> QueueResult<T> {
+fn answer<T>(result: Result<T, CallError>) -> QueueResult<T> {
     match result {
         Ok(value) => Ok((Ok(value),)),
-        Err(No::Refused(error)) => Ok((Err(error),)),
-        Err(No::Ended(error)) => Err(error),
+        Err(CallError::Refused(error)) => Ok((Err(error),)),
+        Err(CallError::Ended(error)) => Err(error),
     }
 }
 
 /// Parses a queue name from the guest. An invalid name is reported as an unknown queue.
-fn queue_name(text: &str) -> Result<QueueName, No> {
-    QueueName::new(text).map_err(|error| No::Refused(Error::UnknownQueue(error.to_string())))
+fn queue_name(text: &str) -> Result<QueueName, CallError> {
+    QueueName::new(text).map_err(|error| CallError::Refused(Error::UnknownQueue(error.to_string())))
 }
 
-async fn get(mut store: GuestStore<'_>, options: GetOptions) -> Result<Got, No> {
+async fn get(mut store: GuestStore<'_>, options: GetOptions) -> Result<Got, CallError> {
     let wanted = port::GetOptions {
         queue: options.queue.as_deref().map(queue_name).transpose()?,
         wait: options.wait,
@@ -160,7 +160,7 @@ async fn browse(
     queue: &str,
     cursor: Option<String>,
     max: u32,
-) -> Result<Page, No> {
+) -> Result<Page, CallError> {
     let (session, queue) = (Arc::clone(store.data().session()?), queue_name(queue)?);
     let page = session.browse(&queue, cursor, max).await?;
     // Another queue's threshold is not known here. The default will do, as the value is only
@@ -180,7 +180,11 @@ async fn browse(
     })
 }
 
-fn put_request(queue: &str, content: Content, options: PutOptions) -> Result<port::PutRequest, No> {
+fn put_request(
+    queue: &str,
+    content: Content,
+    options: PutOptions,
+) -> Result<port::PutRequest, CallError> {
     let reply_to = options.reply_to.as_deref().map(queue_name).transpose()?;
     Ok(port::PutRequest {
         queue: queue_name(queue)?,
@@ -204,7 +208,12 @@ fn put_request(queue: &str, content: Content, options: PutOptions) -> Result<por
     })
 }
 
-fn put(guest: &Guest, queue: &str, content: Content, options: PutOptions) -> Result<String, No> {
+fn put(
+    guest: &Guest,
+    queue: &str,
+    content: Content,
+    options: PutOptions,
+) -> Result<String, CallError> {
     let request = put_request(queue, content, options)?;
     Ok(guest.session()?.put(request)?.to_string())
 }
@@ -215,14 +224,18 @@ async fn request(
     content: Content,
     options: PutOptions,
     wait: u64,
-) -> Result<Resource<MessageHandle>, No> {
+) -> Result<Resource<MessageHandle>, CallError> {
     let request = put_request(&queue, content, options)?;
     let session = Arc::clone(store.data().session()?);
     let message = session.request(request, wait).await?;
     Ok(store.data_mut().give(message)?)
 }
 
-fn forward(guest: &Guest, message: &Resource<MessageHandle>, queue: &str) -> Result<String, No> {
+fn forward(
+    guest: &Guest,
+    message: &Resource<MessageHandle>,
+    queue: &str,
+) -> Result<String, CallError> {
     let MessageHandle(delivered) = guest.table.get(message).map_err(wasmtime::Error::from)?;
     let queue = queue_name(queue)?;
     Ok(guest.session()?.forward(delivered, &queue)?.to_string())
@@ -233,7 +246,7 @@ async fn put_async(
     queue: &str,
     content: Content,
     options: PutOptions,
-) -> Result<String, No> {
+) -> Result<String, CallError> {
     let request = put_request(queue, content, options)?;
     let session = store.data().session()?;
     Ok(session.put_async(request).await?.to_string())
@@ -243,7 +256,7 @@ async fn forward_async(
     store: GuestStore<'_>,
     message: &Resource<MessageHandle>,
     queue: &str,
-) -> Result<String, No> {
+) -> Result<String, CallError> {
     let MessageHandle(delivered) = store
         .data()
         .table
@@ -253,7 +266,7 @@ async fn forward_async(
     Ok(session.forward_async(delivered, &queue).await?.to_string())
 }
 
-async fn depth(store: GuestStore<'_>, queue: &str) -> Result<u64, No> {
+async fn depth(store: GuestStore<'_>, queue: &str) -> Result<u64, CallError> {
     let session = Arc::clone(store.data().session()?);
     Ok(session.depth(&queue_name(queue)?).await?)
 }

@@ -172,7 +172,7 @@ pub(crate) fn stop(error: PortError) -> Stop {
 
 /// Handles a failure to put a handler's output. The message is retried with the error as the
 /// reason, unless the error is fatal and terminates the guest.
-pub(crate) fn unput(error: PortError) -> CallResult {
+pub(crate) fn output_failure(error: PortError) -> CallResult {
     let reason = error.to_string();
     match refusal(error) {
         Ok(_) => Ok(Err(Failure::Retry {

@@ -118,7 +118,7 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
         .map(|key| unversioned(&resolve.name_world_key(key)).to_owned())
         .collect();
     let mut unknown = Vec::new();
-    let mut cures = BTreeSet::new();
+    let mut fixes = BTreeSet::new();
     for (from, names) in &module.imports {
         let names: Vec<String> = match *from {
             PREVIEW_1 => {
@@ -130,22 +130,22 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
         };
         if !names.is_empty() {
             unknown.push(format!("{from} ({})", name_all(names.into_iter())));
-            cures.insert(cure(from));
+            fixes.insert(fix(from));
         }
     }
     if unknown.is_empty() {
         return Ok(None);
     }
-    let cures: Vec<&str> = cures.into_iter().collect();
+    let fixes: Vec<&str> = fixes.into_iter().collect();
     Ok(Some(format!(
         "imports {}, which this host does not offer to a core module; {}",
         name_all(unknown.into_iter()),
-        cures.join(", and ")
+        fixes.join(", and ")
     )))
 }
 
 /// Returns advice for removing unknown imports from the module called `from`.
-fn cure(from: &str) -> &'static str {
+fn fix(from: &str) -> &'static str {
     match from {
         PREVIEW_1 => "build it against WASI preview 1 without extensions",
         "env" => "link it whole: what stands under \"env\" is defined nowhere",

@@ -5,7 +5,7 @@ use std::path::Path;
 use oncue_core::definition::Style;
 
 use super::super::componentize::{World, componentize, embed};
-use super::super::{reading, shape};
+use super::super::{detect, introspect};
 use super::*;
 
 /// A handler of the world `message-handler` as a compiler emits it.
@@ -56,15 +56,16 @@ fn check_refused(module: &[u8], parts: &[&str]) {
 #[test]
 fn a_module_with_a_world_becomes_what_the_world_says() {
     let component = adapt(&with_world(HANDLER, "message-handler")).expect("adapted");
-    let interfaces = reading::read(&component, "orders.wasm").expect("a component");
-    let judgement = shape::judge(&interfaces, Style::Auto, "orders.wasm").expect("a handler");
-    assert_eq!(judgement.style, Style::Message);
+    let interfaces = introspect::read(&component, "orders.wasm").expect("a component");
+    let detected =
+        detect::detect_style(&interfaces, Style::Auto, "orders.wasm").expect("a handler");
+    assert_eq!(detected.style, Style::Message);
 }
 
 #[test]
 fn a_program_becomes_a_command() {
     let component = adapt(&wat::parse_str(PROGRAM).expect("a module")).expect("adapted");
-    let interfaces = reading::read(&component, "orders.wasm").expect("a component");
+    let interfaces = introspect::read(&component, "orders.wasm").expect("a component");
     let mut exports = interfaces.exports.iter();
     assert!(exports.any(|export| export.name.starts_with("wasi:cli/run@0.2.")));
 }
@@ -176,6 +177,6 @@ fn modules_by_hand_need_no_other_tool() {
     );
     check_file(text, "a.wasm", None, Err("is not WebAssembly"));
     check_file(b"(module (", "a.wat", None, Err("a.wat:1:"));
-    let component = shape::tests::handler("oncue:handler/on-message@0.1.0", "");
+    let component = detect::tests::handler("oncue:handler/on-message@0.1.0", "");
     check_file(&component, "a.wasm", None, Err("is a component already"));
 }

@@ -36,11 +36,11 @@ pub(super) const COMPILE_MEMORY: u64 = 2 << 30;
 pub(super) const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The multiple of its processor time limit that a compiler process may take in real time. A
 /// process that is starved for longer is killed, and the compilation is retried later.
-pub(super) const COMPILE_PATIENCE: u32 = 12;
+pub(super) const COMPILE_WAIT_FACTOR: u32 = 12;
 /// The maximum number of bytes that are kept of the compiler process's standard error.
-pub(super) const MAX_COMPILE_WORDS: u64 = 16 << 10;
+pub(super) const MAX_COMPILE_STDERR: u64 = 16 << 10;
 /// The interval at which a compiler process is checked for exit, timeout and host shutdown.
-pub(super) const COMPILE_LOOK: Duration = Duration::from_millis(20);
+pub(super) const COMPILE_POLL: Duration = Duration::from_millis(20);
 
 /// The default time for which a file must stay unchanged before it counts as completely written.
 pub(super) const SETTLE: Duration = Duration::from_millis(200);

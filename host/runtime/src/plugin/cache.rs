@@ -14,9 +14,9 @@ use std::time::SystemTime;
 use tempfile::NamedTempFile;
 use tracing::warn;
 
-use super::bounds::{COMPILE_PATIENCE, COMPILE_TIMEOUT, MAX_COMPILED_BYTES};
+use super::artifact::Artifact;
+use super::bounds::{COMPILE_TIMEOUT, COMPILE_WAIT_FACTOR, MAX_COMPILED_BYTES};
 use super::digest::Digest;
-use super::form::Form;
 use super::storage::{make_private, remove, replace, sweep, sweep_old};
 
 const CHECK: &str = "sha256";
@@ -67,7 +67,7 @@ impl Cache {
     /// removed only if they are too old to belong to a running compilation.
     pub(crate) fn open_shared(folder: PathBuf, engine: &str, max_bytes: u64) -> Self {
         let folder = whole(folder);
-        sweep_old(&folder, COMPILE_TIMEOUT * (COMPILE_PATIENCE + 1));
+        sweep_old(&folder, COMPILE_TIMEOUT * (COMPILE_WAIT_FACTOR + 1));
         Self {
             folder,
             engine: engine.to_owned(),
@@ -77,8 +77,8 @@ impl Cache {
         }
     }
 
-    fn file(&self, form: Form, dropped: &Digest) -> PathBuf {
-        let extension = form.extension();
+    fn file(&self, artifact: Artifact, dropped: &Digest) -> PathBuf {
+        let extension = artifact.extension();
         self.folder
             .join(format!("{dropped}-{}.{extension}", self.engine))
     }
@@ -90,16 +90,16 @@ impl Cache {
     }
 
     /// Returns the cached artifact of the file with the given digest, if it exists and is intact.
-    pub(crate) fn look_up(&self, form: Form, dropped: &Digest) -> Option<Compiled> {
-        let path = self.file(form, dropped);
+    pub(crate) fn look_up(&self, artifact: Artifact, dropped: &Digest) -> Option<Compiled> {
+        let path = self.file(artifact, dropped);
         match verify(&path) {
             Ok(true) => {}
             Ok(false) => return None,
             Err(error) => {
                 let file = path.display();
-                let made = form.made();
+                let made = artifact.made();
                 warn!("the cached \"{file}\" is not used ({error}); {made} again");
-                self.discard(form, dropped);
+                self.discard(artifact, dropped);
                 return None;
             }
         }
@@ -114,8 +114,8 @@ impl Cache {
     }
 
     /// Removes a cached artifact, for example because the sandbox refused to load it.
-    pub(crate) fn discard(&self, form: Form, dropped: &Digest) {
-        let path = self.file(form, dropped);
+    pub(crate) fn discard(&self, artifact: Artifact, dropped: &Digest) {
+        let path = self.file(artifact, dropped);
         for file in [Self::check_file(&path), path] {
             if let Err(error) = remove(&file) {
                 warn!("\"{}\" cannot be removed ({error})", file.display());
@@ -163,8 +163,13 @@ impl Cache {
 
     /// Moves a file from [`output`](Self::output) into the cache. The returned file can be loaded
     /// even if caching failed.
-    pub(crate) fn store(&self, form: Form, dropped: &Digest, output: NamedTempFile) -> Compiled {
-        let path = self.file(form, dropped);
+    pub(crate) fn store(
+        &self,
+        artifact: Artifact,
+        dropped: &Digest,
+        output: NamedTempFile,
+    ) -> Compiled {
+        let path = self.file(artifact, dropped);
         if output.path().parent() != Some(self.folder.as_path()) {
             return Compiled {
                 path: output.path().to_path_buf(),
@@ -199,7 +204,7 @@ impl Cache {
             }
         }
         if let Err(error) = replace(&Self::check_file(&path), check.as_str().as_bytes(), false) {
-            let made = form.made();
+            let made = artifact.made();
             warn!("\"{}\" will be {made} again ({error})", path.display());
         }
         self.trim(&path);
@@ -218,8 +223,11 @@ impl Cache {
         let mut files: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
         for entry in entries.flatten() {
             let path = entry.path();
-            let is_made = |form: &Form| path.extension().is_some_and(|it| it == form.extension());
-            if Form::ALL.iter().any(is_made)
+            let is_made = |artifact: &Artifact| {
+                path.extension()
+                    .is_some_and(|it| it == artifact.extension())
+            };
+            if Artifact::ALL.iter().any(is_made)
                 && let Ok(metadata) = entry.metadata()
                 && let Ok(used) = metadata.modified()
             {
@@ -297,7 +305,7 @@ mod tests {
     fn compile(cache: &Cache, component: &Digest, bytes: &[u8]) -> Compiled {
         let mut output = cache.output().expect("a place to write to");
         output.write_all(bytes).expect("written");
-        cache.store(Form::Compiled, component, output)
+        cache.store(Artifact::Compiled, component, output)
     }
 
     #[test]
@@ -311,7 +319,7 @@ mod tests {
         let cache = Cache::open(relative, ENGINE, 1 << 20);
         let component = Digest::of(b"component");
         drop(compile(&cache, &component, b"native code"));
-        assert!(cache.look_up(Form::Compiled, &component).is_some());
+        assert!(cache.look_up(Artifact::Compiled, &component).is_some());
     }
 
     /// Fills a cache with one file, lets `damage` at it, and demands a miss and then a cure.
@@ -320,21 +328,23 @@ mod tests {
         let cache = Cache::open(folder.path().join("cache"), ENGINE, 1 << 20);
         let component = Digest::of(b"component");
         assert!(
-            cache.look_up(Form::Compiled, &component).is_none(),
+            cache.look_up(Artifact::Compiled, &component).is_none(),
             "{what}: hit in an empty cache"
         );
         let stored = compile(&cache, &component, b"native code");
-        let found = cache.look_up(Form::Compiled, &component).expect("a hit");
+        let found = cache
+            .look_up(Artifact::Compiled, &component)
+            .expect("a hit");
         assert_eq!(found.path(), stored.path());
         damage(stored.path());
         assert!(
-            cache.look_up(Form::Compiled, &component).is_none(),
+            cache.look_up(Artifact::Compiled, &component).is_none(),
             "{what}: used"
         );
         let again = compile(&cache, &component, b"native code");
         assert_eq!(fs::read(again.path()).expect("it reads"), b"native code");
         assert!(
-            cache.look_up(Form::Compiled, &component).is_some(),
+            cache.look_up(Artifact::Compiled, &component).is_some(),
             "{what}: not cured"
         );
     }
@@ -364,16 +374,16 @@ mod tests {
         let one = Cache::open(folder.path().to_path_buf(), ENGINE, 1 << 20);
         compile(&one, &component, b"native code");
         let other = Cache::open(folder.path().to_path_buf(), "engine2", 1 << 20);
-        assert!(other.look_up(Form::Compiled, &component).is_none());
+        assert!(other.look_up(Artifact::Compiled, &component).is_none());
     }
 
     /// Demands that a cache which keeps nothing still gives something to load.
     fn check_unusable(cache: &Cache) {
         let component = Digest::of(b"component");
-        assert!(cache.look_up(Form::Compiled, &component).is_none());
+        assert!(cache.look_up(Artifact::Compiled, &component).is_none());
         let compiled = compile(cache, &component, b"native code");
         assert_eq!(fs::read(compiled.path()).expect("it reads"), b"native code");
-        assert!(cache.look_up(Form::Compiled, &component).is_none());
+        assert!(cache.look_up(Artifact::Compiled, &component).is_none());
         let path = compiled.path().to_path_buf();
         drop(compiled);
         assert!(!path.exists(), "the temporary file is left behind");
@@ -407,7 +417,7 @@ mod tests {
         compile(&cache, &digests[2], b"0123456789");
         let there = digests
             .each_ref()
-            .map(|digest| cache.look_up(Form::Compiled, digest).is_some());
+            .map(|digest| cache.look_up(Artifact::Compiled, digest).is_some());
         assert_eq!(there, [true, false, true]);
     }
 }

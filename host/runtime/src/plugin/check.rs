@@ -12,7 +12,7 @@ use oncue_core::names::{PluginName, QueueName};
 use serde::Serialize;
 
 use super::catalog::{Candidate, Component, derive};
-use super::catalog::{Capacity, FileState, ManifestFile, NotPassed, attributes, both_claim};
+use super::catalog::{Capacity, CheckError, FileState, ManifestFile, attributes, both_claim};
 use super::compile::Compiler;
 use super::digest::Digest;
 use super::loader::Loader;
@@ -235,7 +235,7 @@ impl PluginFiles {
     ) -> Vec<CheckReport> {
         let derived = derive(&self.files, &BTreeSet::new());
         let mut reports: Vec<CheckReport> = derived
-            .nameless
+            .misnamed
             .iter()
             .map(|(file, reason)| CheckReport {
                 plugin: file.clone(),
@@ -246,7 +246,10 @@ impl PluginFiles {
         let mut claims: BTreeMap<QueueName, Vec<&str>> = BTreeMap::new();
         for candidate in derived.candidates.values() {
             for queue in candidate.queues() {
-                claims.entry(queue).or_default().push(&candidate.speaker);
+                claims
+                    .entry(queue)
+                    .or_default()
+                    .push(&candidate.source_name);
             }
         }
         for (plugin, candidate) in &derived.candidates {
@@ -257,11 +260,11 @@ impl PluginFiles {
             {
                 compiling(&candidate.file);
             }
-            self.try_out(plugin, candidate, loader, capacity, &mut report);
+            self.smoke_test(plugin, candidate, loader, capacity, &mut report);
             for queue in candidate.queues() {
                 let others = claims.get(&queue).into_iter().flatten();
-                let rivals = others.filter(|other| **other != candidate.speaker);
-                let clash = |rival: &&str| both_claim(&candidate.speaker, rival, &queue);
+                let rivals = others.filter(|other| **other != candidate.source_name);
+                let clash = |rival: &&str| both_claim(&candidate.source_name, rival, &queue);
                 report.faults.extend(rivals.map(clash));
             }
             reports.push(report);
@@ -283,8 +286,8 @@ impl PluginFiles {
             component: Some(self.folder.join(&candidate.file)),
             ..CheckReport::default()
         };
-        if candidate.speaker != candidate.file {
-            report.manifest = Some(self.folder.join(&candidate.speaker));
+        if candidate.source_name != candidate.file {
+            report.manifest = Some(self.folder.join(&candidate.source_name));
         }
         report.embedded_manifest = candidate.is_packed();
         if let Ok(definitions) = &candidate.definitions {
@@ -297,7 +300,7 @@ impl PluginFiles {
             report.warnings = manifest::warnings(definitions);
         }
         if candidate.is_overridden() {
-            let (beside, file) = (&candidate.speaker, &candidate.file);
+            let (beside, file) = (&candidate.source_name, &candidate.file);
             report.warnings.push(format!(
                 "the manifest embedded in \"{file}\" is not used: \"{beside}\" beside it wins"
             ));
@@ -305,7 +308,7 @@ impl PluginFiles {
         report
     }
 
-    fn try_out(
+    fn smoke_test(
         &self,
         plugin: &PluginName,
         candidate: &Candidate,
@@ -334,7 +337,7 @@ impl PluginFiles {
             .and_then(|component| Ok((loader.interfaces(&component, digest, file)?, component)));
         let (interfaces, component) = match read {
             Ok(read) => read,
-            Err(NotPassed::Refused(reason) | NotPassed::Host(reason)) => {
+            Err(CheckError::Refused(reason) | CheckError::Host(reason)) => {
                 report.faults.push(reason);
                 return;
             }
@@ -349,14 +352,14 @@ impl PluginFiles {
             .unwrap_or_default();
         match loader.prepare(&component, digest, file, &attributes, None) {
             Ok(fit) => {
-                let def = style::find(fit.judgement.style);
+                let def = style::find(fit.detected.style);
                 report.world = def.map(|def| def.world.to_owned());
-                report.style = Some(fit.judgement.style.to_string());
-                report.warnings.extend(fit.judgement.warnings());
-                report.why = Some(fit.judgement.why);
+                report.style = Some(fit.detected.style.to_string());
+                report.warnings.extend(fit.detected.warnings());
+                report.why = Some(fit.detected.why);
                 report.compile_time = Some(fit.compile_time.map_or(0, millis));
             }
-            Err(NotPassed::Refused(reason) | NotPassed::Host(reason)) => {
+            Err(CheckError::Refused(reason) | CheckError::Host(reason)) => {
                 report.faults.push(reason);
             }
         }

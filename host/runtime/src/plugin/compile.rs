@@ -25,8 +25,8 @@ use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
 
 pub use self::child::compile_child;
-use super::bounds::{COMPILE_LOOK, COMPILE_PATIENCE, MAX_COMPILE_WORDS};
-use super::form::Form;
+use super::artifact::Artifact;
+use super::bounds::{COMPILE_POLL, COMPILE_WAIT_FACTOR, MAX_COMPILE_STDERR};
 
 /// The hidden subcommand that runs the binary as the compiler's child process.
 pub const SUBCOMMAND: &str = "__compile";
@@ -89,8 +89,8 @@ pub struct CompileBounds {
 
 impl CompileBounds {
     /// Returns the maximum real time to wait for a child, even if it gets little processor time.
-    fn patience(self) -> Duration {
-        self.timeout.saturating_mul(COMPILE_PATIENCE)
+    fn max_wait(self) -> Duration {
+        self.timeout.saturating_mul(COMPILE_WAIT_FACTOR)
     }
 }
 
@@ -115,7 +115,7 @@ impl Compiler {
     /// The error's message is meant to be shown after the file name and a colon.
     pub(crate) fn make(
         &self,
-        form: Form,
+        artifact: Artifact,
         bytes: &[u8],
         engine: &str,
         output: &mut File,
@@ -124,43 +124,46 @@ impl Compiler {
     ) -> Result<(), CompileError> {
         match self {
             Self::InProcess => {
-                let made = form.make(bytes).map_err(CompileError::Refused)?;
+                let made = artifact.make(bytes).map_err(CompileError::Refused)?;
                 let written = output.write_all(&made).and_then(|()| output.rewind());
-                written.map_err(|error| full(form, &error))
+                written.map_err(|error| full(artifact, &error))
             }
             Self::Child(command) => {
-                let mut child = start(command, form, engine, output, bounds)?;
-                let ended = attend(&mut child, form, bytes, bounds.patience(), cancelled);
-                judge(ended?, form, output, bounds)
+                let mut child = start(command, artifact, engine, output, bounds)?;
+                let ended = supervise(&mut child, artifact, bytes, bounds.max_wait(), cancelled);
+                interpret_exit(ended?, artifact, output, bounds)
             }
         }
     }
 }
 
-fn full(form: Form, error: &io::Error) -> CompileError {
-    unable(form, format_args!("writing it failed ({error})"))
+fn full(artifact: Artifact, error: &io::Error) -> CompileError {
+    unable(artifact, format_args!("writing it failed ({error})"))
 }
 
 /// Creates the error for a failure that the host caused.
-fn unable(form: Form, why: impl std::fmt::Display) -> CompileError {
-    CompileError::Host(format!("it could not be {}: {why}", form.made()))
+fn unable(artifact: Artifact, why: impl std::fmt::Display) -> CompileError {
+    CompileError::Host(format!("it could not be {}: {why}", artifact.made()))
 }
 
 fn start(
     command: &CompileCommand,
-    form: Form,
+    artifact: Artifact,
     engine: &str,
     output: &File,
     bounds: CompileBounds,
 ) -> Result<Child, CompileError> {
     let host = |error: io::Error| {
         let program = command.program.display();
-        unable(form, format_args!("\"{program}\" did not start ({error})"))
+        unable(
+            artifact,
+            format_args!("\"{program}\" did not start ({error})"),
+        )
     };
     let output = output.try_clone().map_err(host)?;
     Command::new(&command.program)
         .args(&command.arguments)
-        .arg(form.word())
+        .arg(artifact.word())
         .arg(engine)
         .arg(bounds.memory.to_string())
         .arg(bounds.timeout.as_secs().max(1).to_string())
@@ -181,9 +184,9 @@ struct Ended {
 }
 
 /// Writes the input to the child and waits until it exits, times out or is cancelled.
-fn attend(
+fn supervise(
     child: &mut Child,
-    form: Form,
+    artifact: Artifact,
     bytes: &[u8],
     timeout: Duration,
     cancelled: &AtomicBool,
@@ -197,19 +200,19 @@ fn attend(
         });
         let (say, words) = mpsc::sync_channel(1);
         scope.spawn(move || {
-            let _ = say.send(stderr.map(read_words).unwrap_or_default());
+            let _ = say.send(stderr.map(read_stderr).unwrap_or_default());
         });
         let mut last_words = None;
         loop {
-            match words.recv_timeout(COMPILE_LOOK) {
+            match words.recv_timeout(COMPILE_POLL) {
                 Ok(text) => last_words = Some(text),
                 Err(RecvTimeoutError::Timeout) => {}
                 // Stderr has closed already, so only the exit is outstanding.
-                Err(RecvTimeoutError::Disconnected) => thread::sleep(COMPILE_LOOK),
+                Err(RecvTimeoutError::Disconnected) => thread::sleep(COMPILE_POLL),
             }
             let status = child
                 .try_wait()
-                .map_err(|error| unable(form, format_args!("its child is lost ({error})")));
+                .map_err(|error| unable(artifact, format_args!("its child is lost ({error})")));
             match status {
                 Ok(None) if cancelled.load(Ordering::Relaxed) => {
                     end(child);
@@ -246,24 +249,24 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-fn read_words(stderr: impl Read) -> String {
+fn read_stderr(stderr: impl Read) -> String {
     let mut words = Vec::new();
     let mut stderr = stderr;
     // Drain the excess output, so that the child does not block on the pipe.
     let _ = (&mut stderr)
-        .take(MAX_COMPILE_WORDS)
+        .take(MAX_COMPILE_STDERR)
         .read_to_end(&mut words);
     let _ = io::copy(&mut stderr, &mut io::sink());
     String::from_utf8_lossy(&words).into_owned()
 }
 
-fn judge(
+fn interpret_exit(
     ended: Ended,
-    form: Form,
+    artifact: Artifact,
     output: &mut File,
     bounds: CompileBounds,
 ) -> Result<(), CompileError> {
-    let done = form.made();
+    let done = artifact.made();
     let words = ended
         .words
         .lines()
@@ -273,22 +276,25 @@ fn judge(
     let code = Code::CompileFailed;
     let shown = |time: Duration| format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let Some(status) = ended.status else {
-        let waited = shown(bounds.patience());
+        let waited = shown(bounds.max_wait());
         return Err(unable(
-            form,
+            artifact,
             format_args!("the machine was too busy for {waited}"),
         ));
     };
     match status.code().map(u8::try_from) {
         Some(Ok(DONE)) => {
-            let length = output.metadata().map_err(|error| full(form, &error))?.len();
+            let length = output
+                .metadata()
+                .map_err(|error| full(artifact, &error))?
+                .len();
             if length == 0 {
-                return Err(unable(form, "its child wrote nothing"));
+                return Err(unable(artifact, "its child wrote nothing"));
             }
-            output.rewind().map_err(|error| full(form, &error))
+            output.rewind().map_err(|error| full(artifact, &error))
         }
         Some(Ok(REFUSED)) => Err(CompileError::Refused(words.to_owned())),
-        Some(Ok(UNABLE)) => Err(unable(form, words)),
+        Some(Ok(UNABLE)) => Err(unable(artifact, words)),
         _ if status.signal() == Some(libc::SIGXCPU) => Err(CompileError::Refused(format!(
             "it needs more than {} of processor time to be {done}; make it smaller [{code}]",
             shown(bounds.timeout)

@@ -19,7 +19,7 @@ fn run(script: &str, bounds: CompileBounds) -> Result<String, CompileError> {
     let component = vec![b'x'; 1 << 20];
     let compiler = Compiler::Child(command);
     compiler.make(
-        Form::Compiled,
+        Artifact::Compiled,
         &component,
         "engine",
         &mut output,
@@ -111,7 +111,7 @@ fn a_stopping_host_waits_for_no_child() {
     let stopping = AtomicBool::new(true);
     let compiler = Compiler::Child(command);
     let answer = compiler.make(
-        Form::Compiled,
+        Artifact::Compiled,
         b"x",
         "engine",
         &mut output,
@@ -130,7 +130,7 @@ fn a_program_that_is_not_there_is_the_hosts_fault() {
     let mut output = tempfile::tempfile().expect("a file");
     let (compiler, stopping) = (Compiler::Child(command), AtomicBool::new(false));
     let answer = compiler.make(
-        Form::Compiled,
+        Artifact::Compiled,
         b"x",
         "engine",
         &mut output,

@@ -14,7 +14,7 @@ use wit_component::{StringEncoding, embed_component_metadata};
 use wit_parser::{PackageId, Resolve};
 
 use super::bounds::MAX_COMPONENT_BYTES;
-use super::{adapt, reading, shape};
+use super::{adapt, detect, introspect};
 
 /// The first four bytes of every WASM file.
 const MAGIC: &[u8; 4] = b"\0asm";
@@ -31,7 +31,7 @@ pub struct World<'a> {
 /// A component that was converted from a core module, with a summary of its interfaces.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Made {
+pub struct Componentized {
     #[serde(skip)]
     pub bytes: Vec<u8>,
     /// The style in which a host would call the component, or `None` if no style fits.
@@ -53,7 +53,7 @@ pub fn componentize(
     bytes: &[u8],
     file: &str,
     world: Option<World<'_>>,
-) -> Result<Made, Vec<String>> {
+) -> Result<Componentized, Vec<String>> {
     let code = Code::PluginRefused;
     if bytes.len() as u64 > MAX_COMPONENT_BYTES {
         let length = bytes.len();
@@ -64,7 +64,7 @@ pub fn componentize(
     }
     let mut module = binary(bytes, file).map_err(|fault| vec![fault])?;
     if !adapt::is_core_module(&module) {
-        let what = match reading::refuse_header(&module) {
+        let what = match introspect::header_error(&module) {
             Some(text) => text,
             None => "is a component already; use it as it is".to_owned(),
         };
@@ -116,16 +116,16 @@ pub(super) fn embed(module: &mut Vec<u8>, world: World<'_>) -> Result<(), String
 
 fn worlds(resolve: &Resolve, package: PackageId) -> String {
     let names = resolve.packages[package].worlds.keys();
-    shape::list(names.map(String::as_str))
+    detect::list(names.map(String::as_str))
 }
 
-fn describe(bytes: Vec<u8>, file: &str) -> Result<Made, String> {
-    let interfaces = reading::read(&bytes, file)?;
-    let (style, why) = match shape::judge(&interfaces, Style::Auto, file) {
-        Ok(judgement) => (Some(judgement.style.to_string()), judgement.why),
+fn describe(bytes: Vec<u8>, file: &str) -> Result<Componentized, String> {
+    let interfaces = introspect::read(&bytes, file)?;
+    let (style, why) = match detect::detect_style(&interfaces, Style::Auto, file) {
+        Ok(detected) => (Some(detected.style.to_string()), detected.why),
         Err(reason) => (None, reason),
     };
-    Ok(Made {
+    Ok(Componentized {
         bytes,
         style,
         why,

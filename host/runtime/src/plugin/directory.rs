@@ -22,15 +22,15 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
+use super::archive::{Pin, Source};
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_COMMANDS, RESCAN, SETTLE, SLOW_FILE};
-use super::catalog::{Capacity, NotPassed, Passed, Trial, Update};
+use super::bridge;
+use super::catalog::{Capacity, CheckError, CheckJob, Passed, Update};
 use super::compile::{Cancelled, CompileBounds, Compiler};
-use super::keeper::Keeper;
-use super::kept::{Pin, Source};
 use super::loader::{Loader, cache_in};
+use super::reconciler::Reconciler;
 use super::schedule::Schedule;
-use super::seam;
-use super::shared::{PATIENCE, SharedPlugins};
+use super::shared::{SYNC_TIMEOUT, SharedPlugins};
 use super::signatures::PluginKeys;
 use super::storage::make_private;
 use crate::engine::Sandbox;
@@ -98,7 +98,7 @@ pub(crate) enum Event {
     /// A file may have changed, so the directory should be scanned.
     Hint,
     /// A compile thread has finished checking a version.
-    Done(Box<Trial>, Result<Passed, NotPassed>),
+    Done(Box<CheckJob>, Result<Passed, CheckError>),
     Stop,
 }
 
@@ -149,7 +149,7 @@ impl PluginDirectory {
             threads: Vec::new(),
         };
         let workers = config.compile_concurrency.max(1);
-        let (trials, work) = sync_channel(workers);
+        let (jobs, work) = sync_channel(workers);
         let work = Arc::new(Mutex::new(work));
         for index in 0..workers {
             let loader = loader(&config, sandbox, &directory.cancelled)?;
@@ -169,7 +169,7 @@ impl PluginDirectory {
             let thread = Thread {
                 events,
                 commands,
-                trials,
+                jobs,
                 idle: workers,
                 idle_signal,
                 stopping,
@@ -177,7 +177,7 @@ impl PluginDirectory {
                 loading: watch::Sender::default(),
                 shared: config.shared.clone(),
             };
-            runtime.block_on(thread.take_turn(config, components, &handle, inbox));
+            runtime.block_on(thread.run_term(config, components, &handle, inbox));
         })?;
         Ok(directory)
     }
@@ -241,7 +241,7 @@ pub(super) fn loader(
     sandbox: &Sandbox,
     cancelled: &Cancelled,
 ) -> Result<Loader, PluginError> {
-    let engine = seam::compatibility()?;
+    let engine = bridge::compatibility()?;
     let cache = cache_in(&config.data, &engine);
     let made = Loader::new(
         sandbox.clone(),
@@ -276,15 +276,15 @@ pub(super) fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
 fn compile(
     loader: &Loader,
     components: &Components,
-    work: &Mutex<Receiver<(Trial, Source)>>,
+    work: &Mutex<Receiver<(CheckJob, Source)>>,
     done: &mpsc::Sender<Event>,
 ) {
     loop {
         let next = work.lock().recv();
-        let Ok((trial, source)) = next else { return };
-        let result = NotPassed::on_panic(&trial.file, || loader.check(&trial, &source, components));
+        let Ok((job, source)) = next else { return };
+        let result = CheckError::on_panic(&job.file, || loader.check(&job, &source, components));
         if done
-            .blocking_send(Event::Done(Box::new(trial), result))
+            .blocking_send(Event::Done(Box::new(job), result))
             .is_err()
         {
             return;
@@ -292,7 +292,7 @@ fn compile(
     }
 }
 
-impl NotPassed {
+impl CheckError {
     /// Runs a check, and reports its panic as a failure: no plugin file may end the host.
     pub(super) fn on_panic<T>(
         file: &str,
@@ -309,7 +309,7 @@ impl NotPassed {
 struct Thread {
     events: mpsc::Receiver<Event>,
     commands: mpsc::Receiver<PluginCommand>,
-    trials: SyncSender<(Trial, Source)>,
+    jobs: SyncSender<(CheckJob, Source)>,
     /// The number of compile threads that have no job.
     idle: usize,
     idle_signal: Arc<IdleSignal>,
@@ -330,7 +330,7 @@ enum Wake {
 }
 
 impl Thread {
-    async fn take_turn(
+    async fn run_term(
         self,
         config: PluginDirectoryConfig,
         components: Components,
@@ -342,12 +342,12 @@ impl Thread {
         };
         let hints = inbox.clone();
         // If the channel is full, a scan will happen anyway.
-        shared.begin_turn(
+        shared.begin_term(
             Arc::new(move || drop(hints.try_send(Event::Hint))),
             &self.stopping,
         );
         self.run(config, components, handle, inbox).await;
-        shared.end_turn();
+        shared.end_term();
     }
 
     async fn run(
@@ -361,9 +361,9 @@ impl Thread {
         let unload = Box::new(move |digest: &super::Digest| {
             components.remove(digest.as_str());
         });
-        let mut keeper = Keeper::new(
+        let mut reconciler = Reconciler::new(
             config.directory.clone(),
-            config.data.join(super::kept::FOLDER),
+            config.data.join(super::archive::FOLDER),
             config.settle,
             config.capacity,
             publish,
@@ -376,46 +376,47 @@ impl Thread {
         let mut schedule = Schedule::new(&config, inbox);
         let mut commands_open = true;
         while !self.stopping.load(Ordering::Relaxed) {
-            self.hand_out(&mut keeper);
+            self.dispatch(&mut reconciler);
             if !self.loading.is_closed() {
-                self.loading.send_replace(keeper.loading());
+                self.loading.send_replace(reconciler.loading());
             }
-            if schedule.has_looked && self.idle == workers && keeper.is_idle() {
+            if schedule.has_scanned && self.idle == workers && reconciler.is_idle() {
                 self.signal_idle();
             }
             let wake = tokio::select! {
                 biased;
                 event = self.events.recv() => Wake::Event(event),
                 command = self.commands.recv(), if commands_open => Wake::Command(command),
-                () = tokio::time::sleep_until(schedule.due(keeper.next_look()).into()) => {
+                () = tokio::time::sleep_until(schedule.due(reconciler.next_scan()).into()) => {
                     Wake::Time
                 }
             };
             match wake {
                 Wake::Event(None | Some(Event::Stop)) => return,
                 Wake::Event(Some(Event::Hint)) => schedule.hint(),
-                Wake::Event(Some(Event::Done(trial, result))) => {
+                Wake::Event(Some(Event::Done(job, result))) => {
                     self.idle += 1;
-                    let share = overriding_share(&config, handle, &trial.plugin).await;
+                    let share = overriding_share(&config, handle, &job.plugin).await;
                     let result = result.and_then(|passed| {
-                        keeper.override_share(&trial.plugin, share?);
+                        reconciler.override_share(&job.plugin, share?);
                         Ok(passed)
                     });
-                    keeper.checked(*trial, result, schedule.now()).await;
+                    reconciler.checked(*job, result, schedule.now()).await;
                 }
                 Wake::Command(None) => commands_open = false,
                 Wake::Command(Some(command)) => {
-                    self.obey(command, &mut keeper, &mut schedule, handle).await;
+                    self.handle_command(command, &mut reconciler, &mut schedule, handle)
+                        .await;
                 }
-                Wake::Time => self.look(&mut keeper, &mut schedule, handle).await,
+                Wake::Time => self.scan(&mut reconciler, &mut schedule, handle).await,
             }
         }
     }
 
-    async fn obey<T: AsyncFnMut(Update) -> Result<(), String>>(
+    async fn handle_command<T: AsyncFnMut(Update) -> Result<(), String>>(
         &mut self,
         command: PluginCommand,
-        keeper: &mut Keeper<T>,
+        reconciler: &mut Reconciler<T>,
         schedule: &mut Schedule,
         handle: &Handle,
     ) {
@@ -423,13 +424,13 @@ impl Thread {
             PluginCommand::Rollback(plugin, answer) => {
                 let shared = self.shared.clone();
                 let done = move |result| reply(answer, stored(shared.as_deref(), result));
-                keeper.roll_back(&plugin, Box::new(done)).await;
+                reconciler.roll_back(&plugin, Box::new(done)).await;
             }
             PluginCommand::Promote(plugin, version, answer) => {
-                let result = keeper.promote(&plugin, &version).await;
+                let result = reconciler.promote(&plugin, &version).await;
                 reply(answer, stored(self.shared.as_deref(), result));
             }
-            PluginCommand::Rollout(report) => keeper.reported(*report).await,
+            PluginCommand::Rollout(report) => reconciler.reported(*report).await,
             PluginCommand::Look(answer) => {
                 if let Some(shared) = &self.shared {
                     // If the database stays unreachable, the caller times out and ends this wait.
@@ -437,8 +438,8 @@ impl Thread {
                         answer.is_closed() || self.stopping.load(Ordering::Relaxed)
                     });
                 }
-                self.look(keeper, schedule, handle).await;
-                self.loading.send_replace(keeper.loading());
+                self.scan(reconciler, schedule, handle).await;
+                self.loading.send_replace(reconciler.loading());
                 // The caller may have stopped waiting.
                 let _ = answer.send(self.loading.subscribe());
             }
@@ -446,21 +447,21 @@ impl Thread {
     }
 
     /// Scans the directory, and notifies the manager once the initial scan is complete.
-    async fn look<T: AsyncFnMut(Update) -> Result<(), String>>(
+    async fn scan<T: AsyncFnMut(Update) -> Result<(), String>>(
         &mut self,
-        keeper: &mut Keeper<T>,
+        reconciler: &mut Reconciler<T>,
         schedule: &mut Schedule,
         handle: &Handle,
     ) {
-        if schedule.begin_look() {
+        if schedule.begin_scan() {
             // The first failure was logged.
             let _ = handle.plugins().save_pins().await;
-            keeper.retry(schedule.now()).await;
+            reconciler.retry(schedule.now()).await;
         }
-        keeper.look(schedule.now()).await;
-        handle.plugins().set_ignored_files(keeper.ignored());
+        reconciler.scan(schedule.now()).await;
+        handle.plugins().set_ignored_files(reconciler.ignored());
         // Do not wait for a slow writer. Its plugin is published when the file is complete.
-        if !self.is_read && (keeper.has_settled() || schedule.now() >= SLOW_FILE) {
+        if !self.is_read && (reconciler.has_settled() || schedule.now() >= SLOW_FILE) {
             self.is_read = true;
             // This fails only if the manager has stopped.
             let _ = handle.plugins().mark_read().await;
@@ -468,13 +469,16 @@ impl Thread {
     }
 
     /// Sends pending checks to idle compile threads.
-    fn hand_out<T: AsyncFnMut(Update) -> Result<(), String>>(&mut self, keeper: &mut Keeper<T>) {
+    fn dispatch<T: AsyncFnMut(Update) -> Result<(), String>>(
+        &mut self,
+        reconciler: &mut Reconciler<T>,
+    ) {
         while self.idle > 0 {
-            let Some(work) = keeper.next_trial() else {
+            let Some(work) = reconciler.next_job() else {
                 return;
             };
             // The channel has room for one job per thread.
-            if self.trials.try_send(work).is_err() {
+            if self.jobs.try_send(work).is_err() {
                 return;
             }
             self.idle -= 1;
@@ -501,7 +505,7 @@ async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<()
     if let Err(error) = handle.plugins().save_pins().await {
         warn!(%error, "a rollback or rollout is not stored yet, so backups lack it; retrying");
     }
-    let changed = handle.plugins().update(seam::update(directory, &update));
+    let changed = handle.plugins().update(bridge::update(directory, &update));
     changed.await.map_err(|refusal| refusal.to_string())
 }
 
@@ -522,14 +526,14 @@ async fn overriding_share(
     config: &PluginDirectoryConfig,
     handle: &Handle,
     plugin: &PluginName,
-) -> Result<Option<u8>, NotPassed> {
+) -> Result<Option<u8>, CheckError> {
     if !config.rollouts {
         return Ok(Some(0));
     }
     let process = match handle.processes().get(plugin.into()).await {
         Ok(process) => process,
         Err(error) if error.code == Code::UnknownProcess => return Ok(None),
-        Err(error) => return Err(NotPassed::Host(error.message)),
+        Err(error) => return Err(CheckError::Host(error.message)),
     };
     let is_operators = process.origins.get("rollout.share") == Some(&Origin::Operator);
     Ok(is_operators.then_some(process.attributes.rollout.share))
@@ -541,7 +545,7 @@ fn stored<T>(
     shared: Option<&SharedPlugins>,
     result: Result<T, (Code, String)>,
 ) -> Result<T, (Code, String)> {
-    if result.is_err() || shared.is_none_or(|shared| shared.catch_up(PATIENCE)) {
+    if result.is_err() || shared.is_none_or(|shared| shared.catch_up(SYNC_TIMEOUT)) {
         return result;
     }
     let text = "that version serves, but the database has not confirmed it and a take-over may \

@@ -6,7 +6,7 @@ use oncue_core::definition::Style;
 use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::PluginDefinitions;
 
-use super::{manifest, packed, reading, shape};
+use super::{detect, introspect, manifest, packed};
 
 /// Reads the manifest of a plugin named `fuzz`.
 pub fn read_manifest(bytes: &[u8]) -> Result<PluginDefinitions, String> {
@@ -23,8 +23,8 @@ pub fn embedded_manifest(component: &[u8]) -> Option<&[u8]> {
 }
 
 pub fn detect_style(component: &[u8]) -> Result<Style, String> {
-    let interfaces = reading::read(component, "fuzz.wasm")?;
-    Ok(shape::judge(&interfaces, Style::Auto, "fuzz.wasm")?.style)
+    let interfaces = introspect::read(component, "fuzz.wasm")?;
+    Ok(detect::detect_style(&interfaces, Style::Auto, "fuzz.wasm")?.style)
 }
 
 pub fn repair(component: &[u8]) -> Result<Vec<u8>, String> {

@@ -16,21 +16,21 @@ use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::PluginDefinitions;
 use serde::Serialize;
 
+use super::artifact::Artifact;
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};
-use super::catalog::{Candidate, NotPassed, attributes};
+use super::bridge::{self, LoadFault};
+use super::catalog::{Candidate, CheckError, attributes};
 use super::check::{PluginFiles, millis};
 use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
-use super::form::Form;
 use super::loader::Loader;
 use super::manifest::Definitions;
 use super::scan::FileKind;
-use super::seam::{self, LoadFault};
 use super::signatures::PluginKeys;
 use super::single::SinglePlugin;
-use super::{adapt, shape};
+use super::{adapt, detect};
 use crate::crashes::VersionTag;
-use crate::engine::{Loaded, Sandbox, Smoked};
+use crate::engine::{InstantiationCost, Loaded, Sandbox};
 use crate::style;
 
 /// The prefix of the process attributes that grant permissions.
@@ -105,11 +105,11 @@ pub enum InspectFault {
     Host(String),
 }
 
-impl From<NotPassed> for InspectFault {
-    fn from(fault: NotPassed) -> Self {
+impl From<CheckError> for InspectFault {
+    fn from(fault: CheckError) -> Self {
         match fault {
-            NotPassed::Refused(text) => Self::Refused(text),
-            NotPassed::Host(text) => Self::Host(text),
+            CheckError::Refused(text) => Self::Refused(text),
+            CheckError::Host(text) => Self::Host(text),
         }
     }
 }
@@ -160,13 +160,13 @@ pub fn inspect(
     let candidate = candidate.and_then(|found| found.candidate(file));
     let definitions = inspection.manifest(path, candidate);
     let attributes = attributes(&definitions);
-    let judgement = shape::judge(&interfaces, attributes.style, file);
-    match &judgement {
-        Ok(judgement) => {
-            inspection.style = Some(judgement.style.to_string());
-            inspection.why.clone_from(&judgement.why);
-            inspection.warnings.extend(judgement.warnings());
-            let def = style::find(judgement.style);
+    let detected = detect::detect_style(&interfaces, attributes.style, file);
+    match &detected {
+        Ok(detected) => {
+            inspection.style = Some(detected.style.to_string());
+            inspection.why.clone_from(&detected.why);
+            inspection.warnings.extend(detected.warnings());
+            let def = style::find(detected.style);
             inspection.world = def.map(|def| def.world.to_owned());
         }
         Err(why) => inspection.why.clone_from(why),
@@ -175,21 +175,21 @@ pub fn inspect(
     inspection.imports = interfaces.imports.into_iter().map(|it| it.name).collect();
     let measured = inspection.measure(&loader, &component, &digest, file, &attributes);
     let loaded = measured.unwrap_or_else(|fault| {
-        let (NotPassed::Refused(text) | NotPassed::Host(text)) = fault;
+        let (CheckError::Refused(text) | CheckError::Host(text)) = fault;
         inspection.fault = Some(text);
         None
     });
-    let plugin = loaded.zip(judgement.ok()).map(|(loaded, judgement)| {
+    let plugin = loaded.zip(detected.ok()).map(|(loaded, detected)| {
         let name = name_of(path);
         SinglePlugin {
-            version: seam::version(&name, &digest, judgement.style),
+            version: bridge::version(&name, &digest, detected.style),
             component: path.to_path_buf(),
             manifest: None,
             definitions: alone(&name, definitions),
             attributes,
             loaded,
-            warnings: judgement.warnings(),
-            why: judgement.why,
+            warnings: detected.warnings(),
+            why: detected.why,
             compile_time: None,
         }
     });
@@ -232,7 +232,7 @@ fn loader(sandbox: &Sandbox, compiler: Compiler) -> Result<Loader, InspectFault>
         timeout: COMPILE_TIMEOUT,
         memory: COMPILE_MEMORY,
     };
-    let engine = seam::compatibility().map_err(|error| host(&error))?;
+    let engine = bridge::compatibility().map_err(|error| host(&error))?;
     let cancelled = Arc::new(AtomicBool::new(false));
     let loader = Loader::new(sandbox.clone(), None, compiler, engine, bounds, cancelled);
     loader.map_err(|error| host(&error))
@@ -246,7 +246,7 @@ impl Inspection {
             return Definitions::default();
         };
         if candidate.manifest_text.is_some() {
-            self.manifest = Some(path.with_file_name(&candidate.speaker));
+            self.manifest = Some(path.with_file_name(&candidate.source_name));
         }
         self.embedded_manifest = candidate.is_packed();
         match &candidate.definitions {
@@ -275,9 +275,9 @@ impl Inspection {
         digest: &Digest,
         file: &str,
         attributes: &ProcessAttributes,
-    ) -> Result<Option<Arc<Loaded>>, NotPassed> {
+    ) -> Result<Option<Arc<Loaded>>, CheckError> {
         let started = Instant::now();
-        let compiled = loader.make(Form::Compiled, component, digest, file)?;
+        let compiled = loader.make(Artifact::Compiled, component, digest, file)?;
         self.compile_time = Some(millis(started.elapsed()));
         let metadata = fs::metadata(compiled.path());
         self.compiled_size = metadata.ok().map(|metadata| metadata.len());
@@ -285,15 +285,16 @@ impl Inspection {
             // Loading would only report the missing handler again.
             return Ok(None);
         }
-        let loaded = match seam::load(&loader.sandbox, file, compiled.path(), VersionTag::NONE) {
+        let loaded = match bridge::load(&loader.sandbox, file, compiled.path(), VersionTag::NONE) {
             Ok(loaded) => loaded,
-            Err(LoadFault::NotPassed(fault)) => return Err(fault),
+            Err(LoadFault::CheckError(fault)) => return Err(fault),
             Err(LoadFault::Stale(text)) => {
                 let text = format!("\"{file}\": what was just compiled is bad ({text})");
-                return Err(NotPassed::Host(text));
+                return Err(CheckError::Host(text));
             }
         };
-        let Smoked { time, fuel, memory } = loader.try_out(&loaded, file, attributes)?;
+        let InstantiationCost { time, fuel, memory } =
+            loader.smoke_test(&loaded, file, attributes)?;
         self.instantiate_microseconds = Some(micros(time));
         self.instantiate_fuel = Some(fuel);
         self.memory = Some(memory);

@@ -18,19 +18,19 @@ use tokio::runtime::Runtime;
 use tracing::warn;
 
 use super::adapt;
+use super::archive::Source;
+use super::artifact::Artifact;
 use super::bounds::MAX_CACHE_BYTES;
+use super::bridge::{self, LoadFault};
 use super::cache::{Cache, Compiled};
-use super::catalog::{NotPassed, Passed, Trial};
+use super::catalog::{CheckError, CheckJob, Passed};
 use super::compile::{Cancelled, CompileBounds, CompileError, Compiler};
+use super::detect::{self, DetectedStyle};
 use super::digest::Digest;
-use super::form::Form;
-use super::kept::Source;
-use super::reading::{self, Interfaces};
-use super::seam::{self, LoadFault};
-use super::shape::{self, Judgement};
+use super::introspect::{self, Interfaces};
 use super::signatures::PluginKeys;
 use crate::crashes::VersionTag;
-use crate::engine::{Loaded, Sandbox, Smoked};
+use crate::engine::{InstantiationCost, Loaded, Sandbox};
 use crate::host::Components;
 
 /// Compiles, loads and smoke-tests components.
@@ -50,14 +50,14 @@ pub(crate) struct Loader {
 }
 
 /// A component that is loaded and has passed its smoke test.
-pub(crate) struct Fit {
+pub(crate) struct Prepared {
     pub(crate) loaded: Arc<Loaded>,
     pub(crate) interfaces: Interfaces,
-    pub(crate) judgement: Judgement,
+    pub(crate) detected: DetectedStyle,
     /// The compile time, or `None` if the code came from the cache or was already loaded.
     pub(crate) compile_time: Option<Duration>,
     /// The cost of instantiation during the smoke test.
-    pub(crate) smoked: Smoked,
+    pub(crate) cost: InstantiationCost,
     /// Whether the component was converted from a core module.
     pub(crate) is_adapted: bool,
 }
@@ -93,31 +93,31 @@ impl Loader {
     /// Loads and smoke-tests a version, and adds it to `components` if it passes.
     pub(crate) fn check(
         &self,
-        trial: &Trial,
+        job: &CheckJob,
         source: &Source,
         components: &Components,
-    ) -> Result<Passed, NotPassed> {
-        let (file, digest) = (&trial.file, &trial.key.component);
+    ) -> Result<Passed, CheckError> {
+        let (file, digest) = (&job.file, &job.key.component);
         let bytes = source.read(digest).map_err(|error| {
-            NotPassed::Host(format!(
+            CheckError::Host(format!(
                 "\"{file}\": its kept copy cannot be read ({error})"
             ))
         })?;
         // An archived version may predate the current keys. The failure is temporary, because the
         // same bytes may be deployed again with a signature.
         if !self.keys.is_empty() && !source.is_signed(&bytes, &self.keys) {
-            return Err(NotPassed::Host(format!(
+            return Err(CheckError::Host(format!(
                 "\"{file}\": version {digest} is not signed by a key of plugin-keys [{}]",
                 Code::SignatureWrong
             )));
         }
         let known = components.get(digest.as_str());
-        let fit = self.prepare(&bytes, digest, file, &trial.attributes, known)?;
-        for warning in fit.judgement.warnings() {
+        let fit = self.prepare(&bytes, digest, file, &job.attributes, known)?;
+        for warning in fit.detected.warnings() {
             warn!("{warning}");
         }
         let passed = Passed {
-            style: fit.judgement.style,
+            style: fit.detected.style,
             facts: facts(&fit, bytes.len()),
         };
         components.insert(digest.to_string(), fit.loaded);
@@ -136,30 +136,30 @@ impl Loader {
         file: &str,
         attributes: &ProcessAttributes,
         known: Option<Arc<Loaded>>,
-    ) -> Result<Fit, NotPassed> {
+    ) -> Result<Prepared, CheckError> {
         let component = self.component(bytes, digest, file)?;
         let interfaces = self.interfaces(&component, digest, file)?;
-        let judgement =
-            shape::judge(&interfaces, attributes.style, file).map_err(NotPassed::Refused)?;
+        let detected = detect::detect_style(&interfaces, attributes.style, file)
+            .map_err(CheckError::Refused)?;
         let (loaded, compile_time) = match known {
             Some(loaded) => (loaded, None),
             None => self.load(&component, digest, file)?,
         };
-        if !seam::has_style(&loaded, judgement.style) {
-            return Err(NotPassed::Refused(format!(
+        if !bridge::has_style(&loaded, detected.style) {
+            return Err(CheckError::Refused(format!(
                 "\"{file}\" {}, and the sandbox finds no such handler; build it against the worlds \
                  of this host [{}]",
-                judgement.why,
+                detected.why,
                 Code::WrongWorld
             )));
         }
-        let smoked = self.try_out(&loaded, file, attributes)?;
-        Ok(Fit {
+        let cost = self.smoke_test(&loaded, file, attributes)?;
+        Ok(Prepared {
             loaded,
             interfaces,
-            judgement,
+            detected,
             compile_time,
-            smoked,
+            cost,
             is_adapted: matches!(component, Cow::Owned(_)),
         })
     }
@@ -167,20 +167,20 @@ impl Loader {
     /// Returns whether the cache has native code for the file with this digest.
     pub(crate) fn has_compiled(&self, digest: &Digest) -> bool {
         let cache = self.cache.as_ref();
-        cache.is_some_and(|cache| cache.look_up(Form::Compiled, digest).is_some())
+        cache.is_some_and(|cache| cache.look_up(Artifact::Compiled, digest).is_some())
     }
 
     /// Instantiates a component once under its limits.
     ///
     /// # Errors
     /// Fails if the component needs more than its limits allow, or traps during instantiation.
-    pub(crate) fn try_out(
+    pub(crate) fn smoke_test(
         &self,
         loaded: &Loaded,
         file: &str,
         attributes: &ProcessAttributes,
-    ) -> Result<Smoked, NotPassed> {
-        let tried = seam::try_out(&self.sandbox, loaded, file, attributes);
+    ) -> Result<InstantiationCost, CheckError> {
+        let tried = bridge::smoke_test(&self.sandbox, loaded, file, attributes);
         self.runtime.block_on(tried)
     }
 
@@ -194,11 +194,11 @@ impl Loader {
         bytes: &'a [u8],
         digest: &Digest,
         file: &str,
-    ) -> Result<Cow<'a, [u8]>, NotPassed> {
+    ) -> Result<Cow<'a, [u8]>, CheckError> {
         if !adapt::is_core_module(bytes) {
             return Ok(Cow::Borrowed(bytes));
         }
-        self.bytes_of(Form::Adapted, bytes, digest, file)
+        self.bytes_of(Artifact::Adapted, bytes, digest, file)
             .map(Cow::Owned)
     }
 
@@ -211,30 +211,34 @@ impl Loader {
         component: &[u8],
         digest: &Digest,
         file: &str,
-    ) -> Result<Interfaces, NotPassed> {
-        let encoded = self.bytes_of(Form::Interfaces, component, digest, file)?;
-        reading::decode(&encoded).map_err(|error| {
+    ) -> Result<Interfaces, CheckError> {
+        let encoded = self.bytes_of(Artifact::Interfaces, component, digest, file)?;
+        introspect::decode(&encoded).map_err(|error| {
             if let Some(cache) = &self.cache {
-                cache.discard(Form::Interfaces, digest);
+                cache.discard(Artifact::Interfaces, digest);
             }
-            NotPassed::Host(format!("\"{file}\": what was read of it is bad ({error})"))
+            CheckError::Host(format!("\"{file}\": what was read of it is bad ({error})"))
         })
     }
 
     /// Returns the bytes of an artifact, from the cache or newly built.
     fn bytes_of(
         &self,
-        form: Form,
+        artifact: Artifact,
         bytes: &[u8],
         digest: &Digest,
         file: &str,
-    ) -> Result<Vec<u8>, NotPassed> {
-        let made = match self.cache.as_ref().and_then(|it| it.look_up(form, digest)) {
+    ) -> Result<Vec<u8>, CheckError> {
+        let made = match self
+            .cache
+            .as_ref()
+            .and_then(|it| it.look_up(artifact, digest))
+        {
             Some(cached) => cached,
-            None => self.make(form, bytes, digest, file)?,
+            None => self.make(artifact, bytes, digest, file)?,
         };
         fs::read(made.path()).map_err(|error| {
-            NotPassed::Host(format!(
+            CheckError::Host(format!(
                 "\"{file}\": what was made of it cannot be read ({error})"
             ))
         })
@@ -247,31 +251,31 @@ impl Loader {
         bytes: &[u8],
         digest: &Digest,
         file: &str,
-    ) -> Result<(Arc<Loaded>, Option<Duration>), NotPassed> {
+    ) -> Result<(Arc<Loaded>, Option<Duration>), CheckError> {
         let tag = VersionTag::of(digest.as_str());
         if let Some(reason) = tag.quarantine_reason(file) {
             // A temporary refusal is retried, so deleting the record needs no restart.
-            return Err(NotPassed::Host(reason));
+            return Err(CheckError::Host(reason));
         }
         if let Some(cache) = &self.cache
-            && let Some(compiled) = cache.look_up(Form::Compiled, digest)
+            && let Some(compiled) = cache.look_up(Artifact::Compiled, digest)
         {
-            match seam::load(&self.sandbox, file, compiled.path(), tag) {
+            match bridge::load(&self.sandbox, file, compiled.path(), tag) {
                 Ok(loaded) => return Ok((loaded, None)),
-                Err(LoadFault::NotPassed(not_passed)) => return Err(not_passed),
+                Err(LoadFault::CheckError(check_error)) => return Err(check_error),
                 Err(LoadFault::Stale(text)) => {
                     warn!("the cached form of \"{file}\" is not used ({text}); compiled again");
-                    cache.discard(Form::Compiled, digest);
+                    cache.discard(Artifact::Compiled, digest);
                 }
             }
         }
         let started = Instant::now();
-        let compiled = self.make(Form::Compiled, bytes, digest, file)?;
+        let compiled = self.make(Artifact::Compiled, bytes, digest, file)?;
         let time = started.elapsed();
-        match seam::load(&self.sandbox, file, compiled.path(), tag) {
+        match bridge::load(&self.sandbox, file, compiled.path(), tag) {
             Ok(loaded) => Ok((loaded, Some(time))),
-            Err(LoadFault::NotPassed(not_passed)) => Err(not_passed),
-            Err(LoadFault::Stale(text)) => Err(NotPassed::Host(format!(
+            Err(LoadFault::CheckError(check_error)) => Err(check_error),
+            Err(LoadFault::Stale(text)) => Err(CheckError::Host(format!(
                 "\"{file}\": what was just compiled is bad ({text})"
             ))),
         }
@@ -281,15 +285,15 @@ impl Loader {
     /// of the original file.
     pub(crate) fn make(
         &self,
-        form: Form,
+        artifact: Artifact,
         bytes: &[u8],
         digest: &Digest,
         file: &str,
-    ) -> Result<Compiled, NotPassed> {
+    ) -> Result<Compiled, CheckError> {
         // Without a cache, use a dummy whose files stay in the temporary directory.
         let nowhere = Cache::open("/dev/null".into(), &self.engine, 0);
         let host = |error: io::Error| {
-            NotPassed::Host(format!(
+            CheckError::Host(format!(
                 "\"{file}\": there is no room for what is made of it ({error})"
             ))
         };
@@ -297,41 +301,41 @@ impl Loader {
             Some(cache) => (cache, cache.output().map_err(host)?),
             None => (&nowhere, nowhere.output_outside().map_err(host)?),
         };
-        let mut made = self.make_to(form, bytes, &mut output);
+        let mut made = self.make_to(artifact, bytes, &mut output);
         if matches!(made, Err(CompileError::Host(_))) {
             // The cache's disk may be full, so try once more in the temporary directory.
             output = cache.output_outside().map_err(host)?;
-            made = self.make_to(form, bytes, &mut output);
+            made = self.make_to(artifact, bytes, &mut output);
         }
         match made {
-            Ok(()) => Ok(cache.store(form, digest, output)),
-            Err(CompileError::Refused(text)) => {
-                Err(NotPassed::Refused(match (form, text.strip_prefix("it ")) {
-                    (Form::Interfaces, Some(fact)) => format!("\"{file}\" {fact}"),
+            Ok(()) => Ok(cache.store(artifact, digest, output)),
+            Err(CompileError::Refused(text)) => Err(CheckError::Refused(
+                match (artifact, text.strip_prefix("it ")) {
+                    (Artifact::Interfaces, Some(fact)) => format!("\"{file}\" {fact}"),
                     _ => format!("\"{file}\": {text}"),
-                }))
-            }
-            Err(error) => Err(NotPassed::Host(format!("\"{file}\": {error}"))),
+                },
+            )),
+            Err(error) => Err(CheckError::Host(format!("\"{file}\": {error}"))),
         }
     }
 
     fn make_to(
         &self,
-        form: Form,
+        artifact: Artifact,
         bytes: &[u8],
         output: &mut NamedTempFile,
     ) -> Result<(), CompileError> {
         let (compiler, engine) = (&self.compiler, &self.engine);
         let file = output.as_file_mut();
-        compiler.make(form, bytes, engine, file, self.bounds, &self.cancelled)
+        compiler.make(artifact, bytes, engine, file, self.bounds, &self.cancelled)
     }
 }
 
 /// Returns the named details that are displayed for a version, such as its size and exports.
-fn facts(fit: &Fit, size: usize) -> Vec<(String, String)> {
-    let Fit {
+fn facts(fit: &Prepared, size: usize) -> Vec<(String, String)> {
+    let Prepared {
         interfaces,
-        judgement,
+        detected,
         compile_time,
         ..
     } = fit;
@@ -351,28 +355,28 @@ fn facts(fit: &Fit, size: usize) -> Vec<(String, String)> {
     }
     let mut facts = vec![
         fact("size", size),
-        fact("style", judgement.why.clone()),
+        fact("style", detected.why.clone()),
         fact(
             "exports",
-            shape::list(interfaces.exports.iter().map(|it| it.name.as_str())),
+            detect::list(interfaces.exports.iter().map(|it| it.name.as_str())),
         ),
         fact(
             "imports",
-            shape::list(interfaces.imports.iter().map(|it| it.name.as_str())),
+            detect::list(interfaces.imports.iter().map(|it| it.name.as_str())),
         ),
         fact("compiled", compiled),
-        fact("instantiated", instantiated(&fit.smoked)),
+        fact("instantiated", instantiated(&fit.cost)),
     ];
-    let warning = judgement.warning.iter().cloned();
+    let warning = detected.warning.iter().cloned();
     facts.extend(warning.map(|text| fact("warning", text)));
-    let unguarded = judgement.unguarded.iter().cloned();
+    let unguarded = detected.unguarded.iter().cloned();
     facts.extend(unguarded.map(|text| fact(UNGUARDED, text)));
     facts
 }
 
 /// Describes the fuel and memory that instantiation used.
-fn instantiated(smoked: &Smoked) -> String {
-    let Smoked { fuel, memory, .. } = *smoked;
+fn instantiated(cost: &InstantiationCost) -> String {
+    let InstantiationCost { fuel, memory, .. } = *cost;
     format!(
         "with {} fuel and {} of memory",
         format_count(fuel),

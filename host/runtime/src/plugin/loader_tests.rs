@@ -8,7 +8,7 @@ use oncue_core::names::PluginName;
 
 use super::super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};
 use super::super::catalog::Key;
-use super::super::shape;
+use super::super::detect;
 use super::*;
 use crate::engine::SandboxConfig;
 
@@ -17,7 +17,7 @@ const HANDLE: &str = r#"(param "message" (borrow $message)) (result (result (err
 
 /// A handler that fits.
 pub(in super::super) fn good() -> Vec<u8> {
-    shape::tests::handler(ON_MESSAGE, HANDLE)
+    detect::tests::handler(ON_MESSAGE, HANDLE)
 }
 
 pub(in super::super) fn sandbox() -> Sandbox {
@@ -41,7 +41,7 @@ impl Bench {
     }
 
     fn at(folder: tempfile::TempDir, sandbox: Sandbox) -> Self {
-        let engine = seam::compatibility().expect("an engine");
+        let engine = bridge::compatibility().expect("an engine");
         let cache = cache_in(folder.path(), &engine);
         let bounds = CompileBounds {
             timeout: COMPILE_TIMEOUT,
@@ -64,8 +64,8 @@ impl Bench {
         }
     }
 
-    fn load(&self, bytes: &[u8], attributes: ProcessAttributes) -> Result<Passed, NotPassed> {
-        let trial = Trial {
+    fn load(&self, bytes: &[u8], attributes: ProcessAttributes) -> Result<Passed, CheckError> {
+        let job = CheckJob {
             plugin: PluginName::new("orders").expect("a name"),
             key: Key {
                 component: Digest::of(bytes),
@@ -75,7 +75,7 @@ impl Bench {
             attributes,
         };
         self.loader
-            .check(&trial, &Source::Memory(bytes.into()), &self.components)
+            .check(&job, &Source::Memory(bytes.into()), &self.components)
     }
 
     /// Loads the good component; answers whether it came from the cache.
@@ -134,7 +134,7 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
     let refused = |bytes: &[u8], attributes: ProcessAttributes, part: &str| match bench
         .load(bytes, attributes)
     {
-        Err(NotPassed::Refused(reason)) => {
+        Err(CheckError::Refused(reason)) => {
             assert!(reason.starts_with("\"orders.wasm\""), "{reason}");
             assert!(reason.contains(part), "{reason} lacks {part}");
         }
@@ -148,7 +148,7 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
         ..usual()
     };
     refused(&good(), trigger, "asks for style \"trigger\"");
-    let other = shape::tests::handler("demo:host/on-message@0.1.0", HANDLE);
+    let other = detect::tests::handler("demo:host/on-message@0.1.0", HANDLE);
     refused(&other, usual(), "the nearest world is message-handler");
     // More memory at the start than its limit.
     let large = String::from_utf8_lossy(&wat_of_good()).replace("\"memory\") 1)", "\"memory\") 9)");
@@ -162,13 +162,13 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
 }
 
 fn wat_of_good() -> Vec<u8> {
-    shape::tests::handler_text(ON_MESSAGE, HANDLE).into_bytes()
+    detect::tests::handler_text(ON_MESSAGE, HANDLE).into_bytes()
 }
 
 #[test]
 fn a_kept_copy_that_is_gone_is_the_hosts_fault() {
     let bench = Bench::new();
-    let trial = Trial {
+    let job = CheckJob {
         plugin: PluginName::new("orders").expect("a name"),
         key: Key {
             component: Digest::of(b"gone"),
@@ -178,8 +178,8 @@ fn a_kept_copy_that_is_gone_is_the_hosts_fault() {
         attributes: ProcessAttributes::default(),
     };
     let source = Source::File(bench.folder.path().join("gone.wasm"));
-    let result = bench.loader.check(&trial, &source, &bench.components);
-    assert!(matches!(result, Err(NotPassed::Host(_))), "{result:?}");
+    let result = bench.loader.check(&job, &source, &bench.components);
+    assert!(matches!(result, Err(CheckError::Host(_))), "{result:?}");
 }
 
 #[test]

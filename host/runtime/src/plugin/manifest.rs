@@ -101,7 +101,7 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
     };
     let (table, errors) = DeTable::parse_recoverable(&text);
     let root = DeValue::Table(table.into_inner());
-    let places = Places {
+    let places = Positions {
         file,
         text: &text,
         root: &root,
@@ -313,13 +313,13 @@ fn start_of(outer: &DeValue<'_>, path: &str) -> Option<usize> {
 }
 
 /// Finds the line and column of values in a manifest's text.
-struct Places<'a> {
+struct Positions<'a> {
     file: &'a str,
     text: &'a str,
     root: &'a DeValue<'a>,
 }
 
-impl Places<'_> {
+impl Positions<'_> {
     /// Adds the position of the offending value to an error, or else that of its nearest parent.
     fn place(&self, fault: &Fault) -> ManifestFault {
         let mut lengths = (1..=fault.path.len()).rev();

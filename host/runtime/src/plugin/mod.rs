@@ -20,31 +20,31 @@
 //! `shared` store.
 
 mod adapt;
+mod archive;
+mod artifact;
 mod bounds;
+mod bridge;
 mod cache;
 mod catalog;
 pub mod check;
 mod compile;
 mod componentize;
+mod detect;
 mod digest;
 mod directory;
-mod form;
 #[doc(hidden)]
 pub mod fuzzing;
 mod inspect;
-mod keeper;
-mod kept;
+mod introspect;
 mod loader;
 mod manifest;
 mod module;
 mod packed;
-mod reading;
 mod received;
+mod reconciler;
 mod scan;
 mod schedule;
-mod seam;
 mod settle;
-mod shape;
 mod shared;
 mod signatures;
 mod single;
@@ -60,7 +60,7 @@ pub use bounds::MAX_COMPONENT_BYTES;
 pub use catalog::Capacity;
 pub use check::{CheckReport, check};
 pub use compile::{CompileBounds, CompileCommand, Compiler, SUBCOMMAND, compile_child};
-pub use componentize::{Made, World, componentize};
+pub use componentize::{Componentized, World, componentize};
 pub use digest::Digest;
 pub use directory::{PluginDirectory, PluginDirectoryConfig};
 pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};

@@ -8,8 +8,8 @@ use oncue_core::code::Code;
 use oncue_core::names::PluginName;
 
 use super::bounds::MAX_MANIFEST_BYTES;
+use super::introspect;
 use super::manifest;
-use super::reading;
 
 /// The name of the custom section that holds an embedded manifest.
 pub(crate) const SECTION: &str = "oncue:manifest";
@@ -32,7 +32,7 @@ pub(crate) fn find(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns the name that error messages use for the manifest embedded in `file`.
-pub(crate) fn speaker(file: &str) -> String {
+pub(crate) fn source_name(file: &str) -> String {
     format!("manifest in {file}")
 }
 
@@ -58,7 +58,7 @@ pub fn pack(
     manifest_file: &str,
 ) -> Result<Packed, Vec<String>> {
     let mut faults = Vec::new();
-    if let Some(text) = reading::refuse_header(component) {
+    if let Some(text) = introspect::header_error(component) {
         faults.push(format!("\"{file}\" {text} [{}]", Code::PluginRefused));
     } else if sections(component).any(|section| section.is_cut) {
         let length = component.len();
@@ -123,7 +123,7 @@ impl<'a> Section<'a> {
 
 /// Returns the top-level sections, up to and including the first truncated one.
 fn sections(bytes: &[u8]) -> impl Iterator<Item = Section<'_>> {
-    let mut rest = match reading::refuse_header(bytes) {
+    let mut rest = match introspect::header_error(bytes) {
         Some(_) => &[][..],
         None => &bytes[HEADER..],
     };

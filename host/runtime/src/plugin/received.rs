@@ -10,12 +10,12 @@ use oncue_core::code::Code;
 use oncue_manager::contract::task::ComponentVersion;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_CACHE_BYTES};
+use super::bridge;
 use super::cache::Cache;
-use super::catalog::NotPassed;
+use super::catalog::CheckError;
 use super::compile::{Cancelled, CompileBounds, Compiler};
 use super::digest::Digest;
 use super::loader::Loader;
-use super::seam;
 use super::signatures::PluginKeys;
 use super::storage::make_private;
 use crate::engine::Sandbox;
@@ -30,11 +30,11 @@ pub enum NotLoaded {
     Refused(String),
 }
 
-impl From<NotPassed> for NotLoaded {
-    fn from(error: NotPassed) -> Self {
+impl From<CheckError> for NotLoaded {
+    fn from(error: CheckError) -> Self {
         match error {
-            NotPassed::Host(why) => Self::ForNow(why),
-            NotPassed::Refused(why) => Self::Refused(why),
+            CheckError::Host(why) => Self::ForNow(why),
+            CheckError::Refused(why) => Self::Refused(why),
         }
     }
 }
@@ -69,7 +69,7 @@ impl ReceivedPlugins {
         if folder.mode() & 0o022 != 0 || folder.uid() != rustix::process::geteuid().as_raw() {
             return Err(io::Error::other("other users can write to it"));
         }
-        let engine = seam::compatibility().map_err(io::Error::other)?;
+        let engine = bridge::compatibility().map_err(io::Error::other)?;
         let cache = Some(Cache::open_shared(
             cache.to_owned(),
             &engine,

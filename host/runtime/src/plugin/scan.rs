@@ -112,7 +112,7 @@ pub(crate) struct Listing {
     /// The state of each file, by name.
     pub(crate) files: BTreeMap<String, FileStamp>,
     /// The number of entries that were skipped because the directory exceeds [`MAX_ENTRIES`].
-    pub(crate) passed_over: usize,
+    pub(crate) skipped: usize,
 }
 
 /// Lists the plugin files in a directory. If `signed` is true, fingerprints include signature
@@ -134,7 +134,7 @@ pub(crate) fn list_of(
     for (count, entry) in fs::read_dir(directory)?.enumerate() {
         let entry = entry?;
         if count >= MAX_ENTRIES {
-            listing.passed_over += 1;
+            listing.skipped += 1;
             continue;
         }
         let exact = entry.file_name();
@@ -147,7 +147,7 @@ pub(crate) fn list_of(
             listing.files.insert(name, look);
             continue;
         }
-        if let Some(mut look) = look_at(&entry.path()) {
+        if let Some(mut look) = stat(&entry.path()) {
             if let (true, FileStamp::File(print)) = (signed, &mut look)
                 && let Ok(metadata) = fs::metadata(beside(&entry.path()))
             {
@@ -163,7 +163,7 @@ pub(crate) fn list_of(
 }
 
 /// Returns the state of the file at `path`, or `None` if it is missing or not a regular file.
-pub(crate) fn look_at(path: &Path) -> Option<FileStamp> {
+pub(crate) fn stat(path: &Path) -> Option<FileStamp> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => Some(FileStamp::File(Fingerprint::of(&metadata))),
         // Opening a pipe or device could block forever.
@@ -275,7 +275,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("orders.wasm");
         fs::write(&path, "whole").expect("a file");
-        let Some(FileStamp::File(print)) = look_at(&path) else {
+        let Some(FileStamp::File(print)) = stat(&path) else {
             panic!("no file")
         };
         let content = read(&path, &print, 100).expect("it reads");

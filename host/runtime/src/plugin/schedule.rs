@@ -24,7 +24,7 @@ pub(crate) struct Schedule {
     /// Set while a notification is queued, so that a flood of events produces only one.
     pending: Arc<AtomicBool>,
     /// Whether the first scan has begun.
-    pub(crate) has_looked: bool,
+    pub(crate) has_scanned: bool,
 }
 
 impl Schedule {
@@ -46,7 +46,7 @@ impl Schedule {
                 .watch
                 .then(|| Watch::new(config.directory.clone(), hint)),
             pending,
-            has_looked: false,
+            has_scanned: false,
         }
     }
 
@@ -69,8 +69,8 @@ impl Schedule {
     }
 
     /// Records the start of a scan, and returns whether the periodic scan was due.
-    pub(crate) fn begin_look(&mut self) -> bool {
-        self.has_looked = true;
+    pub(crate) fn begin_scan(&mut self) -> bool {
+        self.has_scanned = true;
         self.hinted = None;
         let now = Instant::now();
         if now < self.next_rescan {

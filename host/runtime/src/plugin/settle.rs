@@ -20,7 +20,7 @@ struct Watched {
     /// The time since which the file has been unchanged.
     since: Moment,
     /// The time at which the file first changed after it was last settled.
-    restless_since: Moment,
+    unsettled_since: Moment,
     settled: bool,
     warned: bool,
 }
@@ -56,7 +56,7 @@ impl Settler {
 
     /// Processes one scan of the directory. `is_writing` is called for each file that is about to
     /// settle.
-    pub(crate) fn look(
+    pub(crate) fn scan(
         &mut self,
         files: &BTreeMap<String, FileStamp>,
         now: Moment,
@@ -67,7 +67,7 @@ impl Settler {
                 let new = Watched {
                     look: None,
                     since: now,
-                    restless_since: now,
+                    unsettled_since: now,
                     settled: true,
                     warned: false,
                 };
@@ -77,7 +77,7 @@ impl Settler {
         let mut round = Round::default();
         let interval = self.interval;
         self.files.retain(|name, watched| {
-            watched.look(
+            watched.scan(
                 name,
                 files.get(name),
                 now,
@@ -95,28 +95,28 @@ impl Settler {
         if let Some(watched) = self.files.get_mut(name) {
             watched.settled = false;
             watched.since = now;
-            watched.restless_since = now;
+            watched.unsettled_since = now;
         }
     }
 
     /// Returns the names of the files that are not yet completely written.
-    pub(crate) fn restless(&self) -> BTreeSet<String> {
-        let restless = self.files.iter().filter(|(_, watched)| !watched.settled);
-        restless.map(|(name, _)| name.clone()).collect()
+    pub(crate) fn unsettled(&self) -> BTreeSet<String> {
+        let unsettled = self.files.iter().filter(|(_, watched)| !watched.settled);
+        unsettled.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the earliest time at which a scan could settle a file, or `None` if all have
     /// settled.
     pub(crate) fn next(&self) -> Option<Moment> {
-        let restless = self.files.values().filter(|watched| !watched.settled);
-        restless
+        let unsettled = self.files.values().filter(|watched| !watched.settled);
+        unsettled
             .map(|watched| watched.since.saturating_add(self.interval))
             .min()
     }
 }
 
 impl Watched {
-    fn look(
+    fn scan(
         &mut self,
         name: &str,
         look: Option<&FileStamp>,
@@ -128,7 +128,7 @@ impl Watched {
         let has_rested = !self.settled && now >= self.since.saturating_add(interval);
         if self.look.as_ref() != look {
             if self.settled {
-                self.restless_since = now;
+                self.unsettled_since = now;
             }
             self.look = look.cloned();
             self.since = now;
@@ -147,7 +147,7 @@ impl Watched {
         if self.settled {
             return;
         }
-        if !self.warned && now.saturating_sub(self.restless_since) >= SLOW_FILE {
+        if !self.warned && now.saturating_sub(self.unsettled_since) >= SLOW_FILE {
             self.warned = true;
             round.slow.push(name.to_owned());
         }
@@ -159,14 +159,14 @@ mod tests {
     use super::*;
 
     /// A look that differs by its text.
-    fn files(looks: &[(&str, &str)]) -> BTreeMap<String, FileStamp> {
+    fn files(polls_left: &[(&str, &str)]) -> BTreeMap<String, FileStamp> {
         let look = |(name, text): &(&str, &str)| {
             (
                 (*name).to_owned(),
                 FileStamp::Unreadable((*text).to_owned()),
             )
         };
-        looks.iter().map(look).collect()
+        polls_left.iter().map(look).collect()
     }
 
     fn at(millis: u64) -> Moment {
@@ -174,8 +174,13 @@ mod tests {
     }
 
     /// Looks at `looks` at a time and demands that exactly `wanted` settles, with its text or `-`.
-    fn check(settler: &mut Settler, millis: u64, looks: &[(&str, &str)], wanted: &[(&str, &str)]) {
-        let round = settler.look(&files(looks), at(millis), |_| false);
+    fn check(
+        settler: &mut Settler,
+        millis: u64,
+        polls_left: &[(&str, &str)],
+        wanted: &[(&str, &str)],
+    ) {
+        let round = settler.scan(&files(polls_left), at(millis), |_| false);
         let got: Vec<(String, String)> = round
             .settled
             .into_iter()
@@ -228,7 +233,7 @@ mod tests {
         let mut warnings = 0;
         for step in 0..1000 {
             let text = step.to_string();
-            let round = settler.look(&files(&[("a", &text)]), at(step * 100), |_| false);
+            let round = settler.scan(&files(&[("a", &text)]), at(step * 100), |_| false);
             assert!(
                 round.settled.is_empty(),
                 "loaded half-written at step {step}"
@@ -236,9 +241,9 @@ mod tests {
             warnings += round.slow.len();
         }
         assert_eq!(warnings, 1);
-        assert!(settler.restless().contains("a"));
-        settler.look(&files(&[("a", "end")]), at(100_000), |_| false);
-        let round = settler.look(&files(&[("a", "end")]), at(100_200), |_| false);
+        assert!(settler.unsettled().contains("a"));
+        settler.scan(&files(&[("a", "end")]), at(100_000), |_| false);
+        let round = settler.scan(&files(&[("a", "end")]), at(100_200), |_| false);
         assert_eq!(
             (round.settled.len(), round.recovered),
             (1, vec!["a".to_owned()])

@@ -19,15 +19,15 @@ use oncue_manager::contract::plugin::PluginDefinitions;
 use oncue_manager::contract::task::ComponentVersion;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_CACHE_BYTES};
+use super::bridge;
 use super::cache::Cache;
-use super::catalog::{Capacity, NotPassed, attributes};
+use super::catalog::{Capacity, CheckError, attributes};
 use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest::{self, Definitions};
 use super::packed;
 use super::scan::{FileKind, classify};
-use super::seam;
 use super::storage::make_private;
 use crate::engine::{Loaded, Sandbox};
 
@@ -105,8 +105,12 @@ pub fn load_single(
             Code::ReservedName
         ));
     }
-    let speaker = files.manifest.as_ref().unwrap_or(&files.component);
-    faults.extend(request.capacity.refuse(&file_name(speaker), &attributes));
+    let source_name = files.manifest.as_ref().unwrap_or(&files.component);
+    faults.extend(
+        request
+            .capacity
+            .refuse(&file_name(source_name), &attributes),
+    );
     let loader = loader(request.cache, sandbox, compiler)
         .map_err(|error| SingleFault::Host(format!("plugins cannot be tried: {error}")))?;
     let (digest, file) = (Digest::of(&component), file_name(&files.component));
@@ -115,8 +119,8 @@ pub fn load_single(
     }
     let fit = match loader.prepare(&component, &digest, &file, &attributes, None) {
         Ok(fit) => Some(fit),
-        Err(NotPassed::Host(text)) => return Err(SingleFault::Host(text)),
-        Err(NotPassed::Refused(text)) => {
+        Err(CheckError::Host(text)) => return Err(SingleFault::Host(text)),
+        Err(CheckError::Refused(text)) => {
             faults.push(text);
             None
         }
@@ -125,10 +129,10 @@ pub fn load_single(
         return Err(SingleFault::Refused(faults));
     };
     Ok(SinglePlugin {
-        version: seam::version(&files.name, &digest, fit.judgement.style),
+        version: bridge::version(&files.name, &digest, fit.detected.style),
         warnings: manifest::warnings(&definitions)
             .into_iter()
-            .chain(fit.judgement.warnings())
+            .chain(fit.detected.warnings())
             .collect(),
         component: files.component,
         manifest: files.manifest,
@@ -138,7 +142,7 @@ pub fn load_single(
         },
         attributes,
         loaded: fit.loaded,
-        why: fit.judgement.why,
+        why: fit.detected.why,
         compile_time: fit.compile_time,
     })
 }
@@ -149,7 +153,7 @@ pub(super) fn loader(
     sandbox: &Sandbox,
     compiler: Compiler,
 ) -> Result<Loader, String> {
-    let engine = seam::compatibility().map_err(|error| error.to_string())?;
+    let engine = bridge::compatibility().map_err(|error| error.to_string())?;
     let ours = cache.filter(|folder| is_private(folder));
     let cache = ours.map(|folder| Cache::open_shared(folder.into(), &engine, MAX_CACHE_BYTES));
     let bounds = CompileBounds {
@@ -211,8 +215,8 @@ impl Files {
                 return Err(SingleFault::Absent(text));
             }
         }
-        let speaker = manifest.as_ref().unwrap_or(&component);
-        let name = PluginName::new(&stem(speaker))
+        let source_name = manifest.as_ref().unwrap_or(&component);
+        let name = PluginName::new(&stem(source_name))
             .map_err(|error| SingleFault::Refused(vec![error.to_string()]))?;
         Ok(Self {
             name,
@@ -228,19 +232,19 @@ impl Files {
         component: &[u8],
         faults: &mut Vec<String>,
     ) -> Result<Option<Definitions>, SingleFault> {
-        let (bytes, speaker) = match (&self.manifest, packed::find(component)) {
+        let (bytes, source_name) = match (&self.manifest, packed::find(component)) {
             (Some(path), _) => (read(path, FileKind::Manifest)?, file_name(path)),
             (None, Some(inside)) => {
-                let speaker = packed::speaker(&file_name(&self.component));
+                let source_name = packed::source_name(&file_name(&self.component));
                 if inside.len() as u64 > FileKind::Manifest.max_bytes() {
-                    faults.push(format!("{speaker}: {}", packed::too_large(inside)));
+                    faults.push(format!("{source_name}: {}", packed::too_large(inside)));
                     return Ok(None);
                 }
-                (inside.to_vec(), speaker)
+                (inside.to_vec(), source_name)
             }
             (None, None) => return Ok(Some(Definitions::without_manifest(&self.name))),
         };
-        match manifest::parse(&bytes, &speaker, &self.name).definitions {
+        match manifest::parse(&bytes, &source_name, &self.name).definitions {
             Ok(definitions) => Ok(Some(definitions)),
             Err(found) => {
                 let code = Code::InvalidManifest;

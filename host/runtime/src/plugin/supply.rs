@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use oncue_manager::contract::task::ComponentVersion;
 
 use super::digest::Digest;
-use super::{kept, signatures};
+use super::{archive, signatures};
 
 /// Reads the component files and signatures of serving versions, to send them to remote workers.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl PluginFiles {
     pub fn new(plugins: &Path, data: &Path) -> Self {
         Self {
             plugins: plugins.to_owned(),
-            kept: data.join(kept::FOLDER),
+            kept: data.join(archive::FOLDER),
         }
     }
 

@@ -4,7 +4,7 @@
 //! that, and each guard depends on the toolchain's internals. A component that a guard does not fit
 //! still loads, because it may be correct, but with a warning and a standing alarm.
 
-use super::reading::{ExportKind, Interfaces};
+use super::introspect::{ExportKind, Interfaces};
 use crate::repair::{self, contains};
 use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
 
@@ -52,7 +52,7 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
 
 #[cfg(test)]
 mod tests {
-    use super::super::reading;
+    use super::super::introspect;
 
     const DATA: &str = "componentize_py_runtime libpython3.14.so ' was never awaited";
     const STDERR: &str = r#"(import "wasi:cli/stderr@0.2.0" (instance))"#;
@@ -67,7 +67,7 @@ mod tests {
               (export "exports" (instance $e)))"#
         );
         let bytes = wat::parse_str(text).expect("a component");
-        reading::read(&bytes, "p.wasm").expect("read").unguarded
+        introspect::read(&bytes, "p.wasm").expect("read").unguarded
     }
 
     #[test]

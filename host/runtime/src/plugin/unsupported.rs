@@ -7,7 +7,7 @@
 use oncue_core::definition::NEXT_FAULT;
 use wasmparser::{Validator, WasmFeatures};
 
-use super::{reading, shape};
+use super::{detect, introspect};
 
 /// The unsupported WebAssembly proposals, each with its display name and advice for avoiding it.
 const FEATURES: [(WasmFeatures, &str, &str); 4] = [
@@ -48,26 +48,26 @@ pub(super) fn explain(bytes: &[u8]) -> Option<String> {
         return None;
     }
     let sentence =
-        |what: &str, cure: &str| format!("uses {what}, which this host does not run; {cure}");
+        |what: &str, fix: &str| format!("uses {what}, which this host does not run; {fix}");
     let mut faults = Vec::new();
-    for (features, what, cure) in FEATURES.into_iter().filter(|it| needs(it.0)) {
+    for (features, what, fix) in FEATURES.into_iter().filter(|it| needs(it.0)) {
         let is_async = features.contains(WasmFeatures::CM_ASYNC);
-        let interfaces = is_async.then(|| reading::read(bytes, "").ok()).flatten();
-        let handlers = interfaces.as_ref().and_then(shape::second_handler);
-        faults.push(sentence(what, handlers.as_deref().unwrap_or(cure)));
+        let interfaces = is_async.then(|| introspect::read(bytes, "").ok()).flatten();
+        let handlers = interfaces.as_ref().and_then(detect::second_handler);
+        faults.push(sentence(what, handlers.as_deref().unwrap_or(fix)));
     }
     // Exceptions and WasmGC need these types too.
     if faults.is_empty() && needs(WasmFeatures::GC_TYPES) {
-        let cure = "build it for WASI: Rust without wasm-bindgen, C without __externref_t";
-        faults.push(sentence("references to host objects (externref)", cure));
+        let fix = "build it for WASI: Rust without wasm-bindgen, C without __externref_t";
+        faults.push(sentence("references to host objects (externref)", fix));
     }
     (!faults.is_empty()).then(|| faults.join(&format!("{NEXT_FAULT}it ")))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::shape::tests::handler_text;
-    use super::super::{adapt, seam};
+    use super::super::detect::tests::handler_text;
+    use super::super::{adapt, bridge};
 
     fn check(refusal: &str, parts: &[&str], features: usize) {
         for part in parts {
@@ -87,7 +87,7 @@ mod tests {
                 r#"(module (memory (export "memory") {memory}) (func (export "_start")) {items})"#
             );
             let made = adapt::adapt(&wat::parse_str(text).expect("a module"));
-            made.and_then(|component| seam::precompile(&component))
+            made.and_then(|component| bridge::precompile(&component))
                 .expect_err("refused")
         };
         let (throws, collects) = ("(tag $t) (func throw $t)", "(type (struct))");
@@ -150,7 +150,7 @@ mod tests {
     fn a_function_subtype_is_refused_as_garbage_collection() {
         let text = r#"(component (core module
             (type $parent (sub (func))) (type $child (sub $parent (func))) (func (type $child))))"#;
-        let refusal = seam::precompile(&wat::parse_str(text).expect("a component"));
+        let refusal = bridge::precompile(&wat::parse_str(text).expect("a component"));
         check(&refusal.expect_err("refused"), &["WasmGC"], 1);
     }
 
@@ -160,7 +160,7 @@ mod tests {
             let function = r#"(param "m" (borrow $message)) (result (result (error $failure)))"#;
             let mut text = handler_text("oncue:handler/on-message@0.1.0", function);
             text.insert_str(text.len() - 1, items);
-            seam::precompile(&wat::parse_str(text).expect("a component")).expect_err("refused")
+            bridge::precompile(&wat::parse_str(text).expect("a component")).expect_err("refused")
         };
         check(
             &refused("(core func (canon task.cancel))"),

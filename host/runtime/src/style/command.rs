@@ -53,7 +53,7 @@ pub(super) const DEF: StyleDef = StyleDef {
 const REJECT: &str = "oncue-reject:";
 
 /// The reason that is recorded if a program fails without writing to standard error.
-const NO_WORDS: &str = "ended with a failure and wrote nothing to standard error";
+const NO_REASON: &str = "ended with a failure and wrote nothing to standard error";
 
 /// Returns the type of `run`, which is `func() -> result`.
 fn run() -> Function {
@@ -114,7 +114,7 @@ async fn call(
     instance: &Instance,
     message: &Arc<Delivered>,
 ) -> CallResult {
-    let written = Written {
+    let written = CapturedOutput {
         capture: store.data_mut().kept.take(),
         log: store.data().log.clone(),
     };
@@ -191,19 +191,19 @@ fn rejection(log: &Log) -> Option<String> {
 fn reason(log: &Log) -> String {
     let text = log.error_tail();
     match text.trim() {
-        "" => NO_WORDS.to_owned(),
+        "" => NO_REASON.to_owned(),
         words => words.to_owned(),
     }
 }
 
 /// Holds a run's captured standard output. On drop, output that was not put is written to the log,
 /// where the program's author will look for it.
-struct Written {
+struct CapturedOutput {
     capture: Option<Capture>,
     log: Log,
 }
 
-impl Drop for Written {
+impl Drop for CapturedOutput {
     fn drop(&mut self) {
         if let Some(capture) = &self.capture {
             capture.write_to_log(&self.log);
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(said(Ok(Ok(())), b"", false), "ok0");
         assert_eq!(said(exit(0), b"warning", false), "ok0");
         assert_eq!(said(failed(), b" a\nb\n", false), "retry: a\nb");
-        assert_eq!(said(exit(3), b"", false), format!("retry: {NO_WORDS}"));
+        assert_eq!(said(exit(3), b"", false), format!("retry: {NO_REASON}"));
         assert_eq!(said(failed(), line, false), "reject: no such order");
         assert_eq!(said(exit(1), line, false), "reject: no such order");
         let unreachable = || trap(Trap::UnreachableCodeReached);

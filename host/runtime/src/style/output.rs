@@ -9,7 +9,7 @@ use oncue_manager::contract::task::Delivered;
 
 use crate::interfaces::Guest;
 use crate::interfaces::caller::CallResult;
-use crate::interfaces::types::unput;
+use crate::interfaces::types::output_failure;
 
 /// The delay before a message is retried because its output queue was full, in milliseconds.
 const FULL_AGAIN: Millis = 1_000;
@@ -78,6 +78,6 @@ pub(super) fn refused(guest: &Guest, error: PortError) -> CallResult {
             guest.log.line(&text);
             Ok(Err(Failure::Defer(FULL_AGAIN)))
         }
-        other => unput(other),
+        other => output_failure(other),
     }
 }

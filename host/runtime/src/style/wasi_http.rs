@@ -19,7 +19,7 @@ use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::exports::wasi::http::incoming_handler::GuestIndices;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 
-use self::answer::{Answered, Progress};
+use self::response::{HandlerResponse, Progress};
 use super::def::{Bound, HandlerExport, StyleDef};
 use super::unawaited;
 use crate::contract;
@@ -27,8 +27,8 @@ use crate::interfaces::Guest;
 use crate::interfaces::caller::{CallResult, Caller, Calling};
 use crate::stop::Stop;
 
-mod answer;
 mod request;
+mod response;
 
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::WasiHttp,
@@ -88,23 +88,23 @@ async fn call(
     let answered = {
         let called = handler.call_handle(&mut *store, given, out);
         // Only this task reads the response, so tokio's cooperative budget must not delay it.
-        let gathered = unconstrained(answer::gather(receiver, &progress));
+        let gathered = unconstrained(response::gather(receiver, &progress));
         both(called, gathered, &progress).await?
     };
     if let Some(reason) = unread.take() {
         // The host failed to read the body, so the guest's response does not count.
         return Err(Stop::Host(reason).into());
     }
-    answer::settle(store.data_mut(), message, answered).await
+    response::settle(store.data_mut(), message, answered).await
 }
 
 /// Runs the handler while reading its response. A response that is incomplete when the handler
 /// returns is a failure, because nothing can complete it later.
 async fn both(
     called: impl Future<Output = wasmtime::Result<()>>,
-    gathered: impl Future<Output = wasmtime::Result<Answered>>,
+    gathered: impl Future<Output = wasmtime::Result<HandlerResponse>>,
     progress: &Progress,
-) -> wasmtime::Result<Answered> {
+) -> wasmtime::Result<HandlerResponse> {
     let (mut called, mut gathered) = (std::pin::pin!(called), std::pin::pin!(gathered));
     let (mut returned, mut answered) = (false, None);
     std::future::poll_fn(|context| {

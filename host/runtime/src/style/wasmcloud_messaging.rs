@@ -158,7 +158,7 @@ struct Handler(ComponentExportIndex);
 
 /// The parameters of the guest's `handle-message` function.
 type BrokerParams = (BrokerMessage,);
-type Answered = (Result<(), String>,);
+type HandleResults = (Result<(), String>,);
 
 impl Caller for Handler {
     fn check(
@@ -166,7 +166,7 @@ impl Caller for Handler {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        function::<BrokerParams, Answered>(store, instance, self.0).map(drop)
+        function::<BrokerParams, HandleResults>(store, instance, self.0).map(drop)
     }
 
     fn call<'a>(
@@ -185,7 +185,7 @@ async fn call(
     instance: &Instance,
     message: &Delivered,
 ) -> CallResult {
-    let handle = function::<BrokerParams, Answered>(store.as_context_mut(), instance, index)?;
+    let handle = function::<BrokerParams, HandleResults>(store.as_context_mut(), instance, index)?;
     let given = incoming(store.data(), message)?;
     let (answer,) = handle.call_async(&mut *store, (given,)).await?;
     Ok(answer.map_err(|reason| retry(&reason)))

@@ -30,7 +30,7 @@ pub(crate) struct Deadline {
     round_trips: Option<Arc<RoundTrips>>,
     meter: Arc<Meter>,
     /// Whether the guest has just yielded and will continue as soon as it is polled.
-    gave_way: AtomicBool,
+    yielded: AtomicBool,
 }
 
 impl Deadline {
@@ -49,7 +49,7 @@ impl Deadline {
             unit: Mutex::new(now + each),
             round_trips: None,
             meter,
-            gave_way: AtomicBool::new(false),
+            yielded: AtomicBool::new(false),
         }
     }
 
@@ -78,8 +78,8 @@ impl Deadline {
     }
 
     /// Records that the guest is yielding and can continue immediately.
-    pub(crate) fn give_way(&self) {
-        self.gave_way.store(true, Ordering::Relaxed);
+    pub(crate) fn note_yield(&self) {
+        self.yielded.store(true, Ordering::Relaxed);
     }
 
     /// Returns the time at which the guest is terminated.
@@ -130,7 +130,7 @@ pub(crate) async fn within<T>(
         if let Poll::Ready(value) = call.as_mut().poll(context) {
             return Poll::Ready(Ended::Done(value));
         }
-        let over = if deadline.gave_way.swap(false, Ordering::Relaxed) {
+        let over = if deadline.yielded.swap(false, Ordering::Relaxed) {
             deadline.ends() <= Instant::now()
         } else {
             is_over(sleep.as_mut(), deadline, context)
@@ -213,7 +213,7 @@ mod tests {
     fn a_guest_that_gives_way_again_and_again_is_ended_without_a_timer() {
         let deadline = Deadline::new(Duration::from_millis(1), LONG);
         let spins = std::future::poll_fn(|context| {
-            deadline.give_way();
+            deadline.note_yield();
             context.waker().wake_by_ref();
             Poll::<()>::Pending
         });

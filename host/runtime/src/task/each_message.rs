@@ -35,7 +35,7 @@ pub(super) struct EachMessage<'a> {
     /// During a rollout, the version that is not currently called.
     other: Option<Version<'a>>,
     /// The instance from the previous call, if it may be reused.
-    live: Option<Live<'a>>,
+    live: Option<LiveInstance<'a>>,
     /// The timer used to wait for the next message, created on first use.
     idle_timeout: Option<IdleTimeout>,
 }
@@ -59,7 +59,7 @@ impl<'a> Version<'a> {
 }
 
 /// A store and its instance. The instance is created by the first call.
-struct Live<'a> {
+struct LiveInstance<'a> {
     store: Store<Guest>,
     instance: Option<Instance>,
     /// The component, linked for the pool that this instance uses.
@@ -68,7 +68,7 @@ struct Live<'a> {
     /// The number of messages that the instance has handled.
     uses: u32,
     /// The instance's pool slot. It is the last field so that it is released after the store.
-    _place: PoolSlot<'a>,
+    _slot: PoolSlot<'a>,
 }
 
 impl<'a> EachMessage<'a> {
@@ -97,7 +97,7 @@ impl<'a> EachMessage<'a> {
     }
 
     /// Returns the previous instance if it may be reused, or else a store for a new instance.
-    fn take(&mut self, message: &Arc<Delivered>) -> Result<Live<'a>, CallEnd> {
+    fn take(&mut self, message: &Arc<Delivered>) -> Result<LiveInstance<'a>, CallEnd> {
         let failed = |error: wasmtime::Error| CallEnd::HostFailed(error.to_string());
         if let Some(mut live) = self.live.take() {
             let refilled = live.store.set_fuel(self.run.limits.fuel);
@@ -105,28 +105,28 @@ impl<'a> EachMessage<'a> {
             live.store.data_mut().limiter.begin_call();
             return Ok(live);
         }
-        let place = self.sandbox.place();
+        let slot = self.sandbox.reserve_slot();
         let Version { loaded, style, .. } = self.version;
-        let linked = loaded.in_pool(place.number());
+        let linked = loaded.in_pool(slot.number());
         let Some((_, Bound::EachMessage(caller))) = linked.bound(style) else {
             let why = format!("the component has no handler of {style} style");
             return Err(CallEnd::HostFailed(why));
         };
         let caller = caller.as_ref();
-        Ok(Live {
-            store: self.run.open(&place, Some((caller, message)))?,
+        Ok(LiveInstance {
+            store: self.run.open(&slot, Some((caller, message)))?,
             instance: None,
             linked,
             caller,
             uses: 0,
-            _place: place,
+            _slot: slot,
         })
     }
 }
 
 /// Calls the handler for `message`, first creating the instance if necessary.
-async fn invoke(run: &Run, live: &mut Live<'_>, message: &Arc<Delivered>) -> CallResult {
-    let Live {
+async fn invoke(run: &Run, live: &mut LiveInstance<'_>, message: &Arc<Delivered>) -> CallResult {
+    let LiveInstance {
         store,
         instance,
         linked,

@@ -22,7 +22,7 @@ pub(crate) fn new_store(
     // At each tick the guest yields to other tasks, and its deadline is checked.
     store.set_epoch_deadline(1);
     store.epoch_deadline_callback(|mut store| {
-        store.data_mut().report_held()?;
+        store.data_mut().report_memory()?;
         store.data().gives_way();
         Ok(UpdateDeadline::Yield(1))
     });

@@ -16,7 +16,7 @@ use wasmtime::Store;
 use self::deadline::{Deadline, Ended};
 use self::each_message::EachMessage;
 use self::limits::Limits;
-use crate::classify::{Facts, classify};
+use crate::classify::{GuestSnapshot, classify};
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
 use crate::interfaces::caller::{CallResult, Caller};
@@ -101,7 +101,7 @@ impl Run {
     /// configures WASI for that message.
     fn open(
         &self,
-        place: &PoolSlot<'_>,
+        slot: &PoolSlot<'_>,
         message: Option<(&dyn Caller, &Arc<Delivered>)>,
     ) -> Result<Store<Guest>, CallEnd> {
         let refills = self.session.spec().component.style.works_the_queue();
@@ -114,7 +114,7 @@ impl Run {
             refills,
             message,
         );
-        instance::new_store(place.engine(), guest, &self.limits)
+        instance::new_store(slot.engine(), guest, &self.limits)
             .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be made: {error}")))
     }
 
@@ -129,7 +129,7 @@ impl Run {
         let end = match ended {
             Ended::Done(Ok(Ok(()))) => CallEnd::Ok,
             Ended::Done(Ok(Err(failure))) => CallEnd::Failed(failure),
-            Ended::Done(Err(error)) => classify(&error, &Facts::new(&self.limits, guest)),
+            Ended::Done(Err(error)) => classify(&error, &GuestSnapshot::new(&self.limits, guest)),
             Ended::PastDeadline => self.past_deadline(),
             Ended::Stopped => CallEnd::HostFailed("the host is stopping".to_owned()),
         };

@@ -24,13 +24,13 @@ pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {
 async fn call(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) -> CallReport {
     run.deadline.renew();
     // The slot is declared before the store so that it is released after it.
-    let place = sandbox.place();
-    let mut store = match run.open(&place, None) {
+    let slot = sandbox.reserve_slot();
+    let mut store = match run.open(&slot, None) {
         Ok(store) => store,
         Err(end) => return run.not_called(end),
     };
     let ended = {
-        let call = pin!(invoke(run, loaded.in_pool(place.number()), &mut store));
+        let call = pin!(invoke(run, loaded.in_pool(slot.number()), &mut store));
         within(
             loaded.tag.attribute(call),
             &run.deadline,

@@ -23,7 +23,7 @@ fn workers(count: usize) -> Workers {
 }
 
 /// Gives way so many times.
-async fn give_way(times: usize) {
+async fn note_yield(times: usize) {
     let mut left = times;
     std::future::poll_fn(|context| {
         if left == 0 {
@@ -76,7 +76,7 @@ fn settle(workers: &Workers, left: usize) {
 fn tasks_give_way_and_end() {
     for count in [1, 2, 4] {
         let workers = workers(count);
-        wait(&start(&workers, 100, || give_way(100)), 100);
+        wait(&start(&workers, 100, || note_yield(100)), 100);
         settle(&workers, 0);
     }
 }
@@ -102,7 +102,7 @@ fn tasks_wait_for_timers_and_for_other_threads() {
 fn a_panic_ends_the_task_and_not_the_worker() {
     let workers = workers(1);
     workers.spawn(TaskId(1), |_| async { panic!("in host code") });
-    wait(&start(&workers, 1, || give_way(1)), 1);
+    wait(&start(&workers, 1, || note_yield(1)), 1);
     settle(&workers, 0);
 }
 
@@ -119,11 +119,11 @@ fn busy_tasks_do_not_keep_others_from_running() {
                     while begun.elapsed() < crate::ticker::TICK {
                         std::hint::spin_loop();
                     }
-                    give_way(1).await;
+                    note_yield(1).await;
                 }
             }
         });
-        wait(&start(&workers, 20, || give_way(3)), 20);
+        wait(&start(&workers, 20, || note_yield(3)), 20);
         settle(&workers, 4);
         stop.store(true, Ordering::SeqCst);
         wait(&busy, 4);

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, WasiHttpHooks as _};
 
-use super::Gate;
+use super::RequestFilter;
 
 /// The recorded forms of the errors for a host name that is not found and for an invalid one.
 const NOT_FOUND: &str = "DNS-error address not available";
@@ -65,13 +65,13 @@ codes! {
 
 /// Formats an error for a recording.
 pub(super) fn write(error: &Error) -> String {
-    let mut gate = Gate::default();
+    let mut filter = RequestFilter::default();
     name_of(&match error {
         Error::Connect(error) if is_not_found(error) => return NOT_FOUND.to_owned(),
         Error::InvalidDnsNameError(_) => return INVALID_NAME.to_owned(),
-        Error::Connect(error) => gate.p2_error_from_connect(error),
-        Error::Hyper(error) => gate.p2_error_from_hyper(error),
-        Error::Tls(error) => gate.p2_error_from_tls(error),
+        Error::Connect(error) => filter.p2_error_from_connect(error),
+        Error::Hyper(error) => filter.p2_error_from_hyper(error),
+        Error::Tls(error) => filter.p2_error_from_tls(error),
         error => code_of(error),
     })
 }

@@ -11,9 +11,9 @@ use oncue_core::definition::{Layered, NEXT_FAULT, ProcessAttributes};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::quantity::{format_bytes, format_count};
 
+use super::super::archive::ArchivedVersion;
 use super::super::bounds::MAX_MANIFEST_BYTES;
 use super::super::digest::Digest;
-use super::super::kept::KeptVersion;
 use super::super::manifest::{self, Definitions, Manifest};
 use super::super::packed;
 use super::super::scan::{FileKind, classify};
@@ -74,7 +74,11 @@ impl ManifestFile {
         let bytes = packed::find(component)?;
         let (stem, _) = classify(file)?;
         let plugin = PluginName::new(stem).ok()?;
-        Some(Arc::new(Self::read(bytes, &packed::speaker(file), &plugin)))
+        Some(Arc::new(Self::read(
+            bytes,
+            &packed::source_name(file),
+            &plugin,
+        )))
     }
 }
 
@@ -101,7 +105,7 @@ pub(crate) struct Candidate {
     pub(crate) file: String,
     /// The file to name in error messages: the manifest file if there is one, or else the
     /// component.
-    pub(crate) speaker: String,
+    pub(crate) source_name: String,
     pub(crate) component: Component,
     /// The digest of the manifest in effect, or `None` if there is no manifest.
     pub(crate) manifest: Option<Digest>,
@@ -115,13 +119,14 @@ pub(crate) struct Candidate {
 
 impl Candidate {
     /// Builds the candidate for an archived version.
-    pub(crate) fn kept(plugin: &PluginName, version: &KeptVersion) -> Candidate {
-        let read =
-            |text: &String, speaker: &str| ManifestFile::read(text.as_bytes(), speaker, plugin);
+    pub(crate) fn kept(plugin: &PluginName, version: &ArchivedVersion) -> Candidate {
+        let read = |text: &String, source_name: &str| {
+            ManifestFile::read(text.as_bytes(), source_name, plugin)
+        };
         let beside = version.manifest.as_ref();
         let beside = beside.map(|text| read(text, &format!("{plugin}.toml")));
         let embedded = version.embedded.as_ref();
-        let embedded = embedded.map(|text| read(text, &packed::speaker(&version.file)));
+        let embedded = embedded.map(|text| read(text, &packed::source_name(&version.file)));
         let component = Component::There(version.component.clone());
         let file = version.file.clone();
         Self::new(plugin, file, component, beside.as_ref(), embedded.as_ref())
@@ -129,11 +134,15 @@ impl Candidate {
 
     /// Returns this candidate as it applies to an archived version of its component. A manifest
     /// file still applies, but an embedded manifest is replaced by that version's own.
-    pub(crate) fn with_version(&self, plugin: &PluginName, version: &KeptVersion) -> Cow<'_, Self> {
+    pub(crate) fn with_version(
+        &self,
+        plugin: &PluginName,
+        version: &ArchivedVersion,
+    ) -> Cow<'_, Self> {
         if self.manifest_text.is_some() || self.embedded_text == version.embedded {
             return Cow::Borrowed(self);
         }
-        let alone = KeptVersion {
+        let alone = ArchivedVersion {
             manifest: None,
             ..version.clone()
         };
@@ -151,7 +160,7 @@ impl Candidate {
         beside: Option<&ManifestFile>,
         embedded: Option<&ManifestFile>,
     ) -> Self {
-        let speaker = match beside {
+        let source_name = match beside {
             Some(_) => format!("{plugin}.toml"),
             None => file.clone(),
         };
@@ -163,7 +172,7 @@ impl Candidate {
         let text = |manifest: &ManifestFile| manifest.text.clone();
         Self {
             file,
-            speaker,
+            source_name,
             component,
             manifest: manifest.map(|manifest| manifest.digest.clone()),
             manifest_text: beside.map(text),
@@ -174,10 +183,12 @@ impl Candidate {
 
     /// Describes which manifest is in effect. Returns `None` if the component embeds no manifest.
     pub(crate) fn packed_fact(&self) -> Option<String> {
-        let Self { file, speaker, .. } = self;
+        let Self {
+            file, source_name, ..
+        } = self;
         self.embedded_text.as_ref()?;
         Some(if self.is_overridden() {
-            format!("{speaker}, which wins over the one embedded in {file}")
+            format!("{source_name}, which wins over the one embedded in {file}")
         } else {
             format!("embedded in {file}")
         })
@@ -214,7 +225,7 @@ impl Candidate {
             return Some(format!(
                 "\"{}\": names that start with \"oncue.\" belong to the manager; rename the file \
                  [{code}]",
-                self.speaker
+                self.source_name
             ));
         }
         let definitions = match &self.definitions {
@@ -224,7 +235,7 @@ impl Candidate {
         if let Component::Unreadable(reason) = &self.component {
             return Some(coded(&self.file, reason, Code::PluginRefused));
         }
-        capacity.refuse(&self.speaker, &attributes(definitions))
+        capacity.refuse(&self.source_name, &attributes(definitions))
     }
 }
 
@@ -297,14 +308,14 @@ impl Capacity {
 pub(crate) struct Derived {
     pub(crate) candidates: BTreeMap<PluginName, Candidate>,
     /// Maps each file whose name is not a valid plugin name to the error message.
-    pub(crate) nameless: BTreeMap<String, String>,
+    pub(crate) misnamed: BTreeMap<String, String>,
     /// The new plugins whose files are still being written.
     pub(crate) arriving: BTreeSet<PluginName>,
 }
 
 /// Pairs manifests with components. A component that another plugin's manifest refers to is not a
 /// plugin itself. A component whose manifest is still being written is left out for now.
-pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<String>) -> Derived {
+pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<String>) -> Derived {
     let mut derived = Derived::default();
     let mut named = BTreeSet::new();
     for (file, state) in files {
@@ -314,7 +325,7 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
         let plugin = match PluginName::new(stem) {
             Ok(plugin) => plugin,
             Err(error) => {
-                derived.nameless.insert(file.clone(), error.to_string());
+                derived.misnamed.insert(file.clone(), error.to_string());
                 continue;
             }
         };
@@ -331,7 +342,7 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
         let (there, embedded) = component_of(files, &component);
         let mut candidate = Candidate::new(&plugin, component, there, manifest, embedded);
         if let Some(reason) = unreadable {
-            candidate.speaker.clone_from(file);
+            candidate.source_name.clone_from(file);
             candidate.definitions = Err(coded(file, reason, Code::InvalidManifest));
         }
         derived.candidates.insert(plugin, candidate);
@@ -341,7 +352,7 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
             continue;
         };
         let manifest = format!("{stem}.toml");
-        if named.contains(file) || files.contains_key(&manifest) || restless.contains(&manifest) {
+        if named.contains(file) || files.contains_key(&manifest) || unsettled.contains(&manifest) {
             continue;
         }
         match PluginName::new(stem) {
@@ -351,11 +362,11 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
                 derived.candidates.insert(plugin, candidate);
             }
             Err(error) => {
-                derived.nameless.insert(file.clone(), error.to_string());
+                derived.misnamed.insert(file.clone(), error.to_string());
             }
         }
     }
-    derived.arriving = arriving(files, restless, &named);
+    derived.arriving = arriving(files, unsettled, &named);
     derived
 }
 
@@ -364,11 +375,11 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
 /// may refer to it.
 fn arriving(
     files: &BTreeMap<String, FileState>,
-    restless: &BTreeSet<String>,
+    unsettled: &BTreeSet<String>,
     named: &BTreeSet<String>,
 ) -> BTreeSet<PluginName> {
     let stems = |wanted: FileKind| {
-        let all = restless.iter().filter_map(|file| classify(file));
+        let all = unsettled.iter().filter_map(|file| classify(file));
         all.filter_map(move |(stem, kind)| (kind == wanted).then_some(stem))
     };
     let may_be_anothers = |stem: &str| stems(FileKind::Manifest).any(|other| other != stem);

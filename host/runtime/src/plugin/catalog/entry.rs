@@ -9,12 +9,12 @@ use oncue_core::definition::Style;
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::NEXT_UNGUARDED;
 
+use super::super::archive::{ArchivedVersion, Pin, Record};
 use super::super::bounds::KEPT_VERSIONS;
 use super::super::digest::Digest;
-use super::super::kept::{KeptVersion, Pin, Record};
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Component, Key, queues};
-use super::{Action, PINNED, RollbackId, Runnable, Update, Version};
+use super::{Action, PINNED, RollbackId, ServingState, Update, Version};
 
 /// The maximum number of updates refused by the manager that are remembered until the next retry.
 const MAX_REFUSALS: usize = 4;
@@ -43,7 +43,7 @@ pub(crate) struct Passed {
 
 /// A version that passed its check, with the definitions that it runs under.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Good {
+pub(super) struct GoodVersion {
     pub(super) key: Key,
     pub(super) version: Version,
     pub(super) definitions: Arc<Definitions>,
@@ -74,7 +74,7 @@ fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
 
 /// Makes `component` the newest version in the plugin's history, and drops the excess old versions.
 pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Digest) {
-    let version = KeptVersion {
+    let version = ArchivedVersion {
         component,
         file: wanted.file.clone(),
         manifest: wanted.manifest_text.clone(),
@@ -90,7 +90,7 @@ pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Dige
 pub(super) struct PluginEntry {
     /// The desired state according to the plugin's files, or `None` if they have been removed.
     pub(super) wanted: Option<Candidate>,
-    pub(super) good: Option<Good>,
+    pub(super) good: Option<GoodVersion>,
     pub(super) record: Record,
     pub(super) checks: BTreeMap<Key, VersionCheck>,
     /// The last update that the manager accepted.
@@ -126,7 +126,7 @@ impl PluginEntry {
 
     /// Returns the key of the version that should serve: the pinned version, or else the file's.
     pub(super) fn key(&self, plugin: &PluginName) -> Option<Key> {
-        let wanted = self.meant(plugin)?;
+        let wanted = self.effective(plugin)?;
         let component = match self.pin() {
             Some(pin) => pin.component.clone(),
             None => wanted.digest()?.clone(),
@@ -139,7 +139,7 @@ impl PluginEntry {
 
     /// Returns the desired state. If a version is pinned, its embedded manifest replaces the one in
     /// the current file.
-    pub(super) fn meant(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
+    pub(super) fn effective(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
         let wanted = self.wanted.as_ref()?;
         let pinned = self.pin().and_then(|pin| {
             let mut versions = self.record.versions.iter();
@@ -181,9 +181,9 @@ impl PluginEntry {
     }
 
     /// Returns whether `update` differs from the state that the manager already has.
-    pub(super) fn is_news(&self, update: &Update) -> bool {
+    pub(super) fn is_new_state(&self, update: &Update) -> bool {
         match (&self.published, &update.state) {
-            (None, Runnable::Removed) => false,
+            (None, ServingState::Removed) => false,
             (published, _) => published.as_ref() != Some(update),
         }
     }
@@ -195,9 +195,9 @@ impl PluginEntry {
         }
         match &update.state {
             _ if update.is_interim => {}
-            Runnable::Ready(version) => {
+            ServingState::Ready(version) => {
                 let definitions = update.definitions.clone().unwrap_or_default();
-                self.good = self.key(&update.plugin).map(|key| Good {
+                self.good = self.key(&update.plugin).map(|key| GoodVersion {
                     key,
                     version: version.clone(),
                     definitions,
@@ -206,13 +206,13 @@ impl PluginEntry {
                 self.may_restore = false;
                 self.remember(version.component.clone());
             }
-            Runnable::Quarantined {
+            ServingState::Quarantined {
                 serving: Some(version),
                 ..
             } if self.good.is_none() => {
                 self.adopt(version, &update);
             }
-            Runnable::Missing => {
+            ServingState::Missing => {
                 self.good = None;
                 self.may_restore = false;
             }
@@ -229,7 +229,7 @@ impl PluginEntry {
             .iter()
             .find(|kept| kept.component == version.component);
         let kept = kept.map(|kept| Candidate::kept(&update.plugin, kept));
-        self.good = Some(Good {
+        self.good = Some(GoodVersion {
             key: Key {
                 component: version.component.clone(),
                 manifest: kept.and_then(|kept| kept.manifest),
@@ -263,7 +263,7 @@ impl PluginEntry {
             actions.push(Action::Warn(format!("plugin \"{plugin}\": {reason}")));
             self.last_denial = Some(reason.clone());
         }
-        if let Runnable::Ready(version) = &update.state {
+        if let ServingState::Ready(version) = &update.state {
             actions.extend(self.waiting_denied(plugin, version, &reason));
         }
         if self.refusals.len() >= MAX_REFUSALS {
@@ -275,7 +275,7 @@ impl PluginEntry {
 
     /// Returns whether the oldest archived version may be evicted. It must be neither the only
     /// version nor the pinned one.
-    pub(super) fn can_give_up(&self) -> bool {
+    pub(super) fn can_evict(&self) -> bool {
         let versions = &self.record.versions;
         let last = versions.last().map(|version| &version.component);
         versions.len() > 1 && self.record.pin.as_ref().map(|pin| &pin.component) != last

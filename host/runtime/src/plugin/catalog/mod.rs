@@ -31,9 +31,9 @@ use oncue_core::names::{PluginName, QueueName};
 pub(crate) use oncue_manager::contract::plugin::NEXT_VERSION;
 use oncue_manager::contract::plugin::{IgnoredFile, LoadStage, Loading};
 
+use super::archive::{Pin, Record};
 use super::bounds::MAX_IGNORED;
 use super::digest::Digest;
-use super::kept::{Pin, Record};
 use super::manifest::Definitions;
 use super::scan::classify;
 pub use candidate::Capacity;
@@ -56,7 +56,7 @@ pub(crate) struct Version {
 
 /// The state of a plugin, which determines whether a version of it can run tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Runnable {
+pub(crate) enum ServingState {
     Compiling,
     Ready(Version),
     Quarantined {
@@ -67,7 +67,7 @@ pub(crate) enum Runnable {
     Removed,
 }
 
-impl Runnable {
+impl ServingState {
     /// Returns the version that runs new tasks, if there is one.
     pub(crate) fn serving(&self) -> Option<&Version> {
         match self {
@@ -84,7 +84,7 @@ pub(crate) struct Update {
     pub(crate) plugin: PluginName,
     /// The component's file name.
     pub(crate) file: String,
-    pub(crate) state: Runnable,
+    pub(crate) state: ServingState,
     /// During a rollout, the new version that runs alongside the ready one.
     pub(crate) next: Option<Next>,
     /// The plugin's definitions, or `None` to leave them unchanged.
@@ -104,7 +104,7 @@ pub(crate) const PINNED: &str = oncue_manager::contract::plugin::PINNED;
 
 /// A request to load and smoke-test one version of a plugin.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Trial {
+pub(crate) struct CheckJob {
     pub(crate) plugin: PluginName,
     pub(crate) key: Key,
     /// The component's file name, for error messages.
@@ -115,7 +115,7 @@ pub(crate) struct Trial {
 
 /// The reason why a version could not be loaded and smoke-tested.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum NotPassed {
+pub(crate) enum CheckError {
     /// The file is at fault, so a retry would fail too. The message names the file.
     Refused(String),
     /// The host could not complete the check, and a retry may succeed.
@@ -126,7 +126,7 @@ pub(crate) enum NotPassed {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// Load and smoke-test a version, then call [`Catalog::checked`].
-    Check(Box<Trial>),
+    Check(Box<CheckJob>),
     /// Send the update to the manager, then call [`Catalog::published`].
     Publish(Box<Update>),
     /// Write the plugin's version history to disk.
@@ -159,14 +159,14 @@ pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
 pub(crate) struct Catalog {
     capacity: Capacity,
     files: BTreeMap<String, FileState>,
-    restless: BTreeSet<String>,
+    unsettled: BTreeSet<String>,
     entries: BTreeMap<PluginName, PluginEntry>,
     /// The stored histories of plugins whose files have not been seen since start-up.
     records: BTreeMap<PluginName, Record>,
     /// The store's pins that have not been compared with a file yet.
     stored_pins: BTreeMap<PluginName, Pin>,
     /// The files with invalid plugin names for which a warning has been logged.
-    nameless: BTreeSet<String>,
+    misnamed: BTreeSet<String>,
 }
 
 impl Catalog {
@@ -175,11 +175,11 @@ impl Catalog {
         Self {
             capacity,
             files: BTreeMap::new(),
-            restless: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
             entries: BTreeMap::new(),
             records,
             stored_pins: BTreeMap::new(),
-            nameless: BTreeSet::new(),
+            misnamed: BTreeSet::new(),
         }
     }
 
@@ -192,8 +192,8 @@ impl Catalog {
     }
 
     /// Sets the files that are still being written. Their plugins stay unchanged in the meantime.
-    pub(crate) fn set_restless(&mut self, files: BTreeSet<String>) {
-        self.restless = files;
+    pub(crate) fn set_unsettled(&mut self, files: BTreeSet<String>) {
+        self.unsettled = files;
     }
 
     /// Records the result of loading and smoke-testing a version.
@@ -201,7 +201,7 @@ impl Catalog {
         &mut self,
         plugin: &PluginName,
         key: Key,
-        result: Result<Passed, NotPassed>,
+        result: Result<Passed, CheckError>,
     ) {
         // Ignore the result if the plugin or version has been removed since.
         let Some(entry) = self.entries.get_mut(plugin) else {
@@ -210,8 +210,8 @@ impl Catalog {
         if let Some(check) = entry.checks.get_mut(&key) {
             *check = match result {
                 Ok(passed) => VersionCheck::Passed(passed),
-                Err(NotPassed::Refused(reason)) => VersionCheck::Failed(reason),
-                Err(NotPassed::Host(reason)) => VersionCheck::Deferred {
+                Err(CheckError::Refused(reason)) => VersionCheck::Failed(reason),
+                Err(CheckError::Host(reason)) => VersionCheck::Deferred {
                     reason,
                     is_due: false,
                 },
@@ -227,13 +227,13 @@ impl Catalog {
 
     /// Returns the plugins whose files are still being written or compiled.
     pub(crate) fn loading(&self) -> Loading {
-        let stems = self.restless.iter().filter_map(|file| classify(file));
+        let stems = self.unsettled.iter().filter_map(|file| classify(file));
         let written = stems.filter_map(|(stem, _)| PluginName::new(stem).ok());
         let mut loading: Loading = written.map(|name| (name, LoadStage::Writing)).collect();
         for (plugin, entry) in &self.entries {
             let file = entry.wanted.as_ref().map(|wanted| wanted.file.as_str());
             let is_asked = |check: &VersionCheck| matches!(check, VersionCheck::Asked { .. });
-            if self.is_restless(plugin, file) {
+            if self.is_unsettled(plugin, file) {
                 loading.insert(plugin.clone(), LoadStage::Writing);
             } else if entry.waiting.is_none() && entry.checks.values().any(is_asked) {
                 // A rollback's check is left out, so that a second rollback is refused instead of
@@ -246,7 +246,7 @@ impl Catalog {
 
     /// Returns the files that are ignored because their names are not valid plugin names.
     pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
-        let ignored = self.nameless.iter().filter_map(|file| {
+        let ignored = self.misnamed.iter().filter_map(|file| {
             let error = PluginName::new(classify(file)?.0).err()?;
             Some(IgnoredFile {
                 file: file.clone(),
@@ -264,7 +264,7 @@ impl Catalog {
         };
         let mut actions = Vec::new();
         match answer {
-            _ if update.state == Runnable::Removed => {
+            _ if update.state == ServingState::Removed => {
                 // The files are gone even if the manager refused the update.
                 self.entries.remove(&plugin);
                 self.stored_pins.remove(&plugin);
@@ -319,15 +319,15 @@ impl Catalog {
             let Some(entry) = self.entries.get_mut(plugin) else {
                 continue;
             };
-            for trial in target.trials {
-                entry.ask(&trial.key);
-                actions.push(Action::Check(Box::new(trial)));
+            for job in target.jobs {
+                entry.ask(&job.key);
+                actions.push(Action::Check(Box::new(job)));
             }
             match target.update {
-                Some(update) if entry.is_news(&update) => {
+                Some(update) if entry.is_new_state(&update) => {
                     actions.push(Action::Publish(Box::new(update)));
                 }
-                Some(update) if update.state == Runnable::Removed => {
+                Some(update) if update.state == ServingState::Removed => {
                     // The manager never knew this plugin, so its removal need not be published.
                     self.entries.remove(plugin);
                 }
@@ -339,17 +339,17 @@ impl Catalog {
 
     /// Updates each plugin's desired state from the current files.
     fn refresh(&mut self) -> Vec<Action> {
-        let derived = candidate::derive(&self.files, &self.restless);
+        let derived = candidate::derive(&self.files, &self.unsettled);
         let mut actions = Vec::new();
-        for (file, reason) in &derived.nameless {
-            if self.nameless.insert(file.clone()) {
+        for (file, reason) in &derived.misnamed {
+            if self.misnamed.insert(file.clone()) {
                 actions.push(Action::Warn(format!("\"{file}\" is passed over: {reason}")));
             }
         }
-        self.nameless
-            .retain(|file| derived.nameless.contains_key(file));
+        self.misnamed
+            .retain(|file| derived.misnamed.contains_key(file));
         for (plugin, candidate) in &derived.candidates {
-            if self.is_restless(plugin, Some(&candidate.file)) {
+            if self.is_unsettled(plugin, Some(&candidate.file)) {
                 continue;
             }
             let records = &mut self.records;
@@ -376,7 +376,7 @@ impl Catalog {
             let file = file.map(|wanted| wanted.file.clone());
             let is_there = derived.candidates.contains_key(&plugin);
             if !is_there
-                && !self.is_restless(&plugin, file.as_deref())
+                && !self.is_unsettled(&plugin, file.as_deref())
                 && let Some(entry) = self.entries.get_mut(&plugin)
             {
                 entry.wanted = None;
@@ -385,24 +385,24 @@ impl Catalog {
         actions
     }
 
-    fn is_restless(&self, plugin: &PluginName, component: Option<&str>) -> bool {
-        self.restless.contains(&format!("{plugin}.toml"))
-            || self.restless.contains(&format!("{plugin}.wasm"))
-            || component.is_some_and(|file| self.restless.contains(file))
+    fn is_unsettled(&self, plugin: &PluginName, component: Option<&str>) -> bool {
+        self.unsettled.contains(&format!("{plugin}.toml"))
+            || self.unsettled.contains(&format!("{plugin}.wasm"))
+            || component.is_some_and(|file| self.unsettled.contains(file))
     }
 
     /// Returns whether the plugin has no version yet and its files are still being written.
     fn is_arriving(&self, plugin: &PluginName, entry: &PluginEntry) -> bool {
         let is_new = match entry.published.as_ref().map(|published| &published.state) {
-            None | Some(Runnable::Missing | Runnable::Compiling) => entry.good.is_none(),
+            None | Some(ServingState::Missing | ServingState::Compiling) => entry.good.is_none(),
             Some(_) => false,
         };
         let wanted = entry.wanted.as_ref();
         is_new
             && wanted.is_none_or(|wanted| wanted.component == Component::Absent)
             && match wanted {
-                Some(wanted) => self.restless.contains(&wanted.file),
-                None => self.is_restless(plugin, None),
+                Some(wanted) => self.unsettled.contains(&wanted.file),
+                None => self.is_unsettled(plugin, None),
             }
     }
 
@@ -412,14 +412,14 @@ impl Catalog {
         let file = own
             .wanted
             .as_ref()
-            .map(|wanted| wanted.speaker.as_str())
+            .map(|wanted| wanted.source_name.as_str())
             .unwrap_or_default();
         let others = || self.entries.iter().filter(|(name, _)| *name != plugin);
         for queue in queues.difference(&own.bound) {
             let code = Code::QueueClaimed;
             if let Some((name, other)) = others().find(|(_, other)| other.bound.contains(queue)) {
                 let holder = match &other.wanted {
-                    Some(wanted) => wanted.speaker.clone(),
+                    Some(wanted) => wanted.source_name.clone(),
                     None => name.to_string(),
                 };
                 return Some(format!(
@@ -428,9 +428,9 @@ impl Catalog {
                 ));
             }
             let rival = others().find_map(|(name, other)| {
-                let wanted = other.meant(name)?;
+                let wanted = other.effective(name)?;
                 let claims = wanted.queues().contains(queue);
-                claims.then(|| wanted.speaker.clone())
+                claims.then(|| wanted.source_name.clone())
             });
             if let Some(rival) = rival {
                 return Some(both_claim(file, &rival, queue));
@@ -480,11 +480,11 @@ impl Catalog {
     /// Frees disk space by evicting the oldest version of the plugin with the longest history, or
     /// else a plugin that has not been seen since start-up. Returns `None` if nothing can be
     /// evicted.
-    pub(crate) fn give_up_oldest(&mut self) -> Option<Action> {
+    pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries
             .iter_mut()
-            .filter(|(_, entry)| entry.can_give_up());
+            .filter(|(_, entry)| entry.can_evict());
         if let Some((plugin, entry)) = entries.max_by_key(|(_, it)| it.record.versions.len()) {
             entry.record.versions.pop();
             return Some(Action::Remember(plugin.clone(), entry.record.clone()));

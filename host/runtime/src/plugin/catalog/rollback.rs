@@ -3,12 +3,12 @@
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
 
-use super::super::kept::Pin;
+use super::super::archive::Pin;
 #[cfg(test)]
-use super::super::kept::Record;
+use super::super::archive::Record;
 use super::candidate::Candidate;
 use super::entry::{PendingRollback, PluginEntry, VersionCheck};
-use super::{Action, Catalog, RollbackId, Runnable, Version};
+use super::{Action, Catalog, RollbackId, ServingState, Version};
 
 impl Catalog {
     /// Starts a rollback by pinning the previous version. A later [`Action::Answer`] reports the
@@ -112,7 +112,7 @@ impl PluginEntry {
         if replacement.is_some() || self.wanted.is_none() {
             self.unpin();
             let text = format!("plugin \"{plugin}\": its file changed meanwhile");
-            actions.extend(self.give_up(Code::PluginRefused, text));
+            actions.extend(self.fail_rollback(Code::PluginRefused, text));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
             return actions;
         }
@@ -128,7 +128,7 @@ impl PluginEntry {
                 .as_mut()
                 .and_then(|waiting| waiting.before.take());
             actions.push(Action::Warn(text.clone()));
-            actions.extend(self.give_up(Code::PluginRefused, text));
+            actions.extend(self.fail_rollback(Code::PluginRefused, text));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
         }
         actions
@@ -172,11 +172,11 @@ impl PluginEntry {
             .and_then(|waiting| waiting.before.take());
         let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
         let mut actions = vec![Action::Remember(plugin.clone(), self.record.clone())];
-        actions.extend(self.give_up(Code::PluginRefused, text));
+        actions.extend(self.fail_rollback(Code::PluginRefused, text));
         actions
     }
 
-    fn give_up(&mut self, code: Code, text: String) -> Option<Action> {
+    fn fail_rollback(&mut self, code: Code, text: String) -> Option<Action> {
         let waiting = self.waiting.take()?;
         Some(Action::Answer(waiting.id, Err((code, text))))
     }
@@ -185,18 +185,18 @@ impl PluginEntry {
     pub(super) fn answer_waiting(&mut self) -> Option<Action> {
         let (waiting, published) = (self.waiting.as_ref()?, self.published.as_ref()?);
         match &published.state {
-            Runnable::Ready(version) if version.component == waiting.component => {
+            ServingState::Ready(version) if version.component == waiting.component => {
                 let waiting = self.waiting.take()?;
                 Some(Action::Answer(waiting.id, Ok(waiting.component)))
             }
             // The candidate as a whole is refused, for instance for its manifest.
-            Runnable::Quarantined { reason, .. } => {
+            ServingState::Quarantined { reason, .. } => {
                 let text = reason.clone();
                 self.record.pin = self
                     .waiting
                     .as_mut()
                     .and_then(|waiting| waiting.before.take());
-                self.give_up(Code::PluginRefused, text)
+                self.fail_rollback(Code::PluginRefused, text)
             }
             _ => None,
         }

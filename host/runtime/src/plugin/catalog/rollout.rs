@@ -9,11 +9,11 @@ use oncue_core::names::PluginName;
 use oncue_core::rollout::{Policy, Tally, Verdict};
 use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
 
+use super::super::archive::{Pin, Record, RolloutState};
 use super::super::digest::Digest;
-use super::super::kept::{KeptRollout, Pin, Record};
-use super::entry::{Good, PluginEntry, VersionCheck, put_first};
+use super::entry::{GoodVersion, PluginEntry, VersionCheck, put_first};
 use super::target::CheckStatus;
-use super::{Action, Catalog, Key, Runnable, Trial, Update, attributes};
+use super::{Action, Catalog, CheckJob, Key, ServingState, Update, attributes};
 
 /// The state of the new version during a rollout.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +37,7 @@ impl Catalog {
     /// Adds the rollout's stored counts and the pin to an update. They are added last because a
     /// change in them alone must not cause an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
-        if update.state != Runnable::Removed {
+        if update.state != ServingState::Removed {
             update.pin = self.pin_to_store(&update.plugin);
         }
         let entry = self.entries.get(&update.plugin);
@@ -63,7 +63,7 @@ impl Catalog {
             Verdict::Wait(_) => None,
         };
         let (mut record, tally) = (entry.record.clone(), report.tally);
-        record.pin.as_mut()?.rollout = Some(Box::new(KeptRollout { tally, taken_back }));
+        record.pin.as_mut()?.rollout = Some(Box::new(RolloutState { tally, taken_back }));
         (record != entry.record).then_some(record)
     }
 
@@ -135,8 +135,8 @@ impl Catalog {
             .get(plugin)
             .and_then(|entry| entry.published.as_ref());
         let reason = match published.map(|update| &update.state) {
-            Some(Runnable::Ready(version)) => return Ok(version.component.clone()),
-            Some(Runnable::Quarantined { reason, .. }) => reason,
+            Some(ServingState::Ready(version)) => return Ok(version.component.clone()),
+            Some(ServingState::Quarantined { reason, .. }) => reason,
             _ => "its files have changed meanwhile",
         };
         let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
@@ -146,7 +146,7 @@ impl Catalog {
 
 impl PluginEntry {
     /// Returns the rollout of the current component file, if there is one.
-    pub(super) fn rollout(&self) -> Option<&KeptRollout> {
+    pub(super) fn rollout(&self) -> Option<&RolloutState> {
         self.pin()?.rollout.as_deref()
     }
 
@@ -223,21 +223,21 @@ impl PluginEntry {
         &self,
         plugin: &PluginName,
         current: CheckStatus,
-    ) -> (CheckStatus, Option<Next>, Option<Trial>) {
+    ) -> (CheckStatus, Option<Next>, Option<CheckJob>) {
         let pin = self.pin().filter(|_| self.can_be_promoted(plugin));
         let (Some(pin), Some(wanted), Some(key)) = (pin, &self.wanted, self.file_key()) else {
             return (current, None, None);
         };
         let definitions = wanted.definitions.clone().unwrap_or_default();
-        let (checked, trial) = match self.standing(plugin, &key, &wanted.file, &definitions) {
-            CheckStatus::Pending(trial) => (None, trial),
+        let (checked, job) = match self.check_status(plugin, &key, &wanted.file, &definitions) {
+            CheckStatus::Pending(job) => (None, job),
             CheckStatus::Passed(next) => (Some(Ok(next)), None),
-            CheckStatus::Failed(reason, trial) => (Some(Err(reason)), trial),
+            CheckStatus::Failed(reason, job) => (Some(Err(reason)), job),
         };
         let (file, short) = (&wanted.file, key.component.short());
         let current = match current {
             CheckStatus::Passed(current) => current,
-            CheckStatus::Pending(_) => return (current, None, trial),
+            CheckStatus::Pending(_) => return (current, None, job),
             CheckStatus::Failed(reason, again) => {
                 let state = if pin.is_open_rollout() {
                     "is being rolled out"
@@ -250,7 +250,7 @@ impl PluginEntry {
                      loaded (put {pinned} into the plugins directory, or let {short} serve with \
                      oncue plugin promote {plugin}): {reason}"
                 );
-                return (CheckStatus::Failed(reason, again), None, trial);
+                return (CheckStatus::Failed(reason, again), None, job);
             }
         };
         let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
@@ -261,20 +261,20 @@ impl PluginEntry {
                 Code::PluginRefused
             )),
             // Wait for both versions. Otherwise a restart would move message groups back and forth.
-            (None, None) => return (CheckStatus::Pending(None), None, trial),
+            (None, None) => return (CheckStatus::Pending(None), None, job),
             (None, Some(checked)) => Next::Running(Box::new(NextVersion {
                 digest: key.component.to_string(),
                 style: checked.and_then(|next| style_beside(&current, &next)),
                 tally: Tally::default(),
             })),
         };
-        (CheckStatus::Passed(current), Some(next), trial)
+        (CheckStatus::Passed(current), Some(next), job)
     }
 }
 
 /// Returns the new version's style, or the reason why it cannot share tasks with the current one.
-fn style_beside(current: &Good, next: &Good) -> Result<Style, String> {
-    let seen_by_handlers = |good: &Good| ProcessAttributes {
+fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, String> {
+    let seen_by_handlers = |good: &GoodVersion| ProcessAttributes {
         description: String::new(),
         rollout: Policy::default(),
         ..attributes(&good.definitions)

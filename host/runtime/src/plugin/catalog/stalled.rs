@@ -3,7 +3,7 @@
 
 use oncue_core::names::PluginName;
 
-use super::super::kept::Record;
+use super::super::archive::Record;
 use super::{Candidate, Catalog, Component, PluginEntry};
 
 impl Catalog {

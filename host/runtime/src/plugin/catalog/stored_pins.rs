@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use oncue_core::names::PluginName;
 use oncue_core::rollout::Tally;
 
+use super::super::archive::Pin;
 use super::super::digest::Digest;
-use super::super::kept::Pin;
 use super::entry::PluginEntry;
 use super::{Action, Catalog};
 

@@ -9,30 +9,30 @@ use oncue_manager::contract::plugin::{NEXT_UNGUARDED, UNGUARDED};
 use super::super::digest::Digest;
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Capacity, Key, attributes};
-use super::entry::{Good, Passed, PluginEntry, RefusedUpdate, VersionCheck};
+use super::entry::{GoodVersion, Passed, PluginEntry, RefusedUpdate, VersionCheck};
 use super::rollout::Next;
-use super::{NEXT_VERSION, PINNED, Runnable, Trial, Update, Version};
+use super::{CheckJob, NEXT_VERSION, PINNED, ServingState, Update, Version};
 
 /// The next steps for one plugin: an update to publish and checks to run.
 pub(super) struct Target {
     /// The update to publish, or `None` if there is nothing to report yet.
     pub(super) update: Option<Update>,
     /// The versions that must be loaded and smoke-tested.
-    pub(super) trials: Vec<Trial>,
+    pub(super) jobs: Vec<CheckJob>,
 }
 
 impl Target {
     fn publish(update: Update) -> Self {
         Self {
             update: Some(update),
-            trials: Vec::new(),
+            jobs: Vec::new(),
         }
     }
 }
 
 /// The result of searching the archive for a version that can replace a bad file.
 enum Restored {
-    Serves(Good),
+    Serves(GoodVersion),
     /// An archived version is still being checked.
     Pending,
     Nothing,
@@ -40,10 +40,10 @@ enum Restored {
 
 /// The status of a version's check, with the job to start if one is needed.
 pub(super) enum CheckStatus {
-    Pending(Option<Trial>),
-    Passed(Good),
+    Pending(Option<CheckJob>),
+    Passed(GoodVersion),
     /// The check failed for the given reason. The job is set if a retry is due.
-    Failed(String, Option<Trial>),
+    Failed(String, Option<CheckJob>),
 }
 
 impl PluginEntry {
@@ -55,8 +55,8 @@ impl PluginEntry {
         capacity: &Capacity,
         conflict: impl Fn(&BTreeSet<QueueName>) -> Option<String>,
     ) -> Target {
-        let Some(wanted) = self.meant(plugin) else {
-            return Target::publish(self.update(plugin, Runnable::Removed, None));
+        let Some(wanted) = self.effective(plugin) else {
+            return Target::publish(self.update(plugin, ServingState::Removed, None));
         };
         if let Some(reason) = wanted.fault(plugin, capacity) {
             let definitions = wanted
@@ -73,14 +73,14 @@ impl PluginEntry {
             return self.refused(plugin, reason, Some(definitions), true, &conflict);
         }
         let Some(key) = self.key(plugin) else {
-            let update = self.update(plugin, Runnable::Missing, Some(definitions.clone()));
+            let update = self.update(plugin, ServingState::Missing, Some(definitions.clone()));
             return self.unless_refused(plugin, update, definitions, &conflict);
         };
-        let status = self.standing(plugin, &key, &wanted.file, &definitions);
-        let (status, next, trial) = self.with_next(plugin, status);
+        let status = self.check_status(plugin, &key, &wanted.file, &definitions);
+        let (status, next, job) = self.with_next(plugin, status);
         let mut target = match status {
             CheckStatus::Passed(good) => {
-                let state = Runnable::Ready(good.version.clone());
+                let state = ServingState::Ready(good.version.clone());
                 let mut update = self.update(plugin, state, Some(definitions.clone()));
                 update.facts.clone_from(&good.facts);
                 let manifest = wanted.packed_fact();
@@ -97,24 +97,25 @@ impl PluginEntry {
                 }
                 self.unless_refused(plugin, update, definitions, &conflict)
             }
-            CheckStatus::Pending(trial) if self.good.is_some() => Target {
+            CheckStatus::Pending(job) if self.good.is_some() => Target {
                 update: self.interim(),
-                trials: trial.into_iter().collect(),
+                jobs: job.into_iter().collect(),
             },
-            CheckStatus::Pending(trial) => {
-                let trials = trial.into_iter().collect();
-                let update = self.update(plugin, Runnable::Compiling, Some(definitions.clone()));
+            CheckStatus::Pending(job) => {
+                let jobs = job.into_iter().collect();
+                let update =
+                    self.update(plugin, ServingState::Compiling, Some(definitions.clone()));
                 let target = self.unless_refused(plugin, update, definitions, &conflict);
-                Target { trials, ..target }
+                Target { jobs, ..target }
             }
-            CheckStatus::Failed(reason, trial) => {
+            CheckStatus::Failed(reason, job) => {
                 let definitions = Some(definitions);
                 let mut target = self.refused(plugin, reason, definitions, false, &conflict);
-                target.trials.extend(trial);
+                target.jobs.extend(job);
                 target
             }
         };
-        target.trials.extend(trial);
+        target.jobs.extend(job);
         target
     }
 
@@ -130,12 +131,12 @@ impl PluginEntry {
     /// Returns the update which reports that the component is still being written, without changing
     /// the definitions. Returns `None` if that update was already published or refused.
     pub(super) fn arriving(&self, plugin: &PluginName) -> Option<Update> {
-        let mut update = self.update(plugin, Runnable::Compiling, None);
+        let mut update = self.update(plugin, ServingState::Compiling, None);
         if self.wanted.is_none() {
             update.file = format!("{plugin}.wasm");
         }
         let is_refused = self.refusals.iter().any(|refusal| refusal.update == update);
-        (!is_refused && self.is_news(&update)).then_some(update)
+        (!is_refused && self.is_new_state(&update)).then_some(update)
     }
 
     /// Returns the last published update, extended to report that another version is being checked.
@@ -185,18 +186,18 @@ impl PluginEntry {
         unbound: bool,
         conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<String>,
     ) -> Target {
-        let mut trials = Vec::new();
+        let mut jobs = Vec::new();
         let serving = match &self.good {
             Some(good) => Some(good.clone()),
-            None => match self.restore(plugin, conflict, &mut trials) {
+            None => match self.restore(plugin, conflict, &mut jobs) {
                 Restored::Serves(good) => Some(good),
                 // Leave the state unchanged until the archived version has been checked, but
                 // announce a plugin that the manager does not know yet.
                 Restored::Pending => {
-                    let news = || self.update(plugin, Runnable::Compiling, None);
+                    let news = || self.update(plugin, ServingState::Compiling, None);
                     return Target {
                         update: self.published.is_none().then(news),
-                        trials,
+                        jobs,
                     };
                 }
                 Restored::Nothing => None,
@@ -216,7 +217,7 @@ impl PluginEntry {
             }
             None => (None, definitions, Vec::new()),
         };
-        let state = Runnable::Quarantined {
+        let state = ServingState::Quarantined {
             reason,
             serving: version,
         };
@@ -225,7 +226,7 @@ impl PluginEntry {
         let is_refused = self.refusals.iter().any(|refusal| refusal.update == update);
         Target {
             update: (!is_refused).then_some(update),
-            trials,
+            jobs,
         }
     }
 
@@ -234,7 +235,7 @@ impl PluginEntry {
         &self,
         plugin: &PluginName,
         conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<String>,
-        trials: &mut Vec<Trial>,
+        jobs: &mut Vec<CheckJob>,
     ) -> Restored {
         if !self.may_restore {
             return Restored::Nothing;
@@ -255,33 +256,33 @@ impl PluginEntry {
                 component: component.clone(),
                 manifest: kept.manifest.clone(),
             };
-            match self.standing(plugin, &key, &kept.file, definitions) {
+            match self.check_status(plugin, &key, &kept.file, definitions) {
                 CheckStatus::Passed(good) => return Restored::Serves(good),
-                CheckStatus::Pending(trial) => {
-                    trials.extend(trial);
+                CheckStatus::Pending(job) => {
+                    jobs.extend(job);
                     return Restored::Pending;
                 }
-                CheckStatus::Failed(_, trial) => trials.extend(trial),
+                CheckStatus::Failed(_, job) => jobs.extend(job),
             }
         }
         Restored::Nothing
     }
 
-    pub(super) fn standing(
+    pub(super) fn check_status(
         &self,
         plugin: &PluginName,
         key: &Key,
         file: &str,
         definitions: &Arc<Definitions>,
     ) -> CheckStatus {
-        let trial = || Trial {
+        let job = || CheckJob {
             plugin: plugin.clone(),
             key: key.clone(),
             file: file.to_owned(),
             attributes: attributes(definitions),
         };
         match self.checks.get(key) {
-            None => CheckStatus::Pending(Some(trial())),
+            None => CheckStatus::Pending(Some(job())),
             Some(VersionCheck::Asked { before: None }) => CheckStatus::Pending(None),
             Some(
                 VersionCheck::Failed(reason)
@@ -290,24 +291,26 @@ impl PluginEntry {
                 },
             ) => CheckStatus::Failed(reason.clone(), None),
             Some(VersionCheck::Deferred { reason, is_due }) => {
-                CheckStatus::Failed(reason.clone(), is_due.then(trial))
+                CheckStatus::Failed(reason.clone(), is_due.then(job))
             }
-            Some(VersionCheck::Passed(Passed { style, facts })) => CheckStatus::Passed(Good {
-                key: key.clone(),
-                version: Version {
-                    component: key.component.clone(),
-                    style: *style,
-                },
-                definitions: Arc::clone(definitions),
-                facts: facts.clone(),
-            }),
+            Some(VersionCheck::Passed(Passed { style, facts })) => {
+                CheckStatus::Passed(GoodVersion {
+                    key: key.clone(),
+                    version: Version {
+                        component: key.component.clone(),
+                        style: *style,
+                    },
+                    definitions: Arc::clone(definitions),
+                    facts: facts.clone(),
+                })
+            }
         }
     }
 
     fn update(
         &self,
         plugin: &PluginName,
-        state: Runnable,
+        state: ServingState,
         definitions: Option<Arc<Definitions>>,
     ) -> Update {
         let file = match &self.wanted {

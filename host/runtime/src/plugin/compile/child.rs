@@ -12,9 +12,9 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{DONE, REFUSED, SUBCOMMAND, UNABLE};
+use crate::plugin::artifact::Artifact;
 use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
-use crate::plugin::form::Form;
-use crate::plugin::seam;
+use crate::plugin::bridge;
 
 /// Runs the compiler's child process and returns its exit code. `arguments` are those that follow
 /// [`SUBCOMMAND`].
@@ -34,18 +34,18 @@ pub fn compile_child(arguments: &[String]) -> u8 {
 pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let unable = |words: String| (UNABLE, words);
     let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
-    let [form, engine, memory, seconds] = arguments else {
+    let [artifact, engine, memory, seconds] = arguments else {
         return Err(own());
     };
-    let mut forms = Form::ALL.into_iter();
-    let form = forms.find(|it| it.word() == form).ok_or_else(own)?;
+    let mut artifacts = Artifact::ALL.into_iter();
+    let artifact = artifacts.find(|it| it.word() == artifact).ok_or_else(own)?;
     let number = |text: &String| {
         text.parse::<u64>()
             .map_err(|_| unable(format!("\"{text}\" is not a number")))
     };
     confine(number(memory)?, number(seconds)?)
         .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
-    let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
+    let own = bridge::compatibility().map_err(|error| unable(error.to_string()))?;
     if *engine != own {
         return Err(unable(
             "the program was replaced by another version; restart it".to_owned(),
@@ -57,7 +57,7 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         .take(MAX_COMPONENT_BYTES)
         .read_to_end(&mut bytes)
         .map_err(|error| unable(format!("reading it failed ({error})")))?;
-    let made = form.make(&bytes).map_err(|words| (REFUSED, words))?;
+    let made = artifact.make(&bytes).map_err(|words| (REFUSED, words))?;
     let mut stdout = io::stdout().lock();
     stdout
         .write_all(&made)

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use oncue_core::text::read_text;
 
+use crate::plugin::archive::Source;
 use crate::plugin::digest::Digest;
-use crate::plugin::kept::Source;
 use crate::plugin::signatures::MAX_SIGNATURE;
 use crate::plugin::storage::{remove, replace, sweep};
 

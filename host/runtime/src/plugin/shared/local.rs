@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::Access;
 
+use super::conflict::Found;
 use super::listing::plugin_file;
-use super::rule::Found;
 use crate::plugin::bounds::MAX_ENTRIES;
 use crate::plugin::digest::Digest;
 use crate::plugin::scan::{self, Content, FileStamp};
@@ -53,12 +53,12 @@ impl Local {
     }
 
     /// Scans the directory once. `expected` names the files that were present before.
-    pub(super) fn look<'a>(
+    pub(super) fn scan<'a>(
         &mut self,
         expected: impl Iterator<Item = &'a String>,
     ) -> io::Result<()> {
         let listing = scan::list_of(&self.directory, false, |name| plugin_file(name).is_some())?;
-        if listing.passed_over > 0 {
+        if listing.skipped > 0 {
             return Err(io::Error::other(format!("it has over {MAX_ENTRIES} files")));
         }
         let (there, folder) = (listing.files, fs::metadata(&self.directory)?);
@@ -78,7 +78,7 @@ impl Local {
         }
         self.writers.catch_up();
         let is_writing = |name: &str| self.writers.is_writing(name);
-        let round = self.settler.look(&there, self.start.elapsed(), is_writing);
+        let round = self.settler.scan(&there, self.start.elapsed(), is_writing);
         for name in round.slow {
             tracing::warn!("\"{name}\" is still being written; it is shared once it is closed");
         }
@@ -87,9 +87,9 @@ impl Local {
             self.take(name, stamp);
         }
         // A file that was written from the listing may be removed before any scan sees it.
-        let restless = self.settler.restless();
+        let unsettled = self.settler.unsettled();
         self.files
-            .retain(|name, _| there.contains_key(name) || restless.contains(name));
+            .retain(|name, _| there.contains_key(name) || unsettled.contains(name));
         Ok(())
     }
 
@@ -139,13 +139,13 @@ impl Local {
 
     /// Returns the plugins that have a file which is still being written.
     pub(super) fn writing(&self) -> BTreeSet<String> {
-        stems(self.settler.restless().iter())
+        stems(self.settler.unsettled().iter())
     }
 
     /// Returns the plugins that have an incomplete or unreadable file. None of their files is
     /// shared, because a component must not arrive without its manifest.
     pub(super) fn held(&self) -> BTreeSet<String> {
-        stems(self.settler.restless().iter().chain(self.faults.keys()))
+        stems(self.settler.unsettled().iter().chain(self.faults.keys()))
     }
 
     /// Replaces or removes a file, first renaming the old file to `aside` if that is set. Returns
@@ -167,7 +167,7 @@ impl Local {
             file.as_file().sync_data().map(|()| file)
         });
         let new = new.transpose()?;
-        if scan::look_at(&path).as_ref() != self.stamps.get(name) {
+        if scan::stat(&path).as_ref() != self.stamps.get(name) {
             return Ok(false);
         }
         if let Some(aside) = aside {

@@ -5,12 +5,12 @@
 //! downloads changes from other hosts, and `conflict` decides which side is newer. The owner's
 //! archived `versions` are copied to the followers, which `precompile` them.
 
-mod ahead;
+mod conflict;
 mod contents;
-mod exchange;
 mod listing;
 mod local;
-mod rule;
+mod precompile;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -34,14 +34,14 @@ use super::watch::Hint;
 use crate::engine::Sandbox;
 use crate::error::PluginError;
 use contents::Contents;
-use exchange::Exchange;
 pub use listing::{FileStore, NewListing};
+use sync::Synchronizer;
 
 /// The interval between two synchronisations of the directory with the database.
 const POLL: Duration = Duration::from_millis(200);
 
 /// The maximum time that a command waits for synchronisation with the database.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A snapshot of the shared plugin files, which the catalog uses instead of a directory scan.
 #[derive(Debug, Default, PartialEq)]
@@ -60,7 +60,7 @@ struct State {
     /// The number of requests for a synchronisation round. A round satisfies all earlier requests.
     asked: u64,
     answered: u64,
-    turns: u64,
+    terms: u64,
     /// Wakes the catalog, while this host is the owner.
     catalog: Option<Hint>,
     /// Whether the version archive may have changed since the last round.
@@ -127,8 +127,8 @@ impl SharedPlugins {
     /// Waits until no file is being written or the timeout expires, and returns the snapshot.
     /// Returns `None` if the database is unreachable.
     fn settled_view(&self) -> Option<Arc<View>> {
-        let end = Instant::now() + PATIENCE;
-        if !self.catch_up(PATIENCE) {
+        let end = Instant::now() + SYNC_TIMEOUT;
+        if !self.catch_up(SYNC_TIMEOUT) {
             return None;
         }
         loop {
@@ -177,9 +177,9 @@ impl SharedPlugins {
 
     /// Begins a term as owner. Waits until the files and the archive match those of the previous
     /// owner, or until `stopping` is set.
-    pub(super) fn begin_turn(&self, catalog: Hint, stopping: &AtomicBool) {
+    pub(super) fn begin_term(&self, catalog: Hint, stopping: &AtomicBool) {
         let mut state = self.state.lock();
-        state.turns += 1;
+        state.terms += 1;
         state.catalog = Some(catalog);
         self.cancelled.store(true, Ordering::Relaxed);
         drop(state);
@@ -191,7 +191,7 @@ impl SharedPlugins {
         self.state.lock().is_touched = true;
     }
 
-    pub(super) fn end_turn(&self) {
+    pub(super) fn end_term(&self) {
         // Wait only briefly, because a replaced owner cannot write and must become a follower soon.
         self.catch_up(POLL * 2);
         let mut state = self.state.lock();
@@ -235,16 +235,14 @@ impl PluginSharing {
         let shared = SharedPlugins::new(&config.data);
         let loader = directory::loader(config, sandbox, &shared.cancelled)?;
         let local = local::Local::new(config.directory.clone(), config.settle);
-        let exchange = Exchange::new(shared.clone(), local, &config.data, store);
+        let sync = Synchronizer::new(shared.clone(), local, &config.data, store);
         let mut sharing = Self {
             shared: shared.clone(),
             compiler: None,
         };
         // This thread is not joined on shutdown, because it may be blocked on the database.
-        named("oncue-files")
-            .spawn(|| exchange.run())
-            .map_err(failed)?;
-        let compiler = named("oncue-ahead").spawn(move || ahead::run(&shared, &loader));
+        named("oncue-files").spawn(|| sync.run()).map_err(failed)?;
+        let compiler = named("oncue-ahead").spawn(move || precompile::run(&shared, &loader));
         sharing.compiler = Some(compiler.map_err(failed)?);
         Ok(sharing)
     }

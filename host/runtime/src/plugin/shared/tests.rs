@@ -78,7 +78,7 @@ const READ_ONLY: u32 = 0o555;
 struct Host {
     root: tempfile::TempDir,
     mode: u32,
-    exchange: Option<Exchange>,
+    sync: Option<Synchronizer>,
 }
 
 impl Host {
@@ -87,7 +87,7 @@ impl Host {
         let host = Self {
             root,
             mode,
-            exchange: None,
+            sync: None,
         };
         fs::create_dir(host.path("")).expect("made");
         host.set_mode(mode);
@@ -123,15 +123,15 @@ impl Host {
     }
 
     fn stop(&mut self) -> &mut Self {
-        self.exchange = None;
+        self.sync = None;
         self
     }
 
     fn run(&mut self, store: &Memory) -> &mut Self {
         let (plugins, data) = (self.path(""), self.root.path().join("data"));
-        let exchange = self.exchange.get_or_insert_with(|| {
+        let sync = self.sync.get_or_insert_with(|| {
             let local = Local::new(plugins, Duration::ZERO);
-            Exchange::new(
+            Synchronizer::new(
                 SharedPlugins::new(&data),
                 local,
                 &data,
@@ -142,8 +142,8 @@ impl Host {
         let (mut quiet, end) = (0, Instant::now() + Duration::from_secs(60));
         while quiet < 2 {
             assert!(Instant::now() < end, "the files settle");
-            exchange.round(None, false).expect("a round");
-            quiet = if exchange.view().writing.is_empty() {
+            sync.round(None, false).expect("a round");
+            quiet = if sync.view().writing.is_empty() {
                 quiet + 1
             } else {
                 0

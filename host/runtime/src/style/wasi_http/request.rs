@@ -25,9 +25,9 @@ pub(super) const PROPERTY_PREFIX: &str = "oncue-property-";
 
 /// Holds the error if the message's body could not be read from the store. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct Unread(Arc<Mutex<Option<String>>>);
+pub(super) struct BodyReadError(Arc<Mutex<Option<String>>>);
 
-impl Unread {
+impl BodyReadError {
     pub(super) fn take(&self) -> Option<String> {
         self.0.lock().take()
     }
@@ -37,8 +37,8 @@ impl Unread {
 pub(super) fn new(
     session: &Arc<TaskSession>,
     message: &Arc<Delivered>,
-) -> wasmtime::Result<(Request<MessageBody>, Unread)> {
-    let unread = Unread::default();
+) -> wasmtime::Result<(Request<MessageBody>, BodyReadError)> {
+    let unread = BodyReadError::default();
     let body = MessageBody {
         session: Arc::clone(session),
         message: Arc::clone(message),
@@ -124,7 +124,7 @@ pub(super) struct MessageBody {
     session: Arc<TaskSession>,
     message: Arc<Delivered>,
     at: u64,
-    unread: Unread,
+    unread: BodyReadError,
 }
 
 impl MessageBody {

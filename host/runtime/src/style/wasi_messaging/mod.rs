@@ -144,7 +144,7 @@ struct IncomingHandler(ComponentExportIndex);
 
 /// The parameters of the guest's `handle` function.
 type HandleParams = (Resource<Message>,);
-type Answered = (Result<(), Error>,);
+type HandleResults = (Result<(), Error>,);
 
 impl Caller for IncomingHandler {
     fn check(
@@ -152,7 +152,7 @@ impl Caller for IncomingHandler {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        function::<HandleParams, Answered>(store, instance, self.0).map(drop)
+        function::<HandleParams, HandleResults>(store, instance, self.0).map(drop)
     }
 
     fn call<'a>(
@@ -171,7 +171,7 @@ async fn call(
     instance: &Instance,
     message: &Arc<Delivered>,
 ) -> CallResult {
-    let handle = function::<HandleParams, Answered>(store.as_context_mut(), instance, index)?;
+    let handle = function::<HandleParams, HandleResults>(store.as_context_mut(), instance, index)?;
     let given = Message::received(Arc::clone(message));
     let given = store.data_mut().table.push(given)?;
     let (answer,) = handle.call_async(&mut *store, (given,)).await?;

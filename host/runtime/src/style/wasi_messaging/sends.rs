@@ -82,24 +82,24 @@ pub(super) fn link_request_reply(
 }
 
 /// The failure of a host call: either an error returned to the guest, or one that terminates it.
-enum No {
+enum CallError {
     Refused(Error),
     Ended(wasmtime::Error),
 }
 
-impl From<wasmtime::Error> for No {
+impl From<wasmtime::Error> for CallError {
     fn from(error: wasmtime::Error) -> Self {
         Self::Ended(error)
     }
 }
 
-impl From<wasmtime::component::ResourceTableError> for No {
+impl From<wasmtime::component::ResourceTableError> for CallError {
     fn from(error: wasmtime::component::ResourceTableError) -> Self {
         Self::Ended(error.into())
     }
 }
 
-impl<E: Into<Error>> From<SendError<E>> for No {
+impl<E: Into<Error>> From<SendError<E>> for CallError {
     fn from(SendError(error): SendError<E>) -> Self {
         Self::Refused(error.into())
     }
@@ -108,11 +108,11 @@ impl<E: Into<Error>> From<SendError<E>> for No {
 /// Marks an error as one that is returned to the guest.
 struct SendError<E>(E);
 
-fn answer<T>(result: Result<T, No>) -> Reply<T> {
+fn answer<T>(result: Result<T, CallError>) -> Reply<T> {
     match result {
         Ok(value) => Ok((Ok(value),)),
-        Err(No::Refused(error)) => Ok((Err(error),)),
-        Err(No::Ended(error)) => Err(error),
+        Err(CallError::Refused(error)) => Ok((Err(error),)),
+        Err(CallError::Ended(error)) => Err(error),
     }
 }
 
@@ -121,7 +121,7 @@ async fn send(
     client: &Resource<Client>,
     topic: &str,
     message: Resource<Message>,
-) -> Result<(), No> {
+) -> Result<(), CallError> {
     let message = take(guest, message)?;
     Client::check(guest, client)?.map_err(SendError)?;
     let queue = queue_name(topic).map_err(SendError)?;
@@ -139,7 +139,7 @@ async fn send(
 fn options(
     message: &Message,
     queue: &QueueName,
-) -> Result<oncue_manager::contract::port::PutOptions, No> {
+) -> Result<oncue_manager::contract::port::PutOptions, CallError> {
     let options = metadata::options(message.metadata(), message.content_type(), queue);
     Ok(options.map_err(SendError)?)
 }
@@ -147,7 +147,7 @@ fn options(
 async fn request(
     mut store: Context<'_>,
     (client, topic, message, options): Request,
-) -> Result<Vec<Resource<Message>>, No> {
+) -> Result<Vec<Resource<Message>>, CallError> {
     let guest = store.data_mut();
     let wait = match options {
         Some(options) => guest.table.delete(options)?.timeout,
@@ -176,7 +176,7 @@ async fn reply(
     guest: &mut Guest,
     asked: &Resource<Message>,
     message: Resource<Message>,
-) -> Result<(), No> {
+) -> Result<(), CallError> {
     let message = take(guest, message)?;
     let Some(asked) = guest.table.get(asked)?.delivered().map(Arc::clone) else {
         let text = "only a message that was received can be replied to".to_owned();

@@ -33,7 +33,7 @@ fn every_way_of_dropping_ends_with_the_right_version() {
     // The same content again says nothing.
     let before = host.updates.len();
     host.files(&[("orders.wasm", "two")]);
-    assert_eq!((host.updates.len(), host.trials.len()), (before, 0));
+    assert_eq!((host.updates.len(), host.jobs.len()), (before, 0));
     // Renamed.
     host.files(&[("orders.wasm", "-"), ("invoices.wasm", "two")]);
     host.work(&[]);
@@ -74,20 +74,20 @@ fn manifest_and_component_come_in_either_order() {
 fn nothing_changes_while_a_plugins_file_is_being_written() {
     let mut host = Host::new();
     host.catalog
-        .set_restless(BTreeSet::from(["orders.toml".to_owned()]));
+        .set_unsettled(BTreeSet::from(["orders.toml".to_owned()]));
     host.files(&[("orders.wasm", "one")]);
     host.check("orders", "compiling");
-    assert!(host.trials.is_empty());
-    host.catalog.set_restless(BTreeSet::new());
+    assert!(host.jobs.is_empty());
+    host.catalog.set_unsettled(BTreeSet::new());
     host.files(&[("orders.toml", "[queue.inbox]\n")]);
     host.work(&[]);
     assert_eq!(host.queues("orders"), ["inbox"]);
     // The component is there whole, its new manifest is not: both change together.
     host.catalog
-        .set_restless(BTreeSet::from(["orders.toml".to_owned()]));
+        .set_unsettled(BTreeSet::from(["orders.toml".to_owned()]));
     host.files(&[("orders.wasm", "two")]);
-    assert!(host.trials.is_empty());
-    host.catalog.set_restless(BTreeSet::new());
+    assert!(host.jobs.is_empty());
+    host.catalog.set_unsettled(BTreeSet::new());
     host.files(&[("orders.toml", "[queue.outbox]\n")]);
     host.work(&[]);
     host.check("orders", "ready two");
@@ -104,40 +104,40 @@ fn nothing_changes_while_a_plugins_file_is_being_written() {
 #[test]
 fn a_component_that_comes_is_told_of_before_it_is_whole() {
     let mut host = Host::new();
-    let restless = |host: &mut Host, files: &[&str]| {
+    let unsettled = |host: &mut Host, files: &[&str]| {
         let files = files.iter().map(|file| (*file).to_owned()).collect();
-        host.catalog.set_restless(files);
+        host.catalog.set_unsettled(files);
         host.turn();
     };
-    restless(&mut host, &["orders.wasm", "orders.toml"]);
+    unsettled(&mut host, &["orders.wasm", "orders.toml"]);
     host.check("orders", "compiling");
     assert_eq!(host.published[&name("orders")].file, "orders.wasm");
     // It goes before it is whole.
-    restless(&mut host, &[]);
+    unsettled(&mut host, &[]);
     host.check("orders", "none");
     // Its manifest was there: nobody is told to drop what is on its way.
     host.files(&[("orders.toml", "[queue.inbox]\n")]);
     host.check("orders", "missing");
-    restless(&mut host, &["orders.wasm"]);
+    unsettled(&mut host, &["orders.wasm"]);
     host.check("orders", "compiling");
-    restless(&mut host, &[]);
+    unsettled(&mut host, &[]);
     host.files(&[("orders.wasm", "one")]);
     host.work(&[]);
     host.check("orders", "ready one");
     assert_eq!(host.queues("orders"), ["inbox"]);
     // A new one over a good one is no news before it is whole.
-    restless(&mut host, &["orders.wasm"]);
+    unsettled(&mut host, &["orders.wasm"]);
     host.check("orders", "ready one");
     // What the manifest of another names, or may name, is no plugin of its own.
-    restless(&mut host, &["route.wasm", "other.toml"]);
+    unsettled(&mut host, &["route.wasm", "other.toml"]);
     host.check("route", "none");
     host.catalog
-        .set_restless(BTreeSet::from(["route.wasm".to_owned()]));
+        .set_unsettled(BTreeSet::from(["route.wasm".to_owned()]));
     host.files(&[("other.toml", "[process]\ncomponent = \"route.wasm\"\n")]);
     host.check("other", "none");
-    restless(&mut host, &[]);
+    unsettled(&mut host, &[]);
     host.check("other", "missing");
-    restless(&mut host, &["route.wasm"]);
+    unsettled(&mut host, &["route.wasm"]);
     host.check("other", "compiling");
     host.check("route", "none");
 }
@@ -153,8 +153,8 @@ fn a_manifest_alone_changes_definitions() {
     host.files(&[("orders.toml", "[process]\nmemory = \"48 MiB\"\n")]);
     // The new limits are tried before they hold.
     host.check("orders", "ready one");
-    assert_eq!(host.trials.len(), 1);
-    assert_eq!(host.trials[0].attributes.memory, 48 << 20);
+    assert_eq!(host.jobs.len(), 1);
+    assert_eq!(host.jobs[0].attributes.memory, 48 << 20);
     host.work(&[]);
     let definitions = host.published[&name("orders")]
         .definitions
@@ -250,7 +250,7 @@ fn a_failure_of_the_host_is_tried_again() {
     host.work(&["late"]);
     host.check("orders", "quarantined");
     host.turn();
-    assert!(host.trials.is_empty());
+    assert!(host.jobs.is_empty());
     host.catalog.retry();
     host.turn();
     // It is said once, and stays so until it is known better.
@@ -283,7 +283,7 @@ fn names_that_no_plugin_can_have_are_warned_of_once() {
 fn the_result_of_a_version_that_is_gone_does_not_matter() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", "one")]);
-    let old = host.trials.pop().expect("a trial");
+    let old = host.jobs.pop().expect("a trial");
     host.files(&[("orders.wasm", "two")]);
     assert!(!host.catalog.awaits(&old.plugin, &old.key));
     let passed = Passed {

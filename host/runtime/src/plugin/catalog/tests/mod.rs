@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use oncue_core::admission::Demand;
 use oncue_core::definition::Style;
 
-use super::super::kept::Record;
+use super::super::archive::Record;
 use super::*;
 
 mod claims;
@@ -21,7 +21,7 @@ struct Host {
     /// What the disk remembers.
     records: BTreeMap<PluginName, Record>,
     /// Trials that nobody has done yet.
-    trials: Vec<Trial>,
+    jobs: Vec<CheckJob>,
     /// What the manager took, by plugin.
     published: BTreeMap<PluginName, Update>,
     /// What the manager was told in all.
@@ -53,7 +53,7 @@ impl Host {
         Self {
             catalog: Catalog::new(CAPACITY, records.clone()),
             records,
-            trials: Vec::new(),
+            jobs: Vec::new(),
             published: BTreeMap::new(),
             updates: Vec::new(),
             refusals: BTreeMap::new(),
@@ -76,8 +76,8 @@ impl Host {
                 (text, None) => {
                     let embedded = text.split_once('|').map(|(_, manifest)| {
                         let stem = file.trim_end_matches(".wasm");
-                        let speaker = super::super::packed::speaker(file);
-                        ManifestFile::read(manifest.as_bytes(), &speaker, &name(stem))
+                        let source_name = super::super::packed::source_name(file);
+                        ManifestFile::read(manifest.as_bytes(), &source_name, &name(stem))
                     });
                     let digest = Digest::of(text.as_bytes());
                     Some(FileState::Component(digest, embedded.map(Arc::new)))
@@ -103,13 +103,13 @@ impl Host {
     fn perform(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Check(trial) => self.trials.push(*trial),
+                Action::Check(job) => self.jobs.push(*job),
                 Action::Publish(update) => {
                     let answer = match self.refusals.get(&update.plugin) {
                         Some(reason)
                             if !matches!(
                                 update.state,
-                                Runnable::Quarantined { .. } | Runnable::Removed
+                                ServingState::Quarantined { .. } | ServingState::Removed
                             ) =>
                         {
                             Err(reason.clone())
@@ -119,7 +119,7 @@ impl Host {
                     if answer.is_ok() {
                         self.updates
                             .push(format!("{} {}", update.plugin, word(&update.state)));
-                        if update.state == Runnable::Removed {
+                        if update.state == ServingState::Removed {
                             self.published.remove(&update.plugin);
                         } else {
                             self.published
@@ -151,24 +151,24 @@ impl Host {
             .iter()
             .map(|text| (Digest::of(text.as_bytes()), *text))
             .collect();
-        while !self.trials.is_empty() {
-            for trial in std::mem::take(&mut self.trials) {
-                assert!(self.catalog.awaits(&trial.plugin, &trial.key));
-                let text = known.get(&trial.key.component).copied().unwrap_or("good");
+        while !self.jobs.is_empty() {
+            for job in std::mem::take(&mut self.jobs) {
+                assert!(self.catalog.awaits(&job.plugin, &job.key));
+                let text = known.get(&job.key.component).copied().unwrap_or("good");
                 let result = if text.starts_with("bad") {
-                    Err(NotPassed::Refused(format!(
+                    Err(CheckError::Refused(format!(
                         "\"{}\" is {text} [plugin-refused]",
-                        trial.file
+                        job.file
                     )))
                 } else if text.starts_with("late") {
-                    Err(NotPassed::Host("no room".to_owned()))
+                    Err(CheckError::Host("no room".to_owned()))
                 } else {
                     Ok(Passed {
                         style: Style::Message,
                         facts: Vec::new(),
                     })
                 };
-                self.catalog.checked(&trial.plugin, trial.key, result);
+                self.catalog.checked(&job.plugin, job.key, result);
             }
             self.turn();
         }
@@ -205,7 +205,7 @@ impl Host {
             .get(&name(plugin))
             .map(|update| &update.state)
         {
-            Some(Runnable::Quarantined { reason, .. }) => reason,
+            Some(ServingState::Quarantined { reason, .. }) => reason,
             other => panic!("{plugin} is not quarantined but {other:?}"),
         }
     }
@@ -222,12 +222,12 @@ impl Host {
     }
 }
 
-fn word(state: &Runnable) -> &'static str {
+fn word(state: &ServingState) -> &'static str {
     match state {
-        Runnable::Compiling => "compiling",
-        Runnable::Ready(_) => "ready",
-        Runnable::Quarantined { .. } => "quarantined",
-        Runnable::Missing => "missing",
-        Runnable::Removed => "removed",
+        ServingState::Compiling => "compiling",
+        ServingState::Ready(_) => "ready",
+        ServingState::Quarantined { .. } => "quarantined",
+        ServingState::Missing => "missing",
+        ServingState::Removed => "removed",
     }
 }

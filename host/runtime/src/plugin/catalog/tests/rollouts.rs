@@ -69,10 +69,10 @@ fn a_restart_resumes_with_both_versions_at_once_and_their_counts() {
     host.report("two", Verdict::Wait(String::new()));
     let mut host = Host::after_restart(host.records);
     host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
-    let slow = host.trials.pop().expect("the next version's");
+    let slow = host.jobs.pop().expect("the next version's");
     host.work(&[]);
     host.check("p", "compiling");
-    host.trials.push(slow);
+    host.jobs.push(slow);
     host.work(&[]);
     host.check_both("one", "two");
     assert_eq!(host.next().expect("a rollout").tally.regressions, 1);
@@ -122,9 +122,9 @@ fn a_change_of_the_manifest_promotes_nothing() {
 fn a_current_version_that_cannot_be_loaded_promotes_nothing() {
     let mut host = Host::after_restart(Host::rolling_out().records);
     host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
-    let Trial { plugin, key, .. } = host.trials.remove(0);
+    let CheckJob { plugin, key, .. } = host.jobs.remove(0);
     host.catalog
-        .checked(&plugin, key, Err(NotPassed::Host("lost".to_owned())));
+        .checked(&plugin, key, Err(CheckError::Host("lost".to_owned())));
     host.work(&[]);
     host.check("p", "quarantined");
     assert!(host.reason("p").contains("oncue plugin promote p"));

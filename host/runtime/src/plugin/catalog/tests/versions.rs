@@ -39,7 +39,7 @@ fn the_last_three_good_versions_are_kept() {
     host.files(&[("orders.wasm", "three")]);
     host.work(&[]);
     assert_eq!(previous(&host), digests(&["five", "four", "two"]));
-    assert!(host.catalog.give_up_oldest().is_some());
+    assert!(host.catalog.evict_oldest().is_some());
     assert!(host.catalog.components().len() == 3);
 }
 
@@ -165,7 +165,7 @@ fn a_rollback_that_cannot_be_served_is_refused_and_changes_nothing() {
     let actions = host.catalog.record_failed(&name("orders"), "disk full");
     host.perform(actions);
     host.turn();
-    assert!(host.trials.is_empty());
+    assert!(host.jobs.is_empty());
     assert!(matches!(&host.answers[..], [.., (3, Err(_))]));
 
     let actions = host.catalog.rollback(&name("unknown"), 4);

@@ -38,11 +38,11 @@ const MAX_RETRY_AFTER: Millis = 7 * 24 * 3_600_000;
 const REJECT: &str = "oncue-reject";
 
 /// The response that an HTTP handler produced.
-pub(super) enum Answered {
+pub(super) enum HandlerResponse {
     /// A complete response: status, headers and body. The body of a failure is truncated.
-    Whole(StatusCode, HeaderMap, Bytes),
+    Complete(StatusCode, HeaderMap, Bytes),
     /// There is no usable response. The text says why, and follows the words "the handler".
-    Not(String),
+    Unusable(String),
 }
 
 /// The status of the response being read, or 0 before there is one. Used to describe an unfinished
@@ -52,10 +52,10 @@ pub(super) struct Progress(AtomicU16);
 
 impl Progress {
     /// Describes the missing or unfinished response of a handler that has returned.
-    pub(super) fn left_open(&self) -> Answered {
+    pub(super) fn left_open(&self) -> HandlerResponse {
         match self.0.load(Ordering::Relaxed) {
             0 => never(),
-            status => Answered::Not(format!(
+            status => HandlerResponse::Unusable(format!(
                 "answered {status} and returned before its body was finished; call \
                  outgoing-body.finish"
             )),
@@ -63,9 +63,9 @@ impl Progress {
     }
 }
 
-fn never() -> Answered {
+fn never() -> HandlerResponse {
     let why = "returned without an answer; call response-outparam.set";
-    Answered::Not(why.to_owned())
+    HandlerResponse::Unusable(why.to_owned())
 }
 
 /// Returns whether the response reports that the message was handled successfully.
@@ -80,10 +80,14 @@ fn is_handled(status: StatusCode, headers: &HeaderMap) -> bool {
 pub(super) async fn gather(
     receiver: Receiver<Result<Response<HyperOutgoingBody>, ErrorCode>>,
     progress: &Progress,
-) -> wasmtime::Result<Answered> {
+) -> wasmtime::Result<HandlerResponse> {
     let (parts, mut body) = match receiver.await {
         Ok(Ok(response)) => response.into_parts(),
-        Ok(Err(error)) => return Ok(Answered::Not(format!("answered the error {error:?}"))),
+        Ok(Err(error)) => {
+            return Ok(HandlerResponse::Unusable(format!(
+                "answered the error {error:?}"
+            )));
+        }
         Err(_never) => return Ok(never()),
     };
     let (status, headers) = (parts.status, parts.headers);
@@ -96,7 +100,7 @@ pub(super) async fn gather(
     let (mut kept, mut size) = (Vec::new(), 0_u64);
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
-            return Ok(Answered::Not(format!(
+            return Ok(HandlerResponse::Unusable(format!(
                 "answered {} and gave its body up",
                 status.as_u16()
             )));
@@ -114,18 +118,18 @@ pub(super) async fn gather(
         let room = most.saturating_sub(kept.len());
         kept.extend_from_slice(&data[..data.len().min(room)]);
     }
-    Ok(Answered::Whole(status, headers, kept.into()))
+    Ok(HandlerResponse::Complete(status, headers, kept.into()))
 }
 
 /// Converts the response to the message's outcome, and puts the body of a successful response.
 pub(super) async fn settle(
     guest: &mut Guest,
     message: &Delivered,
-    answered: Answered,
+    answered: HandlerResponse,
 ) -> CallResult {
     let (status, headers, body) = match answered {
-        Answered::Whole(status, headers, body) => (status, headers, body),
-        Answered::Not(reason) => {
+        HandlerResponse::Complete(status, headers, body) => (status, headers, body),
+        HandlerResponse::Unusable(reason) => {
             let (reason, after) = (format!("the handler {}", cut(&reason, MAX_REASON)), None);
             return Ok(Err(Failure::Retry { reason, after }));
         }
@@ -133,14 +137,14 @@ pub(super) async fn settle(
     if let Some(reason) = headers.get(REJECT) {
         let reason = text(reason.as_bytes());
         let reason = if reason.is_empty() {
-            said(status, &body)
+            failure_reason(status, &body)
         } else {
             cut(&reason, MAX_REASON)
         };
         return Ok(Err(Failure::Reject(reason)));
     }
     if !status.is_success() {
-        let (reason, after) = (said(status, &body), retry_after(&headers));
+        let (reason, after) = (failure_reason(status, &body), retry_after(&headers));
         return Ok(Err(Failure::Retry { reason, after }));
     }
     if status == StatusCode::NO_CONTENT {
@@ -165,15 +169,15 @@ fn text(value: &[u8]) -> String {
 }
 
 /// Formats the status and the start of the body as a reason, such as `answered 503: busy`.
-fn said(status: StatusCode, body: &[u8]) -> String {
-    let mut said = format!("answered {}", status.as_u16());
+fn failure_reason(status: StatusCode, body: &[u8]) -> String {
+    let mut failure_reason = format!("answered {}", status.as_u16());
     let body = String::from_utf8_lossy(&body[..body.len().min(MAX_SHOWN)]);
     let body = body.trim();
     if !body.is_empty() {
         // Cannot fail: it is a String.
-        let _ = write!(said, ": {body}");
+        let _ = write!(failure_reason, ": {body}");
     }
-    said
+    failure_reason
 }
 
 /// Returns the delay from the `retry-after` header in milliseconds. The date form is ignored.
@@ -224,11 +228,11 @@ mod tests {
     fn a_reason_is_the_status_and_how_the_body_begins() {
         let long = "x".repeat(2 * MAX_SHOWN);
         assert_eq!(
-            said(StatusCode::SERVICE_UNAVAILABLE, b" busy\n"),
+            failure_reason(StatusCode::SERVICE_UNAVAILABLE, b" busy\n"),
             "answered 503: busy"
         );
-        assert_eq!(said(StatusCode::NOT_FOUND, b""), "answered 404");
-        let shown = said(StatusCode::FOUND, long.as_bytes());
+        assert_eq!(failure_reason(StatusCode::NOT_FOUND, b""), "answered 404");
+        let shown = failure_reason(StatusCode::FOUND, long.as_bytes());
         assert_eq!(shown.len(), "answered 302: ".len() + MAX_SHOWN);
     }
 

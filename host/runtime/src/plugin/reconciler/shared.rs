@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Keeper;
+use super::Reconciler;
 use crate::plugin::catalog::{FileState, Update};
 use crate::plugin::digest::Digest;
 use crate::plugin::scan::classify;
@@ -14,7 +14,7 @@ use crate::plugin::signatures::SUFFIX;
 /// `None` means that the file must be read again.
 pub(super) type Taken = BTreeMap<String, Option<(Digest, Option<Digest>)>>;
 
-impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
+impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
     pub(super) fn read_shared(&mut self, shared: &SharedPlugins) {
         let view = shared.view.lock();
         self.view = view.clone();

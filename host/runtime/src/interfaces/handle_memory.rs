@@ -35,7 +35,7 @@ const BODY_BUFFER: usize = DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
 impl Guest {
     /// Reports the guest's memory use to its session, and terminates the guest if it uses too much.
     /// Called at each epoch tick.
-    pub(crate) fn report_held(&mut self) -> wasmtime::Result<()> {
+    pub(crate) fn report_memory(&mut self) -> wasmtime::Result<()> {
         self.ticks = self.ticks.wrapping_add(1);
         let Some(session) = &self.session else {
             return Ok(());

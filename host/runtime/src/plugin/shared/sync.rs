@@ -12,9 +12,9 @@ use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::IgnoredFile;
 use tracing::{info, warn};
 
+use super::conflict::{Found, Seen, judge, winners};
 use super::listing::{FileStore, Listing, MAX_FILES, NewListing, plugin_file};
 use super::local::Local;
-use super::rule::{Found, Seen, judge, winners};
 use super::{POLL, SharedPlugins, State, View, versions};
 use crate::plugin::bounds::{MAX_COMPONENT_BYTES, MAX_IGNORED, RESCAN};
 use crate::plugin::digest::Digest;
@@ -24,9 +24,9 @@ const SEEN: &str = "seen.json";
 
 /// The error kind for losing a race with a concurrent change. It is not reported, because the next
 /// round starts from the new state.
-const OVERTAKEN: io::ErrorKind = io::ErrorKind::Interrupted;
+const LOST_RACE: io::ErrorKind = io::ErrorKind::Interrupted;
 
-pub(super) struct Exchange {
+pub(super) struct Synchronizer {
     shared: Arc<SharedPlugins>,
     store: Box<dyn FileStore>,
     local: Local,
@@ -37,7 +37,7 @@ pub(super) struct Exchange {
     fetched: Option<String>,
     seen: BTreeMap<String, Seen>,
     /// The ownership term for which the local archive was initialised from the database.
-    turn: Option<u64>,
+    term: Option<u64>,
     /// Files that are missing or damaged in the database. They are requested again at the next
     /// revision.
     lost: BTreeSet<Digest>,
@@ -45,10 +45,10 @@ pub(super) struct Exchange {
     /// reasons.
     unwritten: BTreeMap<String, String>,
     /// The error from the last scan, if the plugins directory could not be read.
-    blind: Option<String>,
+    scan_error: Option<String>,
 }
 
-impl Exchange {
+impl Synchronizer {
     pub(super) fn new(
         shared: Arc<SharedPlugins>,
         local: Local,
@@ -61,39 +61,41 @@ impl Exchange {
             shared,
             store,
             local,
-            kept: data.join(crate::plugin::kept::FOLDER),
+            kept: data.join(crate::plugin::archive::FOLDER),
             listing: Listing::default(),
             revision: String::new(),
             fetched: None,
             seen: serde_json::from_slice(&seen).unwrap_or_default(),
-            turn: None,
+            term: None,
             lost: BTreeSet::new(),
             unwritten: BTreeMap::new(),
-            blind: None,
+            scan_error: None,
         }
     }
 
     pub(super) fn run(mut self) {
         let shared = self.shared.clone();
-        let (mut said, mut retried) = (BTreeSet::new(), Instant::now());
+        let (mut logged, mut retried) = (BTreeSet::new(), Instant::now());
         let mut state = shared.state.lock();
         while !state.is_stopped {
-            let (asked, turn) = (state.asked, state.catalog.as_ref().map(|_| state.turns));
+            let (asked, term) = (state.asked, state.catalog.as_ref().map(|_| state.terms));
             let is_touched = std::mem::take(&mut state.is_touched);
             drop(state);
             if retried.elapsed() >= RESCAN {
                 self.retry();
                 retried = Instant::now();
             }
-            let done = self.round(turn, is_touched);
+            let done = self.round(term, is_touched);
             let error = done
                 .as_ref()
                 .err()
-                .filter(|error| error.kind() != OVERTAKEN);
-            let troubles = self.troubles(error);
-            troubles.difference(&said).for_each(|text| warn!("{text}"));
-            self.store.report(troubles.first().cloned());
-            said = troubles;
+                .filter(|error| error.kind() != LOST_RACE);
+            let problems = self.problems(error);
+            problems
+                .difference(&logged)
+                .for_each(|text| warn!("{text}"));
+            self.store.report(problems.first().cloned());
+            logged = problems;
             state = shared.state.lock();
             match done {
                 Ok(()) => state.answered = asked,
@@ -110,19 +112,19 @@ impl Exchange {
         self.local.retry();
         self.unwritten.clear();
         self.fetched = None;
-        if self.turn.is_some()
+        if self.term.is_some()
             && let Err(error) = self.store.prune()
         {
             tracing::debug!(%error, "old plugin files stay in the database for now");
         }
     }
 
-    fn troubles(&self, error: Option<&io::Error>) -> BTreeSet<String> {
+    fn problems(&self, error: Option<&io::Error>) -> BTreeSet<String> {
         let directory = self.local.directory.display();
         let files = self.local.faults.iter().chain(&self.unwritten);
         files
             .map(|(name, why)| format!("\"{directory}/{name}\" {why}"))
-            .chain(self.blind.iter().map(|why| {
+            .chain(self.scan_error.iter().map(|why| {
                 format!("\"{directory}\" cannot be read ({why}); the plugins stay as they are")
             }))
             .chain(self.lost.iter().map(|digest| {
@@ -134,33 +136,33 @@ impl Exchange {
 
     /// Runs one round of synchronisation. While this host is the owner, the first argument is the
     /// number of its ownership term.
-    pub(super) fn round(&mut self, turn: Option<u64>, is_touched: bool) -> io::Result<()> {
+    pub(super) fn round(&mut self, term: Option<u64>, is_touched: bool) -> io::Result<()> {
         let expected = self.seen.iter().filter(|(_, seen)| seen.local.is_some());
-        let looked = self.local.look(expected.map(|(name, _)| name));
-        self.blind = looked.err().map(|error| error.to_string());
+        let looked = self.local.scan(expected.map(|(name, _)| name));
+        self.scan_error = looked.err().map(|error| error.to_string());
         if let Some((revision, bytes)) = self.store.read(&self.revision)? {
             self.listing = Listing::parse(&bytes)?;
             self.revision = revision;
             self.lost.clear();
         }
-        if turn != self.turn {
-            (self.turn, self.fetched) = (None, None);
-            if turn.is_some() {
+        if term != self.term {
+            (self.term, self.fetched) = (None, None);
+            if term.is_some() {
                 // Changing the revision makes any write still in flight from the previous owner
                 // fail.
                 self.write(self.listing.clone(), &BTreeSet::new(), true)?;
             }
-        } else if turn.is_some() && is_touched {
+        } else if term.is_some() && is_touched {
             self.send_versions()?;
         }
         self.send_files()?;
-        let is_news = self.fetched.as_ref() != Some(&self.revision);
-        if is_news {
+        let is_new_state = self.fetched.as_ref() != Some(&self.revision);
+        if is_new_state {
             self.fetch()?;
         }
-        self.turn = turn;
+        self.term = term;
         self.shared.show(self.view());
-        if is_news {
+        if is_new_state {
             self.shared.contents.keep_only(&self.listing.needs());
         }
         self.write_back();
@@ -172,7 +174,7 @@ impl Exchange {
             .local
             .writing()
             .into_iter()
-            .filter(|_| self.blind.is_none());
+            .filter(|_| self.scan_error.is_none());
         let ignored = self.local.faults.iter().map(|(file, why)| IgnoredFile {
             file: file.clone(),
             reason: format!("it {why}"),
@@ -198,7 +200,7 @@ impl Exchange {
             uploaded: uploaded.iter().map(Digest::as_str).collect(),
             as_owner,
         })?;
-        self.revision = written.ok_or(OVERTAKEN)?;
+        self.revision = written.ok_or(LOST_RACE)?;
         self.listing = listing;
         self.lost.clear();
         Ok(())
@@ -209,7 +211,8 @@ impl Exchange {
     fn names(&self) -> BTreeSet<String> {
         let held = self.local.held();
         let is_free = |name: &&String| {
-            self.blind.is_none() && plugin_file(name).is_some_and(|(stem, _)| !held.contains(stem))
+            self.scan_error.is_none()
+                && plugin_file(name).is_some_and(|(stem, _)| !held.contains(stem))
         };
         let known = self.listing.files.keys().chain(self.seen.keys());
         let here = self.local.files.keys().chain(self.local.found.keys());
@@ -253,7 +256,7 @@ impl Exchange {
                 if let Some(digest) = listing.content(name)
                     && uploaded.insert(digest.clone())
                 {
-                    let bytes = self.local.read(name).ok_or(OVERTAKEN)?;
+                    let bytes = self.local.read(name).ok_or(LOST_RACE)?;
                     self.store.upload(digest.as_str(), &bytes)?;
                 }
             }
@@ -309,12 +312,12 @@ impl Exchange {
             if Digest::of(&bytes) == *digest {
                 contents.add(digest, &bytes)?;
             } else if self.store.read(&self.revision)?.is_some() {
-                return Err(OVERTAKEN.into());
+                return Err(LOST_RACE.into());
             } else {
                 self.lost.insert(digest.clone());
             }
         }
-        if let (None, Some(kept)) = (self.turn, &self.listing.kept) {
+        if let (None, Some(kept)) = (self.term, &self.listing.kept) {
             versions::lay_out(&self.kept, kept, contents).map_err(|error| {
                 io::Error::other(format!(
                     "\"{}\" cannot be written ({error})",
@@ -334,7 +337,7 @@ impl Exchange {
             let shared = self.listing.content(&name).cloned();
             if self.local.files.get(&name) != shared.as_ref() && !self.unwritten.contains_key(&name)
             {
-                match self.give_way(&name) {
+                match self.overwrite_local(&name) {
                     Ok(true) => {}
                     Ok(false) => continue,
                     Err(error) => {
@@ -363,7 +366,7 @@ impl Exchange {
 
     /// Replaces a local file with the shared version. Returns false if the local file has just
     /// changed.
-    fn give_way(&mut self, name: &str) -> io::Result<bool> {
+    fn overwrite_local(&mut self, name: &str) -> io::Result<bool> {
         let entry = self.listing.files.get(name).cloned().unwrap_or_default();
         let local = self.local.files.get(name).cloned();
         let seen = self.seen.get(name).cloned().unwrap_or_default();

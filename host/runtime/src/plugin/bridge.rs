@@ -10,11 +10,11 @@ use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::task::ComponentVersion;
 
-use super::catalog::{Next, NotPassed, Runnable, Update, Version};
+use super::catalog::{CheckError, Next, ServingState, Update, Version};
 use super::digest::Digest;
 use super::unsupported;
 use crate::crashes::VersionTag;
-use crate::engine::{self, Loaded, Sandbox, Smoked};
+use crate::engine::{self, InstantiationCost, Loaded, Sandbox};
 use crate::error::PluginError;
 
 /// Returns the compatibility hash of this build's engine, as 64 hexadecimal digits.
@@ -34,7 +34,7 @@ pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
 pub(crate) enum LoadFault {
     /// The file was not compiled for this engine, and must be compiled again.
     Stale(String),
-    NotPassed(NotPassed),
+    CheckError(CheckError),
 }
 
 /// Loads verified compiled code. Crashes during its calls are recorded against `tag`.
@@ -50,41 +50,41 @@ pub(crate) fn load(
             Ok(Arc::new(loaded))
         }
         Err(PluginError::Incompatible(text)) => Err(LoadFault::Stale(text)),
-        Err(error) => Err(LoadFault::NotPassed(not_passed(file, &error))),
+        Err(error) => Err(LoadFault::CheckError(check_error(file, &error))),
     }
 }
 
 /// Checks a component's initial memory and tables against its limits, then instantiates it once.
-pub(crate) async fn try_out(
+pub(crate) async fn smoke_test(
     sandbox: &Sandbox,
     loaded: &Loaded,
     file: &str,
     attributes: &ProcessAttributes,
-) -> Result<Smoked, NotPassed> {
+) -> Result<InstantiationCost, CheckError> {
     let needs = loaded.needs();
     if needs.memory > attributes.memory {
         let (needs, limit) = (format_bytes(needs.memory), format_bytes(attributes.memory));
-        return Err(NotPassed::Refused(format!(
+        return Err(CheckError::Refused(format!(
             "\"{file}\" starts with {needs} of memory and its limit is {limit}; raise memory in \
              its manifest [plugin-refused]"
         )));
     }
     if needs.table_elements > attributes.table_elements {
         let (needs, limit) = (needs.table_elements, attributes.table_elements);
-        return Err(NotPassed::Refused(format!(
+        return Err(CheckError::Refused(format!(
             "\"{file}\" starts with {needs} table elements and its limit is {limit}; raise \
              table-elements in its manifest [plugin-refused]"
         )));
     }
     let tried = sandbox.smoke(loaded, attributes).await;
-    tried.map_err(|error| not_passed(file, &error))
+    tried.map_err(|error| check_error(file, &error))
 }
 
-fn not_passed(file: &str, error: &PluginError) -> NotPassed {
+fn check_error(file: &str, error: &PluginError) -> CheckError {
     let text = format!("\"{file}\": {error}");
     match error {
-        PluginError::Io(_) => NotPassed::Host(text),
-        _ => NotPassed::Refused(text),
+        PluginError::Io(_) => CheckError::Host(text),
+        _ => CheckError::Refused(text),
     }
 }
 
@@ -109,8 +109,8 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
         name: update.plugin.clone(),
         file: directory.join(&update.file).display().to_string(),
         state: match &update.state {
-            Runnable::Compiling => PluginState::Compiling,
-            Runnable::Ready(ready) => match update.next.clone() {
+            ServingState::Compiling => PluginState::Compiling,
+            ServingState::Ready(ready) => match update.next.clone() {
                 None => PluginState::Ready(version(ready)),
                 Some(Next::Running(next)) => PluginState::RollingOut(version(ready), next),
                 Some(Next::TakenBack(reason)) => PluginState::Quarantined {
@@ -118,12 +118,12 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
                     serving: Some(version(ready)),
                 },
             },
-            Runnable::Quarantined { reason, serving } => PluginState::Quarantined {
+            ServingState::Quarantined { reason, serving } => PluginState::Quarantined {
                 reason: reason.clone(),
                 serving: serving.as_ref().map(version),
             },
-            Runnable::Missing => PluginState::Missing,
-            Runnable::Removed => PluginState::Removed,
+            ServingState::Missing => PluginState::Missing,
+            ServingState::Removed => PluginState::Removed,
         },
         definitions: update
             .definitions

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use super::SharedPlugins;
-use crate::plugin::catalog::NotPassed;
+use crate::plugin::artifact::Artifact;
+use crate::plugin::catalog::CheckError;
 use crate::plugin::digest::Digest;
-use crate::plugin::form::Form;
 use crate::plugin::loader::Loader;
 use crate::plugin::signatures::SUFFIX;
 
@@ -34,14 +34,15 @@ pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
             if is_cancelled() || tried.contains_key(&signed) {
                 continue;
             }
-            let again = match NotPassed::on_panic(file, || compile(shared, loader, file, &signed)) {
-                Err(NotPassed::Host(_)) if is_cancelled() => continue,
-                Err(NotPassed::Host(why)) => {
+            let again = match CheckError::on_panic(file, || compile(shared, loader, file, &signed))
+            {
+                Err(CheckError::Host(_)) if is_cancelled() => continue,
+                Err(CheckError::Host(why)) => {
                     info!("not compiled ahead: {why}");
                     Some(Instant::now() + RETRY)
                 }
                 // The owner reports why a file is refused.
-                Ok(()) | Err(NotPassed::Refused(_)) => None,
+                Ok(()) | Err(CheckError::Refused(_)) => None,
             };
             tried.insert(signed, again);
         }
@@ -61,18 +62,18 @@ fn compile(
     loader: &Loader,
     file: &str,
     (digest, signature): &Signed,
-) -> Result<(), NotPassed> {
+) -> Result<(), CheckError> {
     if loader.has_compiled(digest) {
         return Ok(());
     }
     let bytes = shared.contents.read(digest);
-    let bytes = bytes.map_err(|error| NotPassed::Host(format!("\"{file}\": {error}")))?;
+    let bytes = bytes.map_err(|error| CheckError::Host(format!("\"{file}\": {error}")))?;
     let signature = || shared.contents.signature(signature.as_ref());
     let signed = loader.keys.check_with(file, &bytes, signature);
-    signed.map_err(NotPassed::Refused)?;
+    signed.map_err(CheckError::Refused)?;
     let component = loader.component(&bytes, digest, file)?;
     loader.interfaces(&component, digest, file)?;
-    loader.make(Form::Compiled, &component, digest, file)?;
+    loader.make(Artifact::Compiled, &component, digest, file)?;
     info!(file, version = digest.short(), "compiled ahead");
     Ok(())
 }

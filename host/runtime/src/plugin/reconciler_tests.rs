@@ -10,7 +10,7 @@ use oncue_core::admission::Demand;
 use oncue_core::definition::Style;
 use tempfile::TempDir;
 
-use super::super::catalog::Runnable;
+use super::super::catalog::ServingState;
 use super::*;
 
 /// Between looks.
@@ -20,19 +20,19 @@ type Updates = Rc<RefCell<Vec<(String, String)>>>;
 
 struct Host<T> {
     folder: TempDir,
-    keeper: Keeper<T>,
+    reconciler: Reconciler<T>,
     now: Moment,
     updates: Updates,
     unloaded: Arc<parking_lot::Mutex<Vec<Digest>>>,
 }
 
-fn word(state: &Runnable) -> String {
+fn word(state: &ServingState) -> String {
     match state {
-        Runnable::Compiling => "compiling".to_owned(),
-        Runnable::Ready(version) => format!("ready {}", version.component.short()),
-        Runnable::Quarantined { reason, .. } => format!("quarantined: {reason}"),
-        Runnable::Missing => "missing".to_owned(),
-        Runnable::Removed => "removed".to_owned(),
+        ServingState::Compiling => "compiling".to_owned(),
+        ServingState::Ready(version) => format!("ready {}", version.component.short()),
+        ServingState::Quarantined { reason, .. } => format!("quarantined: {reason}"),
+        ServingState::Missing => "missing".to_owned(),
+        ServingState::Removed => "removed".to_owned(),
     }
 }
 
@@ -66,10 +66,10 @@ fn host_in(folder: TempDir) -> Host<impl AsyncFnMut(Update) -> Result<(), String
     };
     let (plugins, kept) = (folder.path().join("plugins"), folder.path().join("kept"));
     fs::create_dir_all(&plugins).expect("a folder");
-    let keeper = Keeper::new(plugins, kept, SETTLE, capacity, publish, unload);
+    let reconciler = Reconciler::new(plugins, kept, SETTLE, capacity, publish, unload);
     Host {
         folder,
-        keeper,
+        reconciler,
         now: Moment::ZERO,
         updates,
         unloaded,
@@ -85,7 +85,7 @@ fn wait<F: Future>(future: F) -> F::Output {
 
 impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
     fn path(&self, file: &str) -> PathBuf {
-        self.keeper.directory.join(file)
+        self.reconciler.directory.join(file)
     }
 
     fn write(&self, file: &str, text: &str) {
@@ -93,23 +93,23 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
     }
 
     /// One look, a while after the last.
-    fn look(&mut self) {
+    fn scan(&mut self) {
         self.now += SETTLE;
-        wait(self.keeper.look(self.now));
+        wait(self.reconciler.scan(self.now));
     }
 
     /// Looks until everything has settled, and does all trials; what is read as `bad` is refused.
     fn settle(&mut self) {
         for _ in 0..6 {
-            self.look();
+            self.scan();
             self.work();
         }
         // A child that another test is starting has a written file open for a moment.
         for _ in 0..1_000_000 {
-            if self.keeper.is_idle() {
+            if self.reconciler.is_idle() {
                 return;
             }
-            self.look();
+            self.scan();
             self.work();
         }
         panic!("the directory does not come to rest");
@@ -118,25 +118,25 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
     /// Looks for a minute while a writer does nothing.
     fn stall(&mut self) {
         for _ in 0..300 {
-            self.look();
+            self.scan();
             self.work();
         }
     }
 
     fn work(&mut self) {
-        while let Some((trial, source)) = self.keeper.next_trial() {
-            let bytes = source.read(&trial.key.component);
+        while let Some((job, source)) = self.reconciler.next_job() {
+            let bytes = source.read(&job.key.component);
             let result = match bytes.as_deref() {
-                Ok(b"bad") => Err(NotPassed::Refused(format!("\"{}\" is bad", trial.file))),
+                Ok(b"bad") => Err(CheckError::Refused(format!("\"{}\" is bad", job.file))),
                 Ok(b"half") => panic!("half a file was loaded"),
                 Ok(_) => Ok(Passed {
                     style: Style::Message,
                     facts: Vec::new(),
                 }),
-                Err(error) => Err(NotPassed::Host(error.to_string())),
+                Err(error) => Err(CheckError::Host(error.to_string())),
             };
-            assert!(self.keeper.catalog.awaits(&trial.plugin, &trial.key));
-            wait(self.keeper.checked(trial, result, self.now));
+            assert!(self.reconciler.catalog.awaits(&job.plugin, &job.key));
+            wait(self.reconciler.checked(job, result, self.now));
         }
     }
 
@@ -153,7 +153,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
 fn each_way_of_dropping_a_file_ends_with_the_right_version() {
     let mut host = host();
     host.write("orders.wasm", "one");
-    host.look();
+    host.scan();
     host.check("orders", "compiling");
     host.settle();
     host.check("orders", &ready("one"));
@@ -204,7 +204,7 @@ fn a_file_filled_slowly_is_loaded_once_and_whole() {
         "half of",
         "half of it, and the rest",
     ] {
-        host.look();
+        host.scan();
         host.work();
         host.write("orders.wasm", text);
         host.check("orders", &ready("one"));
@@ -265,7 +265,7 @@ fn kept_versions_serve_after_a_restart() {
     after.check("orders", "quarantined: \"orders.wasm\" is bad");
     // Its bytes come from what was kept: the directory has them no more.
     let one = Digest::of(b"one");
-    assert!(after.keeper.catalog.loaded().contains(&one));
+    assert!(after.reconciler.catalog.loaded().contains(&one));
 }
 
 #[test]
@@ -274,10 +274,10 @@ fn a_directory_that_cannot_be_read_removes_nothing() {
     host.write("orders.wasm", "one");
     host.settle();
     let away = host.folder.path().join("away");
-    fs::rename(&host.keeper.directory, &away).expect("renamed");
+    fs::rename(&host.reconciler.directory, &away).expect("renamed");
     host.settle();
     host.check("orders", &ready("one"));
-    fs::rename(&away, &host.keeper.directory).expect("renamed back");
+    fs::rename(&away, &host.reconciler.directory).expect("renamed back");
     host.settle();
     host.check("orders", &ready("one"));
     assert_eq!(host.updates.borrow().len(), 3);
@@ -287,8 +287,8 @@ fn a_directory_that_cannot_be_read_removes_nothing() {
 fn a_damaged_kept_copy_is_read_again_from_the_directory() {
     let mut host = host();
     host.write("orders.wasm", "one");
-    host.look();
-    host.look();
+    host.scan();
+    host.scan();
     // Between the read and the trial.
     let kept = host
         .folder
@@ -297,7 +297,7 @@ fn a_damaged_kept_copy_is_read_again_from_the_directory() {
         .join(format!("{}.wasm", Digest::of(b"one")));
     fs::write(kept, "wrong").expect("damaged");
     host.settle();
-    wait(host.keeper.retry(host.now));
+    wait(host.reconciler.retry(host.now));
     host.settle();
     host.check("orders", &ready("one"));
 }
@@ -312,7 +312,7 @@ fn a_rollback_is_answered_and_survives_a_restart() {
     let orders = PluginName::new("orders").expect("a name");
     let (say, heard) = std::sync::mpsc::sync_channel(1);
     let answer = Box::new(move |result| say.send(result).expect("heard"));
-    wait(host.keeper.roll_back(&orders, answer));
+    wait(host.reconciler.roll_back(&orders, answer));
     host.work();
     assert_eq!(heard.try_recv().expect("answered"), Ok(Digest::of(b"one")));
     host.check("orders", &ready("one"));
@@ -378,16 +378,16 @@ fn the_version_before_a_start_serves_while_a_writer_has_its_file_open() {
         }
         if rolls_back {
             let plugin = PluginName::new("orders").expect("a name");
-            wait(before.keeper.roll_back(&plugin, Box::new(drop)));
+            wait(before.reconciler.roll_back(&plugin, Box::new(drop)));
             before.settle();
         }
         let writer = fs::File::create(before.path(file)).expect("opened");
         let mut host = host_in(before.folder);
-        host.look();
-        host.look();
+        host.scan();
+        host.scan();
         host.work();
         host.check("orders", &ready(if rolls_back { "one" } else { "two" }));
-        assert_eq!(host.keeper.loading().len(), 1);
+        assert_eq!(host.reconciler.loading().len(), 1);
         host.write("orders.wasm", "three");
         drop(writer);
         host.settle();

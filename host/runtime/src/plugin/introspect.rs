@@ -92,7 +92,7 @@ pub(super) fn decode(encoded: &[u8]) -> postcard::Result<Interfaces> {
 
 fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
     let refuse = |text: String| format!("{subject} {text} [{}]", Code::PluginRefused);
-    if let Some(text) = refuse_header(bytes) {
+    if let Some(text) = header_error(bytes) {
         return Err(refuse(text));
     }
     if Parser::is_core_wasm(bytes) {
@@ -109,7 +109,7 @@ fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
 
 /// Returns an error if the file does not start with a WebAssembly header. The text follows the file
 /// name.
-pub(crate) fn refuse_header(bytes: &[u8]) -> Option<String> {
+pub(crate) fn header_error(bytes: &[u8]) -> Option<String> {
     if bytes.is_empty() {
         return Some("is empty; copy it again".to_owned());
     }

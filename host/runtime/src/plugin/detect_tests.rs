@@ -2,8 +2,8 @@
 
 use oncue_core::definition::Style;
 
-use super::super::reading;
-use super::judge;
+use super::super::introspect;
+use super::detect_style;
 
 /// The types of `oncue:handler/types` that a handler's export needs.
 const TYPES: &str = r#"
@@ -56,8 +56,8 @@ pub(super) const ON_MESSAGE: &str =
     r#"(param "message" (borrow $message)) (result (result (error $failure)))"#;
 
 pub(super) fn style_of(bytes: &[u8], wanted: Style) -> Result<Style, String> {
-    let interfaces = reading::read(bytes, "orders.wasm")?;
-    judge(&interfaces, wanted, "orders.wasm").map(|judgement| judgement.style)
+    let interfaces = introspect::read(bytes, "orders.wasm")?;
+    detect_style(&interfaces, wanted, "orders.wasm").map(|detected| detected.style)
 }
 
 /// Demands a refusal that names the file, has all the parts, and ends with the code.
@@ -144,8 +144,8 @@ fn a_handler_that_is_a_program_too_is_a_handler_and_says_so() {
         &text[..end]
     );
     let bytes = wat::parse_str(both).expect("the text is a component");
-    let interfaces = reading::read(&bytes, "orders.wasm").expect("read");
-    let judged = judge(&interfaces, Style::Auto, "orders.wasm").expect("a handler");
+    let interfaces = introspect::read(&bytes, "orders.wasm").expect("read");
+    let judged = detect_style(&interfaces, Style::Auto, "orders.wasm").expect("a handler");
     assert_eq!(judged.style, Style::Message);
     let warning = judged.warning.expect("a warning");
     let other = "set style = \"command\" in its manifest for another";

@@ -26,7 +26,7 @@ pub(crate) const FOLDER: &str = "plugins-kept";
 
 /// An archived plugin version that once passed its check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptVersion {
+pub(crate) struct ArchivedVersion {
     pub(crate) component: Digest,
     /// The component's file name when the version was archived.
     pub(crate) file: String,
@@ -48,7 +48,7 @@ pub(crate) struct Pin {
     pub(crate) instead_of: Digest,
     /// The state of the rollout of the file's version, or `None` if this pin is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rollout: Option<Box<KeptRollout>>,
+    pub(crate) rollout: Option<Box<RolloutState>>,
 }
 
 impl Pin {
@@ -61,7 +61,7 @@ impl Pin {
 
 /// The stored progress of a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptRollout {
+pub(crate) struct RolloutState {
     pub(crate) tally: Tally,
     /// The reason why the host aborted the rollout, if it did.
     pub(crate) taken_back: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) struct KeptRollout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// The versions that passed their check, newest first.
-    pub(crate) versions: Vec<KeptVersion>,
+    pub(crate) versions: Vec<ArchivedVersion>,
     /// The rollback or rollout in effect, if any.
     #[serde(default)]
     pub(crate) pin: Option<Pin>,
@@ -189,7 +189,7 @@ impl VersionArchive {
         let entries = fs::read_dir(&folder).and_then(|all| all.take(MAX_RECORDS).collect());
         let entries: Vec<_> = entries.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                self.pass_over(&folder, &error);
+                self.skip(&folder, &error);
             }
             Vec::new()
         });
@@ -205,7 +205,7 @@ impl VersionArchive {
                 Ok(record) => {
                     records.insert(plugin, record);
                 }
-                Err(error) => self.pass_over(&entry.path(), &error),
+                Err(error) => self.skip(&entry.path(), &error),
             }
         }
         records
@@ -213,7 +213,7 @@ impl VersionArchive {
 
     /// Logs an unreadable record. An I/O error may be temporary, so it also disables cleanup. A
     /// corrupt record does not.
-    fn pass_over(&mut self, path: &Path, error: &io::Error) {
+    fn skip(&mut self, path: &Path, error: &io::Error) {
         warn!("\"{}\" is passed over ({error})", path.display());
         self.lacks_records |= error.raw_os_error().is_some();
     }
@@ -373,7 +373,7 @@ mod tests {
     fn records_survive_and_damaged_ones_are_passed_over() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut kept = VersionArchive::open(folder.path().to_path_buf());
-        let version = KeptVersion {
+        let version = ArchivedVersion {
             component: Digest::of(b"one"),
             file: "orders.wasm".to_owned(),
             manifest: Some("[process]\n".to_owned()),

@@ -2,8 +2,8 @@
 
 use oncue_core::definition::Style;
 
-use super::super::reading;
-use super::judge;
+use super::super::introspect;
+use super::detect_style;
 use super::tests::{ON_MESSAGE, check, component, handler, style_of};
 
 /// The types of the package that a foreign handler's export needs.
@@ -176,24 +176,24 @@ fn of_two_shapes_the_first_is_used_with_a_warning() {
         "handle-message",
         HANDLE_BROKER,
     );
-    let one = reading::read(&wasmcloud, "orders.wasm").expect("a component");
-    let judgement = judge(&one, Style::Auto, "orders.wasm").expect("it fits");
-    assert_eq!(judgement.warning, None);
+    let one = introspect::read(&wasmcloud, "orders.wasm").expect("a component");
+    let detected = detect_style(&one, Style::Auto, "orders.wasm").expect("it fits");
+    assert_eq!(detected.warning, None);
     let message = handler("oncue:handler/on-message@0.1.0", ON_MESSAGE);
-    let mut both = reading::read(&message, "orders.wasm").expect("a component");
+    let mut both = introspect::read(&message, "orders.wasm").expect("a component");
     both.exports.splice(0..0, one.exports);
-    let judgement = judge(&both, Style::Auto, "orders.wasm").expect("it fits");
-    assert_eq!(judgement.style, Style::Message);
-    assert_eq!(judgement.why, "exports oncue:handler/on-message@0.1.0");
+    let detected = detect_style(&both, Style::Auto, "orders.wasm").expect("it fits");
+    assert_eq!(detected.style, Style::Message);
+    assert_eq!(detected.why, "exports oncue:handler/on-message@0.1.0");
     assert_eq!(
-        judgement.warning.as_deref(),
+        detected.warning.as_deref(),
         Some(
             "\"orders.wasm\" exports oncue:handler/on-message@0.1.0 and \
              wasmcloud:messaging/handler@0.2.0; the first is used, set style = \
              \"wasmcloud-messaging\" in its manifest for another"
         )
     );
-    let chosen = judge(&both, Style::WasmcloudMessaging, "orders.wasm").expect("it fits");
+    let chosen = detect_style(&both, Style::WasmcloudMessaging, "orders.wasm").expect("it fits");
     assert_eq!(
         (chosen.style, chosen.warning),
         (Style::WasmcloudMessaging, None)

@@ -8,8 +8,8 @@ use oncue_core::code::Code;
 use oncue_core::definition::{NEXT_FAULT, Style, nearest};
 
 use super::bounds::MAX_LISTED;
+use super::introspect::{Export, ExportKind, Import, Interfaces};
 use super::module::name_all;
-use super::reading::{Export, ExportKind, Import, Interfaces};
 use crate::contract::difference;
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
 use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
@@ -17,7 +17,7 @@ use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
 /// The style that was detected for a component, with the export that identified it and any
 /// warnings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Judgement {
+pub(crate) struct DetectedStyle {
     pub(crate) style: Style,
     pub(crate) why: String,
     /// A warning if several styles fit and the manifest does not choose one.
@@ -26,7 +26,7 @@ pub(crate) struct Judgement {
     pub(crate) unguarded: Option<String>,
 }
 
-impl Judgement {
+impl DetectedStyle {
     /// Returns all warnings about the component.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.warning
@@ -42,12 +42,12 @@ impl Judgement {
 ///
 /// # Errors
 /// Returns one message that covers both unknown imports and a missing handler export.
-pub(crate) fn judge(
+pub(crate) fn detect_style(
     interfaces: &Interfaces,
     wanted: Style,
     file: &str,
-) -> Result<Judgement, String> {
-    let unknown = refuse_imports(&interfaces.imports, file);
+) -> Result<DetectedStyle, String> {
+    let unknown = import_error(&interfaces.imports, file);
     let fits: Vec<(&StyleDef, &HandlerExport)> = STYLES
         .iter()
         .filter_map(|def| Some((*def, fitting(interfaces, def)?)))
@@ -66,12 +66,12 @@ pub(crate) fn judge(
     };
     if let Some(fault) = unknown {
         return Err(match second_handler(interfaces) {
-            Some(cure) => format!("{fault}{NEXT_FAULT}{cure} [{}]", Code::PluginRefused),
+            Some(fix) => format!("{fault}{NEXT_FAULT}{fix} [{}]", Code::PluginRefused),
             None => fault,
         });
     }
     let is_chosen_of_several = wanted == Style::Auto && fits.len() > 1;
-    Ok(Judgement {
+    Ok(DetectedStyle {
         style: def.style,
         why: format!("exports {}", by.full()),
         warning: is_chosen_of_several.then(|| several(&fits, file)),
@@ -153,7 +153,7 @@ fn fits(export: &Export, wanted: &HandlerExport) -> bool {
 
 /// Returns an error message that lists the imports which this host does not offer, with advice for
 /// each package.
-fn refuse_imports(imports: &[Import], file: &str) -> Option<String> {
+fn import_error(imports: &[Import], file: &str) -> Option<String> {
     let unknown: Vec<&Import> = imports
         .iter()
         .filter(|import| import.acts && !is_offered(&import.name))
@@ -162,20 +162,20 @@ fn refuse_imports(imports: &[Import], file: &str) -> Option<String> {
         return None;
     }
     let names = name_all(unknown.iter().map(|import| import.name.clone()));
-    let mut cures: Vec<String> = Vec::new();
+    let mut fixes: Vec<String> = Vec::new();
     for import in &unknown {
-        let cure = import_cure(&Name::of(&import.name));
-        if !cures.contains(&cure) && cures.len() < MAX_LISTED {
-            cures.push(cure);
+        let fix = import_fix(&Name::of(&import.name));
+        if !fixes.contains(&fix) && fixes.len() < MAX_LISTED {
+            fixes.push(fix);
         }
     }
-    let (cures, code) = (cures.join(", and "), Code::PluginRefused);
+    let (fixes, code) = (fixes.join(", and "), Code::PluginRefused);
     Some(format!(
-        "\"{file}\" imports {names}, which this host does not offer; {cures} [{code}]"
+        "\"{file}\" imports {names}, which this host does not offer; {fixes} [{code}]"
     ))
 }
 
-fn import_cure(name: &Name<'_>) -> String {
+fn import_fix(name: &Name<'_>) -> String {
     match name.package {
         PACKAGE => format!("build it against {PACKAGE}@{VERSION}"),
         package if offers().any(|offer| offer.package == package) => {
@@ -420,13 +420,13 @@ fn against(wanted: &HandlerExport) -> String {
 }
 
 #[cfg(test)]
-#[path = "shape_tests.rs"]
+#[path = "detect_tests.rs"]
 pub(crate) mod tests;
 
 #[cfg(test)]
-#[path = "shape_http_tests.rs"]
+#[path = "detect_http_tests.rs"]
 mod http_tests;
 
 #[cfg(test)]
-#[path = "shape_messaging_tests.rs"]
+#[path = "detect_messaging_tests.rs"]
 mod messaging_tests;

@@ -9,13 +9,13 @@ use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
 
 use super::bounds::{MAX_COMPONENT_BYTES, MAX_METADATA_BYTES};
-use super::{adapt, reading, seam};
+use super::{adapt, bridge, introspect};
 
 /// The section of compiled code that wasmtime decodes onto the heap. The others are only mapped.
 const METADATA_SECTION: &str = ".wasmtime.info";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum Artifact {
     /// The component that was converted from a core module.
     Adapted,
     /// The serialized list of a component's imports and exports.
@@ -24,7 +24,7 @@ pub(crate) enum Form {
     Compiled,
 }
 
-impl Form {
+impl Artifact {
     pub(super) const ALL: [Self; 3] = [Self::Adapted, Self::Interfaces, Self::Compiled];
 
     /// Returns the command-line argument that asks the compiler process for this artifact.
@@ -66,9 +66,9 @@ impl Form {
                 )?;
                 Ok(component)
             }
-            Self::Interfaces => reading::encoded(bytes),
+            Self::Interfaces => introspect::encoded(bytes),
             Self::Compiled => {
-                let code = seam::precompile(bytes)?;
+                let code = bridge::precompile(bytes)?;
                 let metadata = metadata_bytes(&code).expect("wasmtime writes this section");
                 within(metadata, MAX_METADATA_BYTES, "of types and names")?;
                 Ok(code)

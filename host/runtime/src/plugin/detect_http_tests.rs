@@ -2,8 +2,8 @@
 
 use oncue_core::definition::Style;
 
-use super::super::reading;
-use super::{Judgement, judge};
+use super::super::introspect;
+use super::{DetectedStyle, detect_style};
 
 /// A component that exports an interface `name` with `function` of the type `(func TYPE)`.
 fn http(name: &str, function: &str, shape: &str) -> Vec<u8> {
@@ -74,15 +74,15 @@ fn sqs(name: &str, version: &str, body: &str, actions: &str, more: &str) -> Vec<
 const TEXT: &str = "(option string)";
 const ACTIONS: &str = r#""delete" "leave""#;
 
-fn judged(bytes: &[u8]) -> Result<Judgement, String> {
-    let interfaces = reading::read(bytes, "x.wasm")?;
-    judge(&interfaces, Style::Auto, "x.wasm")
+fn judged(bytes: &[u8]) -> Result<DetectedStyle, String> {
+    let interfaces = introspect::read(bytes, "x.wasm")?;
+    detect_style(&interfaces, Style::Auto, "x.wasm")
 }
 
 fn fits(bytes: &[u8], style: Style, why: &str) {
-    let judgement = judged(bytes).expect("it fits");
-    assert_eq!(judgement.style, style);
-    assert_eq!(judgement.why, why);
+    let detected = judged(bytes).expect("it fits");
+    assert_eq!(detected.style, style);
+    assert_eq!(detected.why, why);
 }
 
 /// Demands a refusal that has all the parts and ends with the code.

@@ -4,8 +4,8 @@
 use crate::sink::cut;
 
 /// The maximum lengths of the message and of its source location, in bytes.
-const MAX_WORDS: usize = 300;
-const MAX_PLACE: usize = 120;
+const MAX_MESSAGE: usize = 300;
+const MAX_LOCATION: usize = 120;
 
 /// The start of a line in Rust's panic output that is useless in a task record.
 const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
@@ -33,9 +33,9 @@ type Cause = (String, Option<String>);
 pub(crate) fn of(text: &str) -> String {
     let cause = python(text).or_else(|| quickjs(text)).or_else(|| go(text));
     let (words, place) = cause.unwrap_or_else(|| (last_lines(text), None));
-    let words = cut(&words, MAX_WORDS);
+    let words = cut(&words, MAX_MESSAGE);
     match place {
-        Some(place) => format!("{words} ({})", cut(&place, MAX_PLACE)),
+        Some(place) => format!("{words} ({})", cut(&place, MAX_LOCATION)),
         None => words,
     }
 }

@@ -15,13 +15,13 @@ use oncue_manager::contract::plugin::{IgnoredFile, LoadStage, Loading};
 use oncue_manager::contract::rollout::RolloutReport;
 use tracing::{debug, info, warn};
 
+use super::archive::{Pin, Record, Source, VersionArchive};
 use super::bounds::{MAX_KEPT_BYTES, MAX_ROUNDS};
 use super::catalog::{
-    Action, Capacity, Catalog, FileState, ManifestFile, NotPassed, Passed, RollbackId, Trial,
+    Action, Capacity, Catalog, CheckError, CheckJob, FileState, ManifestFile, Passed, RollbackId,
     Update,
 };
 use super::digest::Digest;
-use super::kept::{Pin, Record, Source, VersionArchive};
 use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
 use super::shared::{SharedPlugins, View};
@@ -32,7 +32,7 @@ use super::writers::Writers;
 pub(crate) type RollbackReply = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
 
 /// Keeps the manager's plugins in sync with the files in one plugins directory.
-pub(crate) struct Keeper<T> {
+pub(crate) struct Reconciler<T> {
     directory: PathBuf,
     settler: Settler,
     writers: Writers,
@@ -42,7 +42,7 @@ pub(crate) struct Keeper<T> {
     publish: T,
     /// Unloads a component, so that no new task can use it.
     unload: Box<dyn FnMut(&Digest) + Send>,
-    trials: VecDeque<Trial>,
+    jobs: VecDeque<CheckJob>,
     /// The digests of the components that checks have loaded.
     loaded: BTreeSet<Digest>,
     /// The components that the archive retained at the last cleanup, or `None` before the first.
@@ -52,8 +52,8 @@ pub(crate) struct Keeper<T> {
     rollbacks: BTreeMap<RollbackId, RollbackReply>,
     next_rollback: RollbackId,
     /// The error from the last scan, if the directory could not be read.
-    blind: Option<String>,
-    passed_over: usize,
+    scan_error: Option<String>,
+    skipped: usize,
     keys: PluginKeys,
     /// On a shared store, the common plugin files, which are used instead of the directory's.
     shared: Option<Arc<SharedPlugins>>,
@@ -62,7 +62,7 @@ pub(crate) struct Keeper<T> {
     taken: shared::Taken,
 }
 
-impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
+impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
     /// Creates a reconciler and reads the archive's records. The directory is not scanned yet.
     pub(crate) fn new(
         directory: PathBuf,
@@ -82,14 +82,14 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             kept,
             publish,
             unload,
-            trials: VecDeque::new(),
+            jobs: VecDeque::new(),
             loaded: BTreeSet::new(),
             components: None,
             unreadable: BTreeSet::new(),
             rollbacks: BTreeMap::new(),
             next_rollback: 1,
-            blind: None,
-            passed_over: 0,
+            scan_error: None,
+            skipped: 0,
             keys: PluginKeys::default(),
             shared: None,
             view: Arc::default(),
@@ -115,10 +115,10 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Scans the directory once and applies any changes.
-    pub(crate) async fn look(&mut self, now: Moment) {
+    pub(crate) async fn scan(&mut self, now: Moment) {
         if let Some(shared) = self.shared.clone() {
             self.read_shared(&shared);
-            return self.turn().await;
+            return self.reconcile().await;
         }
         let listing = match scan::list(&self.directory, !self.keys.is_empty()) {
             Ok(listing) => listing,
@@ -126,28 +126,28 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
                 // Do not treat this as the removal of all files. A mount may be briefly
                 // unavailable.
                 let text = error.to_string();
-                if self.blind.as_ref() != Some(&text) {
+                if self.scan_error.as_ref() != Some(&text) {
                     let directory = self.directory.display();
                     warn!("\"{directory}\" cannot be read ({text}); its plugins stay as they are");
-                    self.blind = Some(text);
+                    self.scan_error = Some(text);
                 }
                 return;
             }
         };
-        if self.blind.take().is_some() {
+        if self.scan_error.take().is_some() {
             info!("\"{}\" can be read again", self.directory.display());
         }
-        if listing.passed_over > self.passed_over {
-            let count = listing.passed_over;
+        if listing.skipped > self.skipped {
+            let count = listing.skipped;
             warn!(
                 "{count} files of \"{}\" are passed over",
                 self.directory.display()
             );
         }
-        self.passed_over = listing.passed_over;
+        self.skipped = listing.skipped;
         self.writers.catch_up();
         let is_writing = |file: &str| self.writers.is_writing(file);
-        let round = self.settler.look(&listing.files, now, is_writing);
+        let round = self.settler.scan(&listing.files, now, is_writing);
         for file in &round.slow {
             warn!("\"{file}\" is still being written; it is loaded once its writer has closed it");
         }
@@ -158,11 +158,11 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             self.writers.watch_link(&file);
             self.read(&file, look, now);
         }
-        self.catalog.set_restless(self.settler.restless());
+        self.catalog.set_unsettled(self.settler.unsettled());
         for file in round.held_open.iter().chain(&round.slow) {
             self.catalog.stalled(file);
         }
-        self.turn().await;
+        self.reconcile().await;
     }
 
     /// Reads a completely written file, or notes its removal, and passes the result to the catalog.
@@ -231,7 +231,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             self.read_again(&file, now);
         }
         self.catalog.retry();
-        self.turn().await;
+        self.reconcile().await;
     }
 
     fn read_again(&mut self, file: &str, now: Moment) {
@@ -242,17 +242,17 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Returns the earliest time at which a scan could find a changing file to be complete.
-    pub(crate) fn next_look(&self) -> Option<Moment> {
+    pub(crate) fn next_scan(&self) -> Option<Moment> {
         self.settler.next()
     }
 
     /// Returns the next pending check whose result is still needed, and the location of its
     /// component.
-    pub(crate) fn next_trial(&mut self) -> Option<(Trial, Source)> {
-        while let Some(trial) = self.trials.pop_front() {
-            if self.catalog.awaits(&trial.plugin, &trial.key) {
-                let source = self.kept.source(&trial.key.component);
-                return Some((trial, source));
+    pub(crate) fn next_job(&mut self) -> Option<(CheckJob, Source)> {
+        while let Some(job) = self.jobs.pop_front() {
+            if self.catalog.awaits(&job.plugin, &job.key) {
+                let source = self.kept.source(&job.key.component);
+                return Some((job, source));
             }
         }
         None
@@ -279,29 +279,29 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 
     /// Returns whether no file is being written and every pending check has been dispatched.
     pub(crate) fn is_idle(&self) -> bool {
-        self.trials.is_empty() && self.has_settled()
+        self.jobs.is_empty() && self.has_settled()
     }
 
     /// Applies the result of loading and smoke-testing a version.
     pub(crate) async fn checked(
         &mut self,
-        trial: Trial,
-        result: Result<Passed, NotPassed>,
+        job: CheckJob,
+        result: Result<Passed, CheckError>,
         now: Moment,
     ) {
         match &result {
             Ok(_) => {
-                self.loaded.insert(trial.key.component.clone());
+                self.loaded.insert(job.key.component.clone());
             }
-            Err(NotPassed::Host(reason)) => {
-                debug!("plugin \"{}\" is tried again later: {reason}", trial.plugin);
+            Err(CheckError::Host(reason)) => {
+                debug!("plugin \"{}\" is tried again later: {reason}", job.plugin);
                 // The archived copy may be damaged, so read the file again.
-                self.read_again(&trial.file, now);
+                self.read_again(&job.file, now);
             }
-            Err(NotPassed::Refused(_)) => {}
+            Err(CheckError::Refused(_)) => {}
         }
-        self.catalog.checked(&trial.plugin, trial.key, result);
-        self.turn().await;
+        self.catalog.checked(&job.plugin, job.key, result);
+        self.reconcile().await;
     }
 
     /// Rolls a plugin back. `answer` is called once the previous version serves or has failed.
@@ -315,7 +315,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.rollbacks.insert(id, answer);
         let actions = self.catalog.rollback(plugin, id);
         self.perform(actions).await;
-        self.turn().await;
+        self.reconcile().await;
     }
 
     /// Sets the value that overrides the manifest's `rollout.share`.
@@ -361,12 +361,12 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             info!("plugin \"{plugin}\": the next version is promoted");
         }
         self.catalog.set_record(plugin, record);
-        self.turn().await;
+        self.reconcile().await;
         Ok(())
     }
 
     /// Performs the catalog's actions until there are none left, then releases unused components.
-    async fn turn(&mut self) {
+    async fn reconcile(&mut self) {
         for _ in 0..MAX_ROUNDS {
             let actions = self.catalog.decide();
             if actions.is_empty() {
@@ -384,7 +384,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
-                Action::Check(trial) => self.trials.push_back(*trial),
+                Action::Check(job) => self.jobs.push_back(*job),
                 Action::Publish(update) => {
                     let answer = (self.publish)(self.catalog.with_record((*update).clone())).await;
                     actions.extend(self.catalog.published(*update, answer));
@@ -395,7 +395,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
                         warn!("plugin \"{plugin}\": {reason}; versions are not kept for now");
                         actions.extend(self.catalog.record_failed(&plugin, &reason));
                     }
-                    actions.extend(self.give_up());
+                    actions.extend(self.evict_if_full());
                 }
                 Action::Forget(plugin) => {
                     if let Err(error) = self.kept.remove_record(&plugin) {
@@ -413,13 +413,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Evicts one old version if the archive exceeds its disk limit.
-    fn give_up(&mut self) -> Option<Action> {
+    fn evict_if_full(&mut self) -> Option<Action> {
         let components = self.catalog.components();
         let total: u64 = components.iter().map(|digest| self.kept.size(digest)).sum();
         if total <= MAX_KEPT_BYTES {
             None
         } else {
-            self.catalog.give_up_oldest()
+            self.catalog.evict_oldest()
         }
     }
 
@@ -443,5 +443,5 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 }
 
 #[cfg(test)]
-#[path = "keeper_tests.rs"]
+#[path = "reconciler_tests.rs"]
 mod tests;
