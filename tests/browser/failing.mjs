@@ -10,7 +10,7 @@ const { ONCUE_URL: url, ONCUE_SHOTS: shots, ONCUE_CHROMIUM: executable } = proce
 const FAILING = [
   ["orders.import", "route-orders", "not an order"],
   ["payments.settle", "traps", "cannot handle"],
-  ["stock.reconcile", "spins", "burnt its fuel"],
+  ["stock.reconcile", "spins", "ran out of fuel"],
 ];
 const SCREENS = [[1440, 900], [1024, 768], [390, 844]];
 

@@ -204,8 +204,8 @@ fn an_answer_that_is_no_success_is_put_nowhere() {
             "retry",
             "answered the error ErrorCode::InternalError",
         ),
-        ("!nothing", "retry", "returned without an answer"),
-        ("!drops-out", "retry", "returned without an answer"),
+        ("!nothing", "retry", "returned without a response"),
+        ("!drops-out", "retry", "returned without a response"),
         ("!panics-first", "trapped", "before the answer"),
         ("!panics-later", "trapped", "after the answer"),
         ("!panics-within", "trapped", "within the answer"),
@@ -214,7 +214,11 @@ fn an_answer_that_is_no_success_is_put_nowhere() {
             "retry",
             "returned before its body was finished",
         ),
-        ("!gives-up", "retry", "answered 200 and gave its body up"),
+        (
+            "!gives-up",
+            "retry",
+            "answered 200 but abandoned the response body",
+        ),
         ("!endless", "output-limit", "more than 64 MiB"),
     ] {
         ends(&host, body, outcome, words);

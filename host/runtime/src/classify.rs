@@ -65,7 +65,7 @@ impl GuestSnapshot {
 pub(crate) fn sentence(end: &CallEnd) -> String {
     match end {
         CallEnd::Stopped { detail, .. } => detail.clone(),
-        CallEnd::HostFailed(reason) => format!("could not be given its place: {reason}"),
+        CallEnd::HostFailed(reason) => format!("could not be given an instance slot: {reason}"),
         CallEnd::Ok | CallEnd::Failed(_) => "ended".to_owned(),
     }
 }
@@ -112,7 +112,8 @@ fn guest_failure(
     }
     if error.downcast_ref::<Trap>() == Some(&Trap::OutOfFuel) {
         let fuel = format_count(facts.fuel);
-        let detail = format!("burnt its fuel: {fuel} of {fuel}; raise fuel if it needs more");
+        let detail =
+            format!("ran out of fuel ({fuel} of {fuel} used); raise fuel if it needs more");
         return (Outcome::OutOfFuel, detail);
     }
     let text = error.root_cause().to_string();
@@ -120,8 +121,8 @@ fn guest_failure(
     {
         let most = facts.handles;
         let detail = format!(
-            "held {most} resource handles of {most} and asked for another; drop handles that are \
-             no longer needed or raise max-handles"
+            "reached its limit of {most} resource handles; drop handles that are no longer \
+            needed or raise max-handles"
         );
         return (Outcome::HandleLimit, detail);
     }
@@ -145,11 +146,14 @@ fn denial(denied: Denied) -> String {
     match denied {
         Denied::Memory { wanted, limit } => {
             let (wanted, limit) = (format_bytes(wanted), format_bytes(limit));
-            format!("wanted {wanted} of memory and may have {limit}; raise memory if it needs more")
+            format!(
+                "requested {wanted} of memory but its limit is {limit}; raise memory if it needs \
+                more"
+            )
         }
         Denied::Table { wanted, limit } => format!(
-            "wanted {wanted} table elements and may have {limit}; raise table-elements if it needs \
-             more"
+            "requested {wanted} table elements but its limit is {limit}; raise table-elements if \
+            it needs more"
         ),
     }
 }
@@ -189,7 +193,7 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
             )
         }
         (None, _) if text.contains(ENTER) => "was called again after it had trapped".to_owned(),
-        (None, _) => format!("was ended by the sandbox: {text}"),
+        (None, _) => format!("was terminated by the sandbox: {text}"),
     }
 }
 
@@ -269,10 +273,10 @@ mod tests {
 
     #[test]
     fn each_limit_has_its_outcome_and_its_numbers() {
-        let fuel = "burnt its fuel: 20 M of 20 M; raise fuel if it needs more";
+        let fuel = "ran out of fuel (20 M of 20 M used); raise fuel if it needs more";
         check(Trap::OutOfFuel, &facts(), Outcome::OutOfFuel, fuel);
-        let handles = "held 10 resource handles of 10 and asked for another; drop handles that are \
-                       no longer needed or raise max-handles";
+        let handles = "reached its limit of 10 resource handles; drop handles that are no longer \
+            needed or raise max-handles";
         check(
             ResourceTableError::Full,
             &facts(),
@@ -306,15 +310,15 @@ mod tests {
             denied: Some(denied),
             ..facts()
         };
-        let sentence = "wanted 70 MiB of memory and may have 64 MiB; raise memory if it needs \
-                        more; then it panicked or aborted (it reached an unreachable instruction)";
+        let sentence = "requested 70 MiB of memory but its limit is 64 MiB; raise memory if it \
+            needs more; then it panicked or aborted (it reached an unreachable instruction)";
         check(
             Trap::UnreachableCodeReached,
             &facts,
             Outcome::OverMemory,
             sentence,
         );
-        let fuel = "burnt its fuel: 20 M of 20 M; raise fuel if it needs more";
+        let fuel = "ran out of fuel (20 M of 20 M used); raise fuel if it needs more";
         check(Trap::OutOfFuel, &facts, Outcome::OutOfFuel, fuel);
     }
 

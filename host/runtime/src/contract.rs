@@ -191,10 +191,10 @@ pub(crate) fn difference(wanted: &Function, found: &Function) -> Option<String> 
         (None, None) => None,
         (Some(wanted), Some(found)) => {
             let (place, text) = differs(wanted, found)?;
-            Some(format!("answers {}", placed("a value", &place, &text)))
+            Some(format!("returns {}", placed("a value", &place, &text)))
         }
-        (Some(wanted), None) => Some(format!("answers nothing instead of {}", wanted.kind())),
-        (None, Some(found)) => Some(format!("answers {} instead of nothing", found.kind())),
+        (Some(wanted), None) => Some(format!("returns nothing instead of {}", wanted.kind())),
+        (None, Some(found)) => Some(format!("returns {} instead of nothing", found.kind())),
     }
 }
 
@@ -390,12 +390,12 @@ mod tests {
         check(
             &message,
             |f| f.result = None,
-            Some("answers nothing instead of a result"),
+            Some("returns nothing instead of a result"),
         );
         check(
             &message,
             |f| f.result = Some(Type::Result(None, Some(Box::new(primitive("string"))))),
-            Some("answers a value whose error is string instead of a variant"),
+            Some("returns a value whose error is string instead of a variant"),
         );
         check(
             &trigger,

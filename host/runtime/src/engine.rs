@@ -232,7 +232,9 @@ impl Sandbox {
             |pool: &InstancePool| unsafe { Component::deserialize_file(&pool.engine, serialized) };
         let components = self.0.pools.iter().map(load).collect::<Result<Vec<_>, _>>();
         let components = components.map_err(|error| {
-            PluginError::Incompatible(format!("the compiled component does not fit: {error:#}"))
+            PluginError::Incompatible(format!(
+                "the compiled component is incompatible with this engine: {error:#}"
+            ))
         })?;
         Loaded::new(&self.0.pools, &components)
     }
@@ -282,7 +284,7 @@ impl Sandbox {
                 match classify(&error, &facts) {
                     // The host lacks resources at the moment. The plugins directory retries later.
                     CallEnd::HostFailed(reason) => Err(PluginError::Io(format!(
-                        "the component could not be tried: {reason}"
+                        "the component could not be test-instantiated: {reason}"
                     ))),
                     end => Err(refused(&sentence(&end))),
                 }

@@ -125,7 +125,7 @@ impl TaskHost for WasmTaskHost {
             let (plugin, digest) = (&component.plugin, &component.digest);
             return Err(StartError(format!(
                 "plugin \"{plugin}\" version {digest} is not loaded; wait for its compilation or \
-                 drop it again [start-failed]"
+                deploy it again [start-failed]"
             )));
         };
         if loaded.bound(component.style).is_none() {

@@ -81,7 +81,7 @@ impl Linked {
         let prepared = self.pre.component().initialize_copy_on_write_image();
         prepared.map_err(|error| {
             PluginError::Io(format!(
-                "the component's memory image cannot be made: {error:#}"
+                "the component's memory image cannot be created: {error:#}"
             ))
         })
     }
@@ -213,8 +213,8 @@ fn acts(item: &ComponentItem, engine: &Engine) -> bool {
 /// Returns the resources that an instance needs to start, or an error if they exceed a pool slot.
 fn needs(component: &Component) -> Result<Needs, PluginError> {
     let Some(wanted) = component.resources_required() else {
-        let why =
-            "the component imports core modules, whose needs cannot be told; link it statically";
+        let why = "the component imports core modules, so its resource needs are unknown; link it \
+            statically";
         return Err(PluginError::Demand(why.to_owned()));
     };
     let needs = Needs {
@@ -227,19 +227,21 @@ fn needs(component: &Component) -> Result<Needs, PluginError> {
     let (memories, tables) = (wanted.num_memories as usize, wanted.num_tables as usize);
     if memories > MAX_MEMORIES {
         return Err(PluginError::Demand(format!(
-            "the component has {memories} linear memories of {MAX_MEMORIES}; merge its modules"
+            "the component has {memories} linear memories, but the limit is {MAX_MEMORIES}; \
+            merge its modules"
         )));
     }
     if tables > MAX_TABLES {
         return Err(PluginError::Demand(format!(
-            "the component has {tables} tables of {MAX_TABLES}; merge its modules"
+            "the component has {tables} tables, but the limit is {MAX_TABLES}; merge its modules"
         )));
     }
     let most = oncue_core::definition::limits::MAX_MEMORY;
     if needs.memory > most {
         let (memory, most) = (format_bytes(needs.memory), format_bytes(most));
         return Err(PluginError::Demand(format!(
-            "the component starts with {memory} of memory and an instance may have {most}"
+            "the component starts with {memory} of memory, but the limit for an instance is \
+            {most}; reduce its initial memory"
         )));
     }
     Ok(needs)

@@ -193,7 +193,7 @@ fn pooled(slots: u32, pools: u32) -> Result<(Engine, u32, bool), PluginError> {
             Ok(engine) => return Ok((engine, fewer, true)),
             Err(error) => tracing::warn!(
                 slots = fewer,
-                "the pool of instances cannot be reserved, a smaller one is tried: {error:#}"
+                "the instance pool cannot be reserved; trying a smaller one: {error:#}"
             ),
         }
         if fewer == 1 {
@@ -201,7 +201,7 @@ fn pooled(slots: u32, pools: u32) -> Result<(Engine, u32, bool), PluginError> {
         }
         fewer /= 2;
     }
-    tracing::warn!("no pool of instances can be reserved; each instance costs more to make");
+    tracing::warn!("no instance pool can be reserved; starting tasks will be slower");
     let engine = Engine::new(&settings()).map_err(host_fault)?;
     Ok((engine, slots, false))
 }
@@ -338,7 +338,7 @@ impl Drop for PoolSlot<'_> {
 }
 
 pub(crate) fn host_fault(error: wasmtime::Error) -> PluginError {
-    PluginError::Io(format!("the sandbox cannot be made: {error:#}"))
+    PluginError::Io(format!("the sandbox cannot be created: {error:#}"))
 }
 
 #[cfg(test)]

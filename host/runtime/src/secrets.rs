@@ -80,8 +80,8 @@ impl Secrets {
         match std::env::var(format!("{VARIABLE}{variable}")) {
             Ok(value) => usable(name, value),
             Err(_) => Err(SecretError(format!(
-                "secret \"{name}\" is not there; put it into a file of that name in secrets-dir, \
-                 or into the variable {VARIABLE}{variable} of the host"
+                "secret \"{name}\" is not set; create a file of that name in secrets-dir, or set \
+                the host's environment variable {VARIABLE}{variable}"
             ))),
         }
     }
@@ -113,7 +113,7 @@ fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
     let fact = if value.is_empty() {
         "is empty"
     } else if value.contains('\0') {
-        "holds a NUL"
+        "contains a NUL character"
     } else {
         return Ok(value);
     };
@@ -221,7 +221,7 @@ mod tests {
         assert!(!format!("{given:?}").contains("horse"));
         let missing = resolve("db-key").expect_err("not there").to_string();
         assert!(
-            missing.contains("secret \"db-key\" is not there"),
+            missing.contains("secret \"db-key\" is not set"),
             "{missing}"
         );
         assert!(missing.contains("ONCUE_SECRET_DB_KEY"), "{missing}");

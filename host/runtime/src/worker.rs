@@ -384,10 +384,10 @@ fn poll(work: Arc<WorkerTask>) -> Option<Arc<WorkerTask>> {
             let what = what.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
             tracing::error!(
                 panic = what.unwrap_or("unknown"),
-                "a task panicked in the host; it is undone, report this"
+                "a task panicked in the host; its work was backed out; report this as a bug"
             );
             if catch_unwind(AssertUnwindSafe(|| drop(future))).is_err() {
-                tracing::error!("undoing the task that panicked panicked again");
+                tracing::error!("cleaning up after a task's panic caused another panic");
             }
         }
     }

@@ -50,7 +50,7 @@ fn token_and_certificates_are_renewed_without_a_restart() {
         0,
         "is defined",
     );
-    fails("secret \"key\" is not there");
+    fails("secret \"key\" is not set");
     paris.says("doctor", 1, "it has no token");
     let first = berlin.token_for("first", &["--transfer", "*"]);
     paris.set_secret("key", &first);

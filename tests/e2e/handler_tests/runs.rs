@@ -169,7 +169,7 @@ fn a_refused_plugin_is_told_with_every_fault() {
         "exports acme:weather/forecast@1.0.0",
     ];
     oncue(&["run", wrong, "--manifest", bad.to_str().unwrap()]).is(4, &faults);
-    oncue(&["run", "/nowhere/a.wasm"]).is(3, &["is not there"]);
+    oncue(&["run", "/nowhere/a.wasm"]).is(3, &["does not exist"]);
     oncue(&["run", wrong, "--trigger", "never"]).is(2, &["depth=NUMBER"]);
 }
 

@@ -111,7 +111,7 @@ fn the_rust_failures_are_readable() {
         Failure {
             body: b"oom",
             outcome: "over-memory",
-            words: &["may have 64 MiB", "raise memory", "memory allocation of"],
+            words: &["limit is 64 MiB", "raise memory", "memory allocation of"],
         },
     ];
     check("rust", &["cargo"], &failures);
@@ -134,7 +134,7 @@ fn the_c_failures_are_readable() {
         Failure {
             body: b"oom",
             outcome: "over-memory",
-            words: &["may have 64 MiB", "raise memory", "out of memory after"],
+            words: &["limit is 64 MiB", "raise memory", "out of memory after"],
         },
     ];
     check("c", &["clang-19"], &failures);
@@ -210,7 +210,7 @@ fn the_javascript_failures_are_readable() {
         Failure {
             body: b"oom",
             outcome: "over-memory",
-            words: &["may have 64 MiB", "raise memory"],
+            words: &["limit is 64 MiB", "raise memory"],
         },
         // Built without the template's event loop: the host ends what would be dropped.
         dropped(b"awaits"),
@@ -242,7 +242,7 @@ fn the_typescript_failures_are_readable() {
         Failure {
             body: b"oom",
             outcome: "over-memory",
-            words: &["may have 64 MiB", "raise memory"],
+            words: &["limit is 64 MiB", "raise memory"],
         },
     ];
     check("typescript", &["tsc", "componentize-qjs"], &failures);
@@ -270,7 +270,7 @@ fn the_python_failures_are_readable() {
         Failure {
             body: b"oom",
             outcome: "over-memory",
-            words: &["may have 64 MiB", "raise memory", "MemoryError"],
+            words: &["limit is 64 MiB", "raise memory", "MemoryError"],
         },
         // Built without the template's entry module: the host sees what was dropped.
         Failure {

@@ -48,7 +48,7 @@ fn a_damaged_cached_file_is_a_miss() {
         bytes[middle] ^= 0x55;
         fs::write(&path, bytes).unwrap();
     };
-    check(damage, Some("compiled again"));
+    check(damage, Some("is not usable"));
 }
 
 #[test]
@@ -58,20 +58,20 @@ fn a_truncated_cached_file_is_a_miss() {
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() / 2]).unwrap();
     };
-    check(damage, Some("compiled again"));
+    check(damage, Some("is not usable"));
 }
 
 #[test]
 fn a_stale_cached_file_is_a_miss() {
     // What another component was compiled to, under this one's name.
     let damage = |folder: &Path| fs::write(cached(folder, ".cwasm"), b"another").unwrap();
-    check(damage, Some("compiled again"));
+    check(damage, Some("is not usable"));
 }
 
 #[test]
 fn damaged_cached_interfaces_are_a_miss() {
     let damage = |folder: &Path| fs::write(cached(folder, ".interfaces"), [0, 0]).unwrap();
-    check(damage, Some("read again"));
+    check(damage, Some("is not usable"));
 }
 
 #[test]

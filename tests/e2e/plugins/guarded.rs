@@ -49,7 +49,7 @@ fn a_secret_reaches_its_plugin_and_no_record_or_answer() {
     until("the reason to say what to do", || {
         let explained = host.get("/v1/queues/shows-call/explain").expect(200);
         let why = explained.json().to_string();
-        why.contains("db-password") && why.contains("is not there")
+        why.contains("db-password") && why.contains("is not set")
     });
     assert_eq!(host.message("shows-call", &id)["backout-count"], 0);
     std::fs::write(&secret, format!("{SECRET}\n")).expect("written");

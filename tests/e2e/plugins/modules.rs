@@ -96,10 +96,7 @@ fn a_bad_module_over_a_good_one_is_told_what_it_lacks() {
     bad[at.expect("the import")] = b'x';
     home.write("p.wasm", &bad);
     let reason = quarantined(&host, "p");
-    for word in [
-        "\"p.wasm\": it imports",
-        "wasi_snapshot_preview1 (xched_yield)",
-    ] {
+    for word in ["\"p.wasm\" imports", "wasi_snapshot_preview1 (xched_yield)"] {
         assert!(reason.contains(word), "{reason}");
     }
     assert_eq!(plugin_view(&host, "p")["digest"], digest(&module).as_str());

@@ -58,13 +58,13 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
     handles(&host, "inside", &packed);
 
     home.write("p.toml", BESIDE);
-    assert!(serves_queue(&host, "beside").contains("p.toml, which wins over"));
+    assert!(serves_queue(&host, "beside").contains("p.toml, which overrides"));
     handles(&host, "beside", &packed);
     check(
         folder,
         "plugin check plugins",
         0,
-        &["warning", "\"p.toml\" beside it wins"],
+        &["warning", "\"p.toml\" overrides it"],
     );
 
     home.remove("p.toml");

@@ -156,7 +156,7 @@ fn a_person_ends_a_rollout_either_way() {
     run(&host, "plugin promote nobody", 3);
     home.write("p.wasm", version(2));
     let promote = |number| format!("plugin promote p --digest {:.12}", digest(&version(number)));
-    assert!(run(&host, &promote(3), 4).contains("has another next version"));
+    assert!(run(&host, &promote(3), 4).contains("is rolling out a different version"));
     run(&host, &promote(2), 0);
     serves(&host, "p", &version(2));
     run(&host, "plugin rollback p", 0);

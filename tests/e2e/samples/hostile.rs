@@ -127,7 +127,7 @@ pub(super) fn floods_state() {
         name,
         b"handles",
         "over-memory",
-        &["open handles hold"],
+        &["through open handles"],
     );
 }
 

@@ -82,7 +82,7 @@ fn a_worker_gets_the_secrets_that_its_token_names_and_keeps_them_in_memory() {
             .env("ONCUE_SECRET_DB_KEY", "the worker's own"),
     )
     .ready();
-    wait_for_text(&host, explain, "is not there");
+    wait_for_text(&host, explain, "is not set");
     for value in ["swordfish-1", "swordfish-1", "swordfish-2"] {
         fs::write(home.path().join("db-key"), value).unwrap();
         handled(&host, "shows-call", b"");

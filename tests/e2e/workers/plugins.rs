@@ -88,7 +88,7 @@ fn a_worker_loads_only_what_has_its_digest_and_a_signature_that_it_trusts() {
     let (key, cache) = (ours.pk.to_base64(), home.path().to_str().unwrap());
     let flags = ["--plugin-keys", &key, "--cache", cache];
     let worker = Worker::start(&host.url, "w", &flags);
-    wait_for_text(&host, "/v1/workers", "another digest");
+    wait_for_text(&host, "/v1/workers", "the wrong digest");
     fs::remove_file(kept).unwrap();
     wait_for_text(&host, "/v1/workers", "[signature-missing]");
     says(&host, "plugin wait p", 0, "worker \"w\" refuses");

@@ -46,8 +46,8 @@ impl Guest {
         let handles: u64 = self.table.iter_mut().map(|held| weigh(held)).sum();
         if handles > session.byte_limit() {
             let detail = format!(
-                "its open handles hold {} of the host's memory and may hold {}; drop messages, \
-                 headers and requests when it is done with them",
+                "holds {} of host memory through open handles, but its limit is {}; drop \
+                messages, headers and requests once they are no longer needed",
                 format_bytes(handles),
                 format_bytes(session.byte_limit())
             );

@@ -228,8 +228,8 @@ impl Guest {
         }
         let limit = format_bytes(self.memory);
         let detail = format!(
-            "it asked for values of more than {limit} at once and its memory limit is {limit}; ask \
-             for fewer keys or raise memory"
+            "requested state values that together exceed its memory limit of {limit}; request \
+            fewer keys or raise memory"
         );
         Err(Stop::limit(Outcome::OverMemory, detail).into())
     }

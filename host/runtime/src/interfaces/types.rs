@@ -74,8 +74,8 @@ impl Guest {
         if length > self.memory {
             let (wanted, limit) = (format_bytes(length), format_bytes(self.memory));
             let detail = format!(
-                "it would be given {wanted} of a body at once and its memory limit is {limit}; \
-                 raise memory, or read the body in pieces where its interface can"
+                "would receive {wanted} of a message body at once, but its memory limit is \
+                {limit}; raise memory, or read the body in chunks if the interface allows it"
             );
             return Err(Stop::limit(Outcome::OverMemory, detail).into());
         }

@@ -36,9 +36,9 @@ pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
 /// Converts a core module to a component.
 ///
 /// # Errors
-/// A message that lists every problem and its fix, to be shown after the file name and a colon.
+/// Lists every problem and its fix, as a phrase that follows the file name.
 pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let refuse = |text: String| format!("it {text} [{}]", Code::PluginRefused);
+    let refuse = |text: String| format!("{text} [{}]", Code::PluginRefused);
     // An unsupported feature also causes unknown imports, so report the feature first.
     encode(bytes).map_err(|fault| refuse(unsupported::explain(bytes).unwrap_or(fault)))
 }
@@ -81,8 +81,8 @@ fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let (_, world) = decoded.map_err(|error| {
         let cause = error.root_cause();
         format!(
-            "its embedded world cannot be read ({cause}); build it again with bindings of one \
-             world and one generator"
+            "has an embedded world that cannot be read ({cause}); build it again with bindings \
+            of one world and one generator"
         )
     })?;
     Ok(world)
@@ -100,10 +100,10 @@ fn neither(module: &Module<'_>) -> String {
         _ => "message-handler",
     };
     format!(
-        "is a core module with neither a main function (_start) nor an embedded world: it exports \
-         {exports} and imports {imports}; build it as a program (a WASI command), or with bindings \
-         that embed their world (wit-bindgen), or tell its world: oncue plugin componentize \
-         --world {world}"
+        "is a core module with neither a main function (_start) nor an embedded world: it \
+        exports {exports} and imports {imports}; build it as a program (a WASI command), or with \
+        bindings that embed their world (wit-bindgen), or specify its world: oncue plugin \
+        componentize --world {world}"
     )
 }
 
@@ -148,14 +148,14 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
 fn fix(from: &str) -> &'static str {
     match from {
         PREVIEW_1 => "build it against WASI preview 1 without extensions",
-        "env" => "link it whole: what stands under \"env\" is defined nowhere",
+        "env" => "link all its libraries, because imports from \"env\" are undefined symbols",
         "wasi" => "build it without threads",
-        "wasi_unstable" => "build it with a compiler that knows wasi_snapshot_preview1",
+        "wasi_unstable" => "build it with a compiler that targets wasi_snapshot_preview1",
         "gojs" | "go" => "build it with GOOS=wasip1",
         "wbg" | "__wbindgen_placeholder__" => "build it for WASI, not for a browser",
         from if from.contains(':') => {
-            "name those interfaces in the world that its bindings embed (or tell one with oncue \
-             plugin componentize --world)"
+            "name those interfaces in the world that its bindings embed (or specify a world with \
+            oncue plugin componentize --world)"
         }
         _ => "remove what needs them, or build it for wasm32-wasip1",
     }
@@ -198,7 +198,7 @@ fn missing_exports(module: &Module<'_>, bindgen: &Bindgen) -> Option<String> {
     }
     (!missing.is_empty()).then(|| {
         format!(
-            "does not export {}, which its world promises; define and export them",
+            "does not export {}, which its world requires; define and export them",
             name_all(missing.into_iter())
         )
     })
@@ -217,7 +217,10 @@ fn unversioned(name: &str) -> &str {
 /// module does not match its own world.
 fn misfit(cause: &dyn Error) -> String {
     let text = cause.to_string().replace('\n', " ");
-    format!("cannot be made a component: {text}; build it again with the bindings of its world")
+    format!(
+        "cannot be converted to a component: {text}; build it again with the bindings of its \
+        world"
+    )
 }
 
 #[cfg(test)]

@@ -48,7 +48,9 @@ fn check_refused(module: &[u8], parts: &[&str]) {
     for part in parts {
         assert!(reason.contains(part), "{reason}\nlacks: {part}");
     }
-    assert!(reason.starts_with("it "), "{reason}");
+    let verb = reason.split(' ').next().unwrap_or_default();
+    let verbs = ["is", "has", "imports", "uses", "does", "cannot"];
+    assert!(verbs.contains(&verb), "{reason}");
     assert!(reason.ends_with("[plugin-refused]"), "{reason}");
     assert!(!reason.contains('\n'), "{reason}");
 }
@@ -108,7 +110,7 @@ fn every_unknown_import_is_named_at_once() {
             "gojs (runtime.nanotime1)",
             "wasi_snapshot_preview1 (sock_open)",
             "oncue:handler/payments@0.1.0 (pay)",
-            "link it whole",
+            "link all its libraries",
             "GOOS=wasip1",
         ],
     );
@@ -127,7 +129,10 @@ fn every_export_that_the_world_promises_and_the_module_lacks_is_named() {
     );
     check_refused(
         &with_world(&module, "message-handler"),
-        &["cannot be made a component", "bindings of its world"],
+        &[
+            "cannot be converted to a component",
+            "bindings of its world",
+        ],
     );
 }
 
@@ -142,7 +147,7 @@ fn what_is_no_whole_module_is_told_so() {
     // A section that says it is a world and is none.
     let mut other = wat::parse_str(PROGRAM).expect("a module");
     other.extend_from_slice(b"\x00\x10\x0ecomponent-type!");
-    check_refused(&other, &["its embedded world cannot be read"]);
+    check_refused(&other, &["has an embedded world that cannot be read"]);
 }
 
 /// Demands what comes of a file on the command line: the style, or parts of a fault.

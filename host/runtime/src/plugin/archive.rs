@@ -128,12 +128,15 @@ impl VersionArchive {
             Err(error) => {
                 let folder = self.folder.display();
                 if !std::mem::replace(&mut self.failing, true) {
-                    warn!("\"{folder}\" takes no component ({error}); held in memory for now");
+                    warn!(
+                        "\"{folder}\" cannot be written ({error}); keeping components in memory \
+                        for now"
+                    );
                 }
                 let held: usize = self.held.values().map(|bytes| bytes.len()).sum();
                 if held + bytes.len() > MAX_HELD_BYTES {
                     return Err(format!(
-                        "cannot be kept in \"{folder}\" ({error}); free the disk"
+                        "cannot be stored in \"{folder}\" ({error}); free some disk space"
                     ));
                 }
                 self.held.insert(digest.clone(), bytes.into());
@@ -155,7 +158,10 @@ impl VersionArchive {
         let path = beside(&self.component(digest));
         replace(&path, signature.as_bytes(), true).map_err(|error| {
             let folder = self.folder.display();
-            format!("has a signature that cannot be kept in \"{folder}\" ({error}); free the disk")
+            format!(
+                "has a signature that cannot be stored in \"{folder}\" ({error}); free some disk \
+                space"
+            )
         })
     }
 
@@ -214,7 +220,10 @@ impl VersionArchive {
     /// Logs an unreadable record. An I/O error may be temporary, so it also disables cleanup. A
     /// corrupt record does not.
     fn skip(&mut self, path: &Path, error: &io::Error) {
-        warn!("\"{}\" is passed over ({error})", path.display());
+        warn!(
+            "\"{}\" cannot be read and is ignored ({error})",
+            path.display()
+        );
         self.lacks_records |= error.raw_os_error().is_some();
     }
 
@@ -293,7 +302,7 @@ impl Source {
             remove(path)?;
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the kept copy was damaged",
+                "the archived copy is damaged",
             ));
         }
         Ok(bytes.into())

@@ -39,7 +39,7 @@ impl Artifact {
     /// Returns the past participle that describes building this artifact, such as "compiled".
     pub(super) fn made(self) -> &'static str {
         match self {
-            Self::Adapted => "made a component",
+            Self::Adapted => "converted to a component",
             Self::Interfaces => "read",
             Self::Compiled => "compiled",
         }
@@ -87,7 +87,7 @@ fn within(bytes: u64, most: u64, what: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "it unfolds to more than {} {what}; make it smaller [{}]",
+        "expands to more than {} {what}; make it smaller [{}]",
         format_bytes(most),
         Code::PluginRefused
     ))

@@ -23,10 +23,11 @@ pub(crate) fn compatibility() -> Result<String, PluginError> {
 }
 
 /// Compiles a component in this process. If it uses an unsupported feature, the error names it.
+/// The error is a phrase that follows the file name.
 pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
     engine::compile(component).map_err(|error| match unsupported::explain(component) {
-        Some(text) => format!("it {text} [{}]", error.code()),
-        None => error.to_string(),
+        Some(text) => format!("{text} [{}]", error.code()),
+        None => format!("is refused: {error}"),
     })
 }
 
@@ -65,15 +66,15 @@ pub(crate) async fn smoke_test(
     if needs.memory > attributes.memory {
         let (needs, limit) = (format_bytes(needs.memory), format_bytes(attributes.memory));
         return Err(CheckError::Refused(format!(
-            "\"{file}\" starts with {needs} of memory and its limit is {limit}; raise memory in \
-             its manifest [plugin-refused]"
+            "\"{file}\" starts with {needs} of memory but its limit is {limit}; raise memory in \
+            its manifest [plugin-refused]"
         )));
     }
     if needs.table_elements > attributes.table_elements {
         let (needs, limit) = (needs.table_elements, attributes.table_elements);
         return Err(CheckError::Refused(format!(
-            "\"{file}\" starts with {needs} table elements and its limit is {limit}; raise \
-             table-elements in its manifest [plugin-refused]"
+            "\"{file}\" starts with {needs} table elements but its limit is {limit}; raise \
+            table-elements in its manifest [plugin-refused]"
         )));
     }
     let tried = sandbox.smoke(loaded, attributes).await;

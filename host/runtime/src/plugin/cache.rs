@@ -97,8 +97,7 @@ impl Cache {
             Ok(false) => return None,
             Err(error) => {
                 let file = path.display();
-                let made = artifact.made();
-                warn!("the cached \"{file}\" is not used ({error}); {made} again");
+                warn!("the cached \"{file}\" is not usable ({error}); rebuilding it");
                 self.discard(artifact, dropped);
                 return None;
             }
@@ -133,7 +132,10 @@ impl Cache {
             Ok(file) => Ok(file),
             Err(error) => {
                 let folder = self.folder.display();
-                warn!("the compile cache \"{folder}\" cannot be written ({error}); not used");
+                warn!(
+                    "the compile cache \"{folder}\" cannot be written ({error}); compiling \
+                    without it"
+                );
                 self.output_outside()
             }
         }
@@ -204,8 +206,10 @@ impl Cache {
             }
         }
         if let Err(error) = replace(&Self::check_file(&path), check.as_str().as_bytes(), false) {
-            let made = artifact.made();
-            warn!("\"{}\" will be {made} again ({error})", path.display());
+            warn!(
+                "\"{}\" will be rebuilt because its checksum cannot be written ({error})",
+                path.display()
+            );
         }
         self.trim(&path);
         Compiled {
@@ -276,7 +280,7 @@ fn verify(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "its check is missing",
+                "its checksum file is missing",
             ));
         }
         Err(error) => return Err(error),

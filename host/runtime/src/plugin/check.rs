@@ -88,8 +88,9 @@ pub fn check(
     cache: Option<&Path>,
     compiling: &dyn Fn(&str),
 ) -> Result<Vec<CheckReport>, PluginError> {
-    let loader = single::loader(cache, sandbox, compiler)
-        .map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
+    let loader = single::loader(cache, sandbox, compiler).map_err(|error| {
+        PluginError::Io(format!("the plugin loader cannot be started: {error}"))
+    })?;
     let mut reports = Vec::new();
     for path in paths {
         match PluginFiles::at(path, keys) {
@@ -123,7 +124,7 @@ impl PluginFiles {
     fn at(path: &Path, keys: &PluginKeys) -> Result<Self, String> {
         if !path.exists() {
             let shown = path.display();
-            return Err(format!("\"{shown}\" is not there; name a file that is"));
+            return Err(format!("\"{shown}\" does not exist; check the path"));
         }
         if path.is_dir() {
             Self::folder(path, keys)
@@ -142,7 +143,7 @@ impl PluginFiles {
         }
         if found.files.is_empty() {
             return Err(format!(
-                "\"{}\" has no plugin; drop a .wasm file there",
+                "\"{}\" contains no plugin; copy a .wasm file into it",
                 folder.display()
             ));
         }
@@ -155,7 +156,7 @@ impl PluginFiles {
         let file = path.file_name().and_then(OsStr::to_str);
         let Some((file, (stem, kind))) = file.and_then(|file| Some((file, classify(file)?))) else {
             return Err(format!(
-                "\"{shown}\" is no plugin; name a .wasm or a .toml file"
+                "\"{shown}\" is not a plugin; specify a .wasm or .toml file"
             ));
         };
         let folder = path
@@ -302,7 +303,8 @@ impl PluginFiles {
         if candidate.is_overridden() {
             let (beside, file) = (&candidate.source_name, &candidate.file);
             report.warnings.push(format!(
-                "the manifest embedded in \"{file}\" is not used: \"{beside}\" beside it wins"
+                "the manifest embedded in \"{file}\" is not used because \"{beside}\" overrides \
+                it"
             ));
         }
         report
@@ -322,7 +324,8 @@ impl PluginFiles {
             Component::There(digest) => digest,
             Component::Unreadable(_) => return,
             Component::Absent => {
-                let text = format!("\"{file}\" is not there; drop it beside the manifest");
+                let text =
+                    format!("\"{file}\" does not exist; copy it into the manifest's directory");
                 report.faults.push(format!("{text} [plugin-refused]"));
                 return;
             }

@@ -104,7 +104,7 @@ pub(crate) enum CompileError {
     #[error("{0}")]
     Host(String),
     /// The host is stopping.
-    #[error("the host is stopping")]
+    #[error("was not loaded because the host is stopping")]
     Cancelled,
 }
 
@@ -112,7 +112,7 @@ impl Compiler {
     /// Builds an artifact from a file's bytes and writes it to `output`, which must be empty.
     ///
     /// # Errors
-    /// The error's message is meant to be shown after the file name and a colon.
+    /// The error's message is a phrase that follows the file name.
     pub(crate) fn make(
         &self,
         artifact: Artifact,
@@ -138,12 +138,15 @@ impl Compiler {
 }
 
 fn full(artifact: Artifact, error: &io::Error) -> CompileError {
-    unable(artifact, format_args!("writing it failed ({error})"))
+    unable(
+        artifact,
+        format_args!("writing the output failed ({error})"),
+    )
 }
 
 /// Creates the error for a failure that the host caused.
 fn unable(artifact: Artifact, why: impl std::fmt::Display) -> CompileError {
-    CompileError::Host(format!("it could not be {}: {why}", artifact.made()))
+    CompileError::Host(format!("could not be {}: {why}", artifact.made()))
 }
 
 fn start(
@@ -210,9 +213,12 @@ fn supervise(
                 // Stderr has closed already, so only the exit is outstanding.
                 Err(RecvTimeoutError::Disconnected) => thread::sleep(COMPILE_POLL),
             }
-            let status = child
-                .try_wait()
-                .map_err(|error| unable(artifact, format_args!("its child is lost ({error})")));
+            let status = child.try_wait().map_err(|error| {
+                unable(
+                    artifact,
+                    format_args!("waiting for the compiler process failed ({error})"),
+                )
+            });
             match status {
                 Ok(None) if cancelled.load(Ordering::Relaxed) => {
                     end(child);
@@ -289,25 +295,25 @@ fn interpret_exit(
                 .map_err(|error| full(artifact, &error))?
                 .len();
             if length == 0 {
-                return Err(unable(artifact, "its child wrote nothing"));
+                return Err(unable(artifact, "the compiler process wrote no output"));
             }
             output.rewind().map_err(|error| full(artifact, &error))
         }
         Some(Ok(REFUSED)) => Err(CompileError::Refused(words.to_owned())),
         Some(Ok(UNABLE)) => Err(unable(artifact, words)),
         _ if status.signal() == Some(libc::SIGXCPU) => Err(CompileError::Refused(format!(
-            "it needs more than {} of processor time to be {done}; make it smaller [{code}]",
+            "needs more than {} of processor time to be {done}; make it smaller [{code}]",
             shown(bounds.timeout)
         ))),
         // Rust prints this when an allocation fails, and then aborts.
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);
             Err(CompileError::Refused(format!(
-                "it needs more than {memory} to be {done}; make it smaller [{code}]"
+                "needs more than {memory} of memory to be {done}; make it smaller [{code}]"
             )))
         }
         _ => Err(CompileError::Refused(format!(
-            "it made its compiler end with {status}: {words} [{code}]"
+            "crashed the compiler ({status}): {words} [{code}]"
         ))),
     }
 }

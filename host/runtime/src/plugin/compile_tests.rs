@@ -62,19 +62,21 @@ fn every_end_of_the_child_has_its_words() {
     );
     check(
         "echo late >&2; exit 11",
-        &host("it could not be compiled: late"),
+        &host("could not be compiled: late"),
     );
     check(
         "exit 0",
-        &host("it could not be compiled: its child wrote nothing"),
+        &host("could not be compiled: the compiler process wrote no output"),
     );
     check(
         "echo memory allocation of 9 bytes failed >&2; kill -ABRT $$",
-        &refused("it needs more than 64 MiB to be compiled; make it smaller [compile-failed]"),
+        &refused(
+            "needs more than 64 MiB of memory to be compiled; make it smaller [compile-failed]",
+        ),
     );
     check(
         "echo panicked >&2; exit 101",
-        &refused("it made its compiler end with exit status: 101: panicked [compile-failed]"),
+        &refused("crashed the compiler (exit status: 101): panicked [compile-failed]"),
     );
     let loud = "i=0; while [ $i -lt 5000 ]; do echo 0123456789012345678901234567 >&2; \
                 i=$((i+1)); done; echo fine";
@@ -87,14 +89,14 @@ fn a_child_that_gets_no_processor_is_ended_late_and_as_the_hosts_fault() {
         timeout: Duration::from_millis(30),
         ..BOUNDS
     };
-    let text = "it could not be compiled: the machine was too busy for 360ms";
+    let text = "could not be compiled: the machine was too busy for 360ms";
     assert_eq!(run("kill -STOP $$", bounds), Err(host(text)));
 }
 
 #[test]
 fn a_child_past_its_processor_time_is_the_files_fault() {
-    let text = "it needs more than 1m of processor time to be compiled; make it smaller \
-                [compile-failed]";
+    let text =
+        "needs more than 1m of processor time to be compiled; make it smaller [compile-failed]";
     check("ulimit -c 0; kill -XCPU $$", &refused(text));
 }
 

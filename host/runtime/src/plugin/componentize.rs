@@ -58,8 +58,8 @@ pub fn componentize(
     if bytes.len() as u64 > MAX_COMPONENT_BYTES {
         let length = bytes.len();
         return Err(vec![format!(
-            "\"{file}\" has {length} bytes of at most {MAX_COMPONENT_BYTES}; make it smaller \
-             [{code}]"
+            "\"{file}\" has {length} bytes, but the limit is {MAX_COMPONENT_BYTES}; make it \
+            smaller [{code}]"
         )]);
     }
     let mut module = binary(bytes, file).map_err(|fault| vec![fault])?;
@@ -74,8 +74,7 @@ pub fn componentize(
         let embedded = embed(module.to_mut(), world);
         embedded.map_err(|fault| vec![format!("{fault} [{code}]")])?;
     }
-    let component =
-        adapt::adapt(&module).map_err(|reason| vec![format!("\"{file}\": {reason}")])?;
+    let component = adapt::adapt(&module).map_err(|reason| vec![format!("\"{file}\" {reason}")])?;
     describe(component, file).map_err(|fault| vec![fault])
 }
 
@@ -100,7 +99,7 @@ pub(super) fn embed(module: &mut Vec<u8>, world: World<'_>) -> Result<(), String
     let mut resolve = Resolve::default();
     let pushed = resolve.push_path(wit);
     let (package, _) =
-        pushed.map_err(|error| format!("\"{shown}\" is not read: {}", error.root_cause()))?;
+        pushed.map_err(|error| format!("\"{shown}\" cannot be read: {}", error.root_cause()))?;
     let world = resolve.select_world(&[package], Some(name));
     let world = world.map_err(|_| {
         let worlds = worlds(&resolve, package);

@@ -348,7 +348,7 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     let build = format!("build it against {}", against(wanted));
     if name.package.is_empty() && !ours.package.is_empty() {
         return format!(
-            "it has {} by itself, outside of that interface; {build}",
+            "it exports {} at the top level instead of in that interface; {build}",
             export.name
         );
     }

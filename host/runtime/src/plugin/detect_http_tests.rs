@@ -186,7 +186,7 @@ fn another_type_of_spin_sqs_is_told_what_differs() {
         &sqs(name, "2.0.0", TEXT, r#""delete" "keep""#, ""),
         &[
             near,
-            "answers a value whose ok has names keep instead of leave",
+            "returns a value whose ok has names keep instead of leave",
         ],
         "wrong-world",
     );

@@ -105,7 +105,7 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
     let says = "handle-message takes \"msg\" that is string instead of a record";
     check(&wasmcloud("0.2.0", text), &[near, says], "wrong-world");
     let no_answer = r#"(param "msg" $record) (result string)"#;
-    let says = "answers a value that is string instead of a result";
+    let says = "returns a value that is string instead of a result";
     check(&wasmcloud("0.2.0", no_answer), &[near, says], "wrong-world");
     let lacks = foreign(
         BROKER,

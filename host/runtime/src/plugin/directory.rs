@@ -191,7 +191,9 @@ impl PluginDirectory {
             .name(name)
             .spawn(body)
             .map_err(|error| {
-                PluginError::Io(format!("the plugins directory has no thread: {error}"))
+                PluginError::Io(format!(
+                    "cannot start a thread for the plugins directory: {error}"
+                ))
             })?;
         self.threads.push(thread);
         Ok(())
@@ -251,8 +253,9 @@ pub(super) fn loader(
         config.compile,
         Arc::clone(cancelled),
     );
-    let mut loader =
-        made.map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
+    let mut loader = made.map_err(|error| {
+        PluginError::Io(format!("the plugin loader cannot be started: {error}"))
+    })?;
     loader.keys = config.keys.clone();
     Ok(loader)
 }
@@ -264,12 +267,14 @@ pub(super) fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
     let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
     if resolved(plugins) == resolved(data) {
         return Err(PluginError::Io(format!(
-            "\"{}\" is both the plugins directory and the data directory; name another for one",
+            "\"{}\" is both the plugins directory and the data directory; use two separate \
+            directories",
             plugins.display()
         )));
     }
-    make_private(data)
-        .map_err(|error| PluginError::Io(format!("\"{}\" cannot be made: {error}", data.display())))
+    make_private(data).map_err(|error| {
+        PluginError::Io(format!("\"{}\" cannot be created: {error}", data.display()))
+    })
 }
 
 /// Runs the loop of one compile thread until the job channel is closed.
@@ -548,8 +553,8 @@ fn stored<T>(
     if result.is_err() || shared.is_none_or(|shared| shared.catch_up(SYNC_TIMEOUT)) {
         return result;
     }
-    let text = "that version serves, but the database has not confirmed it and a take-over may \
-                undo it; look at the plugin when the database is back";
+    let text = "that version serves, but the database has not confirmed it and a failover may \
+        undo it; check the plugin once the database is reachable";
     Err((Code::CommitUnknown, text.to_owned()))
 }
 

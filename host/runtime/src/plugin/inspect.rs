@@ -226,7 +226,7 @@ fn ungrant(process: &mut ProcessPatch) {
 
 fn loader(sandbox: &Sandbox, compiler: Compiler) -> Result<Loader, InspectFault> {
     let host = |error: &dyn std::fmt::Display| {
-        InspectFault::Host(format!("components cannot be tried: {error}"))
+        InspectFault::Host(format!("the plugin loader cannot be started: {error}"))
     };
     let bounds = CompileBounds {
         timeout: COMPILE_TIMEOUT,
@@ -289,7 +289,7 @@ impl Inspection {
             Ok(loaded) => loaded,
             Err(LoadFault::CheckError(fault)) => return Err(fault),
             Err(LoadFault::Stale(text)) => {
-                let text = format!("\"{file}\": what was just compiled is bad ({text})");
+                let text = format!("\"{file}\": the newly compiled code cannot be loaded ({text})");
                 return Err(CheckError::Host(text));
             }
         };

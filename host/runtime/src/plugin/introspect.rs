@@ -75,13 +75,13 @@ pub(crate) enum ExportKind {
 /// # Errors
 /// Returns a complete message if the bytes are not a valid component.
 pub(crate) fn read(bytes: &[u8], file: &str) -> Result<Interfaces, String> {
-    read_as(bytes, &format!("\"{file}\""))
+    parse(bytes).map_err(|problem| format!("\"{file}\" {problem}"))
 }
 
-/// Reads a component's imports and exports, and serializes them for [`decode`]. An error message is
-/// meant to be shown after the file name and a colon.
+/// Reads a component's imports and exports, and serializes them for [`decode`]. An error is a
+/// phrase that follows the file name.
 pub(super) fn encoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    Ok(postcard::to_stdvec(&read_as(bytes, "it")?).expect("texts and lists can be encoded"))
+    Ok(postcard::to_stdvec(&parse(bytes)?).expect("texts and lists can be encoded"))
 }
 
 /// Deserializes the output of [`encoded`]. That output is cached, so raise
@@ -90,13 +90,13 @@ pub(super) fn decode(encoded: &[u8]) -> postcard::Result<Interfaces> {
     postcard::from_bytes(encoded)
 }
 
-fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
-    let refuse = |text: String| format!("{subject} {text} [{}]", Code::PluginRefused);
+fn parse(bytes: &[u8]) -> Result<Interfaces, String> {
+    let refuse = |text: String| format!("{text} [{}]", Code::PluginRefused);
     if let Some(text) = header_error(bytes) {
         return Err(refuse(text));
     }
     if Parser::is_core_wasm(bytes) {
-        let text = "is a core module, not a component; make one of it: oncue plugin componentize";
+        let text = "is a core module, not a component; convert it with oncue plugin componentize";
         return Err(refuse(text.to_owned()));
     }
     let too_large = "has types that are too large to be read; export only the handler";
@@ -115,12 +115,13 @@ pub(crate) fn header_error(bytes: &[u8]) -> Option<String> {
     }
     if bytes.starts_with(ELF) {
         return Some(
-            "is a compiled object, not WebAssembly; drop the .wasm that it was made from"
+            "is a compiled object, not WebAssembly; deploy the .wasm file that it was compiled \
+            from"
                 .to_owned(),
         );
     }
     if !bytes.starts_with(MAGIC) {
-        return Some("is not WebAssembly; drop a component (.wasm)".to_owned());
+        return Some("is not WebAssembly; deploy a component (.wasm)".to_owned());
     }
     if bytes.len() < HEADER {
         return Some(format!(

@@ -100,7 +100,7 @@ impl Loader {
         let (file, digest) = (&job.file, &job.key.component);
         let bytes = source.read(digest).map_err(|error| {
             CheckError::Host(format!(
-                "\"{file}\": its kept copy cannot be read ({error})"
+                "\"{file}\": its archived copy cannot be read ({error})"
             ))
         })?;
         // An archived version may predate the current keys. The failure is temporary, because the
@@ -217,7 +217,9 @@ impl Loader {
             if let Some(cache) = &self.cache {
                 cache.discard(Artifact::Interfaces, digest);
             }
-            CheckError::Host(format!("\"{file}\": what was read of it is bad ({error})"))
+            CheckError::Host(format!(
+                "\"{file}\": its list of imports and exports cannot be decoded ({error})"
+            ))
         })
     }
 
@@ -239,7 +241,7 @@ impl Loader {
         };
         fs::read(made.path()).map_err(|error| {
             CheckError::Host(format!(
-                "\"{file}\": what was made of it cannot be read ({error})"
+                "\"{file}\": the compiler's output cannot be read ({error})"
             ))
         })
     }
@@ -264,7 +266,10 @@ impl Loader {
                 Ok(loaded) => return Ok((loaded, None)),
                 Err(LoadFault::CheckError(check_error)) => return Err(check_error),
                 Err(LoadFault::Stale(text)) => {
-                    warn!("the cached form of \"{file}\" is not used ({text}); compiled again");
+                    warn!(
+                        "the cached code for \"{file}\" is not usable ({text}); compiling it \
+                        again"
+                    );
                     cache.discard(Artifact::Compiled, digest);
                 }
             }
@@ -276,7 +281,7 @@ impl Loader {
             Ok(loaded) => Ok((loaded, Some(time))),
             Err(LoadFault::CheckError(check_error)) => Err(check_error),
             Err(LoadFault::Stale(text)) => Err(CheckError::Host(format!(
-                "\"{file}\": what was just compiled is bad ({text})"
+                "\"{file}\": the newly compiled code cannot be loaded ({text})"
             ))),
         }
     }
@@ -294,7 +299,7 @@ impl Loader {
         let nowhere = Cache::open("/dev/null".into(), &self.engine, 0);
         let host = |error: io::Error| {
             CheckError::Host(format!(
-                "\"{file}\": there is no room for what is made of it ({error})"
+                "\"{file}\": no file can be created for the compiler's output ({error})"
             ))
         };
         let (cache, mut output) = match &self.cache {
@@ -309,13 +314,10 @@ impl Loader {
         }
         match made {
             Ok(()) => Ok(cache.store(artifact, digest, output)),
-            Err(CompileError::Refused(text)) => Err(CheckError::Refused(
-                match (artifact, text.strip_prefix("it ")) {
-                    (Artifact::Interfaces, Some(fact)) => format!("\"{file}\" {fact}"),
-                    _ => format!("\"{file}\": {text}"),
-                },
-            )),
-            Err(error) => Err(CheckError::Host(format!("\"{file}\": {error}"))),
+            Err(CompileError::Refused(text)) => {
+                Err(CheckError::Refused(format!("\"{file}\" {text}")))
+            }
+            Err(error) => Err(CheckError::Host(format!("\"{file}\" {error}"))),
         }
     }
 
@@ -351,7 +353,7 @@ fn facts(fit: &Prepared, size: usize) -> Vec<(String, String)> {
     };
     let mut size = format_bytes(size as u64);
     if fit.is_adapted {
-        size.push_str(", a core module made a component");
+        size.push_str(", a core module converted to a component");
     }
     let mut facts = vec![
         fact("size", size),

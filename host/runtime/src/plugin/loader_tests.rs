@@ -157,7 +157,7 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
         memory: limits::MIN_MEMORY,
         ..usual()
     };
-    refused(&large, small, "and its limit is 64 KiB");
+    refused(&large, small, "but its limit is 64 KiB");
     assert!(bench.components.is_empty());
 }
 

@@ -130,7 +130,7 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
         let mut placed: Vec<_> = listed.map(|fault| places.place(fault)).collect();
         placed.sort_by_key(|fault| (fault.line, fault.column));
         if faults.len() > placed.len() {
-            let message = "there are more faults; correct these first".to_owned();
+            let message = "there are more errors; correct these first".to_owned();
             placed.push(places.fault(0, message));
         }
         Err(placed)
@@ -175,7 +175,7 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
                 definitions.queues = read_queues(queues, plugin, &mut faults);
             }
             (QUEUE, _) => {
-                let message = "is no table; write [queue.NAME] for each queue".to_owned();
+                let message = "is not a table; write [queue.NAME] for each queue".to_owned();
                 faults.push(Fault {
                     path: vec![name.clone()],
                     message,
@@ -208,7 +208,7 @@ fn read_queues(
     let mut queues = Vec::new();
     if entries.len() > limits::MAX_ENTRIES {
         let message = format!(
-            "has {} queues of at most {}",
+            "has {} queues, but the limit is {}",
             entries.len(),
             limits::MAX_ENTRIES
         );
@@ -231,7 +231,10 @@ fn read_queues(
         };
         let queue = match QueueName::new(name) {
             Ok(queue) if queue.is_reserved() => {
-                fault("names a queue of the manager's own; choose another name".to_owned());
+                fault(
+                    "names a queue that is reserved for the manager; choose another name"
+                        .to_owned(),
+                );
                 continue;
             }
             Ok(queue) => queue,
@@ -414,7 +417,7 @@ mod tests {
                 "6:16: \"process.grants.put.1\" ",
                 "8:3: \"queue.orders.trigger\" is \"frist\"",
                 "9:3: \"queue.orders.trigger-depth\" is 0",
-                "10:8: \"queue.oncue.x\" names a queue of the manager",
+                "10:8: \"queue.oncue.x\" names a queue that is reserved",
                 "11:8: \"queue.a b\" names a queue that has ' '",
             ],
         );

@@ -96,7 +96,10 @@ pub fn pack(
 /// Returns the error message for a manifest that exceeds the size limit.
 pub(crate) fn too_large(manifest: &[u8]) -> String {
     let (length, code) = (manifest.len(), Code::InvalidManifest);
-    format!("the manifest has {length} bytes of at most {MAX_MANIFEST_BYTES}; shorten it [{code}]")
+    format!(
+        "the manifest has {length} bytes, but the limit is {MAX_MANIFEST_BYTES}; shorten it \
+        [{code}]"
+    )
 }
 
 /// A top-level section of a WebAssembly module or component.
@@ -243,6 +246,6 @@ mod tests {
         check(COMPONENT, "a b", &["a b"]);
         let long = vec![b'#'; 1 << 21];
         let faults = pack(COMPONENT, "a.wasm", "a", &long, "a.toml").expect_err("refused");
-        assert!(faults[0].contains("of at most 1048576"), "{faults:?}");
+        assert!(faults[0].contains("the limit is 1048576"), "{faults:?}");
     }
 }

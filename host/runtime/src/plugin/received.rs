@@ -105,8 +105,8 @@ impl ReceivedPlugins {
         let (file, digest) = (format!("{}.wasm", version.plugin), Digest::of(bytes));
         if digest.as_str() != version.digest {
             return Err(NotLoaded::ForNow(format!(
-                "\"{file}\" arrived with another digest; if that goes on, remove {}.wasm from \
-                 plugins-kept in the host's data directory",
+                "\"{file}\" arrived with the wrong digest; if this keeps happening, remove \
+                {}.wasm from plugins-kept in the host's data directory",
                 version.digest
             )));
         }

@@ -140,7 +140,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         if listing.skipped > self.skipped {
             let count = listing.skipped;
             warn!(
-                "{count} files of \"{}\" are passed over",
+                "{count} files in \"{}\" are ignored because the directory has too many entries",
                 self.directory.display()
             );
         }
@@ -152,7 +152,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
             warn!("\"{file}\" is still being written; it is loaded once its writer has closed it");
         }
         for file in round.recovered {
-            info!("\"{file}\" is whole now");
+            info!("\"{file}\" is now completely written");
         }
         for (file, look) in round.settled {
             self.writers.watch_link(&file);
@@ -171,7 +171,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         let state = match look {
             None => None,
             Some(FileStamp::Unreadable(reason)) => Some(Err(format!(
-                "cannot be looked at ({reason}); see its permissions"
+                "cannot be accessed ({reason}); check its permissions"
             ))),
             Some(FileStamp::File(print)) => {
                 let Some((stem, kind)) = classify(file) else {
@@ -294,7 +294,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 self.loaded.insert(job.key.component.clone());
             }
             Err(CheckError::Host(reason)) => {
-                debug!("plugin \"{}\" is tried again later: {reason}", job.plugin);
+                debug!("plugin \"{}\" will be retried later: {reason}", job.plugin);
                 // The archived copy may be damaged, so read the file again.
                 self.read_again(&job.file, now);
             }
@@ -353,7 +353,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         self.kept.write_record(plugin, &record).map_err(|error| {
             let text = format!(
                 "plugin \"{plugin}\": its record cannot be written ({error}), so its rollout \
-                 cannot end; free the disk"
+                cannot end; free some disk space"
             );
             (Code::StoreFull, text)
         })?;
@@ -392,7 +392,10 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 Action::Remember(plugin, record) => {
                     if let Err(error) = self.kept.write_record(&plugin, &record) {
                         let reason = format!("its record cannot be written ({error})");
-                        warn!("plugin \"{plugin}\": {reason}; versions are not kept for now");
+                        warn!(
+                            "plugin \"{plugin}\": {reason}; its version history is not saved for \
+                            now"
+                        );
                         actions.extend(self.catalog.record_failed(&plugin, &reason));
                     }
                     actions.extend(self.evict_if_full());

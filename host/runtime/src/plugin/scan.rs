@@ -189,7 +189,7 @@ pub(crate) enum Content {
 /// Fails if the file cannot be read or is larger than `max` bytes.
 pub(crate) fn read(path: &Path, expected: &Fingerprint, max: u64) -> io::Result<Content> {
     if expected.size > max {
-        let text = format!("has {} bytes of at most {max}", expected.size);
+        let text = format!("has {} bytes, but the limit is {max}", expected.size);
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
     }
     let mut file = match File::open(path) {
@@ -282,7 +282,9 @@ mod tests {
         assert!(matches!(content, Content::Bytes(bytes) if bytes == b"whole"));
         let refused = read(&path, &print, 4).expect_err("too large");
         assert!(
-            refused.to_string().contains("has 5 bytes of at most 4"),
+            refused
+                .to_string()
+                .contains("has 5 bytes, but the limit is 4"),
             "{refused}"
         );
 

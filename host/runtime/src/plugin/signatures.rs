@@ -55,7 +55,7 @@ impl PluginKeys {
         });
         let read = keys.map(|key| {
             PublicKey::from_base64(key)
-                .map_err(|_error| format!("\"{key}\" is neither a file nor minisign's public key"))
+                .map_err(|_error| format!("\"{key}\" is neither a file nor a minisign public key"))
         });
         let keys = read.collect::<Result<Vec<_>, _>>()?;
         match keys.len() {
@@ -95,22 +95,24 @@ impl PluginKeys {
             Ok(signature) => signature,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(format!(
-                    "is not signed: plugin-keys is set and \"{name}\" is not there; sign it with \
-                     minisign [{}]",
+                    "is not signed: plugin-keys is set and \"{name}\" does not exist; sign it \
+                    with minisign [{}]",
                     Code::SignatureMissing
                 ));
             }
             Err(error) => {
                 let code = Code::SignatureMissing;
-                return Err(format!("has a signature \"{name}\" that {error} [{code}]"));
+                return Err(format!(
+                    "has a signature file \"{name}\" that cannot be read: {error} [{code}]"
+                ));
             }
         };
         if self.have_signed(bytes, &signature) {
             return Ok(Some(signature));
         }
         Err(format!(
-            "is not signed by a key of plugin-keys: \"{name}\" is of another file or another key; \
-             sign it again [{}]",
+            "is not signed by a key of plugin-keys: \"{name}\" was made for another file or with \
+            another key; sign it again [{}]",
             Code::SignatureWrong
         ))
     }
@@ -135,7 +137,7 @@ pub(crate) fn beside(path: &Path) -> PathBuf {
 pub(super) fn read(path: &Path) -> io::Result<String> {
     // Opening a pipe would block until it has a writer, and so stall all plugins.
     if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("is no file"));
+        return Err(io::Error::other("not a regular file"));
     }
     read_text(fs::File::open(path)?, MAX_SIGNATURE)
 }
@@ -185,7 +187,7 @@ mod tests {
         let keys = PluginKeys::parse(&pair().pk.to_base64()).expect("a key");
         let refused = || keys.check(&path, b"code").expect_err("refused");
         fs::create_dir(beside(&path)).expect("a directory");
-        assert!(refused().contains("is no file"), "{}", refused());
+        assert!(refused().contains("not a regular file"), "{}", refused());
         fs::remove_dir(beside(&path)).expect("removed");
         let made = std::process::Command::new("mkfifo")
             .arg(beside(&path))
@@ -195,7 +197,7 @@ mod tests {
         std::thread::spawn(move || told.send(keys.check(&path, b"code")));
         let answer = wait.recv_timeout(std::time::Duration::from_secs(60));
         let fact = answer.expect("an answer").expect_err("refused");
-        assert!(fact.contains("is no file"), "{fact}");
+        assert!(fact.contains("not a regular file"), "{fact}");
     }
 
     #[test]

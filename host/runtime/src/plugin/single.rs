@@ -111,8 +111,9 @@ pub fn load_single(
             .capacity
             .refuse(&file_name(source_name), &attributes),
     );
-    let loader = loader(request.cache, sandbox, compiler)
-        .map_err(|error| SingleFault::Host(format!("plugins cannot be tried: {error}")))?;
+    let loader = loader(request.cache, sandbox, compiler).map_err(|error| {
+        SingleFault::Host(format!("the plugin loader cannot be started: {error}"))
+    })?;
     let (digest, file) = (Digest::of(&component), file_name(&files.component));
     if !loader.has_compiled(&digest) {
         compiling(&file);
@@ -201,7 +202,7 @@ impl Files {
                 (Some(component_of(&manifest)?), Some(manifest))
             }
             _ => {
-                let text = format!("\"{shown}\" is no plugin; name a .wasm or a .toml file");
+                let text = format!("\"{shown}\" is not a plugin; specify a .wasm or .toml file");
                 return Err(SingleFault::Refused(vec![format!(
                     "{text} [{}]",
                     Code::PluginRefused
@@ -211,7 +212,7 @@ impl Files {
         let component = component.unwrap_or_else(|| request.plugin.to_path_buf());
         for file in std::iter::once(&component).chain(&manifest) {
             if !file.is_file() {
-                let text = format!("\"{}\" is not there; name a file that is", file.display());
+                let text = format!("\"{}\" does not exist; check the path", file.display());
                 return Err(SingleFault::Absent(text));
             }
         }
@@ -258,10 +259,7 @@ impl Files {
 /// Returns the path of the component that a manifest names, or else of the one with the same stem.
 fn component_of(manifest: &Path) -> Result<PathBuf, SingleFault> {
     if !manifest.is_file() {
-        let text = format!(
-            "\"{}\" is not there; name a file that is",
-            manifest.display()
-        );
+        let text = format!("\"{}\" does not exist; check the path", manifest.display());
         return Err(SingleFault::Absent(text));
     }
     let bytes = read(manifest, FileKind::Manifest)?;

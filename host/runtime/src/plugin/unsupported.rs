@@ -21,7 +21,7 @@ const FEATURES: [(WasmFeatures, &str, &str); 4] = [
         WasmFeatures::GC,
         "WebAssembly garbage collection (WasmGC)",
         "build MoonBit with --target wasm; Kotlin, Dart and Scala.js have no flag that leaves it \
-         out, so take a language of oncue new",
+        out, so use a language that oncue new supports",
     ),
     (
         WasmFeatures::THREADS.union(WasmFeatures::SHARED_EVERYTHING_THREADS),

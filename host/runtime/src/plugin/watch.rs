@@ -80,7 +80,10 @@ impl Watch {
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.failing, true) {
-                    warn!("\"{directory}\" cannot be watched ({error}); looked at every second");
+                    warn!(
+                        "\"{directory}\" cannot be watched ({error}); scanning it every second \
+                        instead"
+                    );
                 }
             }
         }

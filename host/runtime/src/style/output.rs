@@ -61,7 +61,9 @@ pub(super) async fn reply_empty(
     {
         Ok(_) => Ok(Ok(())),
         Err(error @ (PortError::NotGranted(_) | PortError::UnknownQueue(_))) => {
-            guest.log.line(&format!("[no empty reply is put: {error}]"));
+            guest
+                .log
+                .line(&format!("[the empty reply was not put: {error}]"));
             Ok(Ok(()))
         }
         Err(error) => refused(guest, error),

@@ -185,7 +185,7 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
-        let remark = "[the last calls above ran ahead on this worker and do not count]";
+        let remark = "[the last calls above ran speculatively on this worker and were discarded]";
         self.run.log.remark(remark);
         self.live = None;
     }

@@ -115,7 +115,7 @@ impl Run {
             message,
         );
         instance::new_store(slot.engine(), guest, &self.limits)
-            .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be made: {error}")))
+            .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be created: {error}")))
     }
 
     /// Builds the report for a finished call, and adds its cost to the task's totals.

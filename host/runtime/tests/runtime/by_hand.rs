@@ -146,7 +146,13 @@ fn other_traps_are_named() {
     );
     // A pointer that is nowhere: what the guest says to the host is checked too.
     let body = "(call $log (i32.const 2) (i32.const -8) (i32.const 9) (i32.const 0) (i32.const 0))";
-    check("", body, "", Outcome::Trapped, "was ended by the sandbox: ");
+    check(
+        "",
+        body,
+        "",
+        Outcome::Trapped,
+        "was terminated by the sandbox: ",
+    );
 }
 
 #[test]

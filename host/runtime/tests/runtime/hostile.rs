@@ -39,7 +39,7 @@ fn a_loop_burns_its_fuel() {
         "spins",
         b"x",
         Outcome::OutOfFuel,
-        "burnt its fuel: 20 M of 20 M",
+        "ran out of fuel (20 M of 20 M used)",
     );
     assert_eq!(record.cost.fuel, 20_000_000);
 }
@@ -82,7 +82,7 @@ fn memory_past_the_limit_is_over_memory() {
         "hoards",
         b"x",
         Outcome::OverMemory,
-        "of memory and may have 8 MiB",
+        "of memory but its limit is 8 MiB",
     );
     assert!(record.cost.peak_memory <= 8 << 20, "{record:#?}");
     assert!(record.cost.peak_memory > 4 << 20, "{record:#?}");
@@ -94,7 +94,7 @@ fn table_growth_past_the_limit_is_over_memory() {
         "hoards-table",
         b"x",
         Outcome::OverMemory,
-        "table elements and may have 1000",
+        "table elements but its limit is 1000",
     );
 }
 
@@ -112,13 +112,13 @@ fn handles_past_the_limit_end_the_task() {
         "leaks-handles",
         b"x",
         Outcome::HandleLimit,
-        "held 1000 resource handles of 1000",
+        "reached its limit of 1000 resource handles",
     );
     check(
         "leaks-pollables",
         b"x",
         Outcome::HandleLimit,
-        "held 1000 resource handles of 1000",
+        "reached its limit of 1000 resource handles",
     );
 }
 

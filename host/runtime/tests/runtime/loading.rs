@@ -116,7 +116,7 @@ fn a_component_is_tried_out_under_its_limits() {
         .expect_err("it does not fit");
     let text = error.to_string();
     assert!(
-        text.contains("wanted") && text.contains("may have 64 KiB"),
+        text.contains("requested") && text.contains("limit is 64 KiB"),
         "{text}"
     );
     let short = ProcessAttributes {
@@ -127,7 +127,9 @@ fn a_component_is_tried_out_under_its_limits() {
         .block_on(sandbox().smoke(&loaded, &short))
         .expect_err("it does not fit");
     assert!(
-        error.to_string().contains("table elements and may have 1"),
+        error
+            .to_string()
+            .contains("table elements but its limit is 1"),
         "{error}"
     );
 }

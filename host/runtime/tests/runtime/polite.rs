@@ -47,7 +47,7 @@ fn a_body_beyond_the_guests_memory_is_over_memory() {
         record
             .detail
             .expect("a detail")
-            .contains("read the body in pieces")
+            .contains("read the body in chunks")
     );
 }
 

@@ -113,11 +113,13 @@ fn long_values_and_endless_files_are_refused() {
 fn manifests_and_definitions_past_their_limits_are_refused() {
     check(|cases| {
         let large = vec![b'\n'; MIB + 1];
-        cases.refused("at most 1048576", 64 * KIB, || {
+        cases.refused("limit is 1048576", 64 * KIB, || {
             pack(b"\0asm\x0d\0\x01\0", "a.wasm", "a", &large, "a.toml").map_err(|all| all.concat())
         });
         let queues = numbered("[queue.q#]\n", 1001);
-        cases.refused("at most 1000", 4 * MIB, || read_manifest(queues.as_bytes()));
+        cases.refused("limit is 1000", 4 * MIB, || {
+            read_manifest(queues.as_bytes())
+        });
         let long = "k".repeat(100 * KIB);
         for (words, text) in [
             ("kkk", format!("{long} = [{}]", "1,".repeat(2000))),

@@ -33,7 +33,11 @@ async fn list_keys(
         None => None,
         Some(cursor) => match guest.cursors.find(cursor) {
             Some(key) => Some(key),
-            None => return Ok((other("the cursor is not known; list from the beginning"),)),
+            None => {
+                return Ok((other(
+                    "the cursor is unknown or has expired; list the keys from the beginning",
+                ),));
+            }
         },
     };
     let page = guest.list_keys(bucket, after).await?;
@@ -51,7 +55,7 @@ async fn increment(
     delta: u64,
 ) -> DraftResult<u64> {
     let Ok(delta) = i64::try_from(delta) else {
-        return Ok((other("the delta is past 2^63-1"),));
+        return Ok((other("the delta exceeds the maximum of 2^63-1"),));
     };
     let again = Resource::new_borrow(bucket.rep());
     let after = match guest.increment(bucket, key.clone(), delta).await? {
@@ -61,7 +65,10 @@ async fn increment(
     let Ok(after) = u64::try_from(after) else {
         // The result cannot be returned, so undo the increment.
         return Ok((match guest.increment(again, key, -delta).await? {
-            Ok(_) => other("the number is below 0, which this version cannot say"),
+            Ok(_) => other(
+                "the counter would be negative, which this version of wasi:keyvalue cannot \
+                return",
+            ),
             Err(error) => Err(error),
         },));
     };

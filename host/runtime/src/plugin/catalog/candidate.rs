@@ -188,7 +188,7 @@ impl Candidate {
         } = self;
         self.embedded_text.as_ref()?;
         Some(if self.is_overridden() {
-            format!("{source_name}, which wins over the one embedded in {file}")
+            format!("{source_name}, which overrides the manifest embedded in {file}")
         } else {
             format!("embedded in {file}")
         })
@@ -282,19 +282,19 @@ impl Capacity {
         if attributes.memory > total.memory && attributes.must_fit_host() {
             let (asked, all) = (format_bytes(attributes.memory), format_bytes(total.memory));
             faults.push(format!(
-                "memory is {asked} and the host has {all} for all tasks"
+                "memory is {asked} but the host has only {all} for all tasks"
             ));
         }
         if attributes.fuel > total.fuel && attributes.must_fit_host() {
             let (asked, all) = (format_count(attributes.fuel), format_count(total.fuel));
             faults.push(format!(
-                "fuel is {asked} and the host has {all} for all tasks"
+                "fuel is {asked} but the host has only {all} for all tasks"
             ));
         }
         if attributes.table_elements > *table_elements {
             let asked = attributes.table_elements;
             faults.push(format!(
-                "table-elements is {asked} and the sandbox enforces at most {table_elements}"
+                "table-elements is {asked} but the sandbox allows at most {table_elements}"
             ));
         }
         let faults = faults.join(NEXT_FAULT);

@@ -343,7 +343,7 @@ impl Catalog {
         let mut actions = Vec::new();
         for (file, reason) in &derived.misnamed {
             if self.misnamed.insert(file.clone()) {
-                actions.push(Action::Warn(format!("\"{file}\" is passed over: {reason}")));
+                actions.push(Action::Warn(format!("\"{file}\" is ignored: {reason}")));
             }
         }
         self.misnamed

@@ -71,14 +71,16 @@ impl PluginEntry {
         let file = self.wanted.as_ref().and_then(Candidate::digest).cloned();
         let (Some(file), Some(good)) = (file, &self.good) else {
             return Err(format!(
-                "plugin \"{plugin}\" serves no version to go back from; drop a good one"
+                "plugin \"{plugin}\" has no serving version to roll back; deploy a working \
+                version"
             ));
         };
         let serving = good.version.component.clone();
         let previous = self.previous(Some(&serving));
         let Some(component) = previous.into_iter().next() else {
             return Err(format!(
-                "plugin \"{plugin}\" has no good version before {}; drop one",
+                "plugin \"{plugin}\" has no good version before {}; deploy a working version \
+                instead",
                 serving.short()
             ));
         };
@@ -111,7 +113,10 @@ impl PluginEntry {
         }
         if replacement.is_some() || self.wanted.is_none() {
             self.unpin();
-            let text = format!("plugin \"{plugin}\": its file changed meanwhile");
+            let text = format!(
+                "plugin \"{plugin}\": the rollback was cancelled because the plugin's file \
+                changed"
+            );
             actions.extend(self.fail_rollback(Code::PluginRefused, text));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
             return actions;

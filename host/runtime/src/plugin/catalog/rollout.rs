@@ -81,13 +81,14 @@ impl Catalog {
         };
         let key = entry.file_key().filter(|_| entry.can_be_promoted(plugin));
         let (Some(wanted), Some(key)) = (&entry.wanted, key) else {
-            let fact = "has no next version; one is rolled out when its file changes while \
-                        rollout.share is above 0";
+            let fact = "has no next version to promote; a rollout starts when its file changes \
+                while rollout.share is above 0";
             return refuse(Code::NoRollout, fact);
         };
         if !key.component.as_str().starts_with(version) {
             let next = key.component.short();
-            let fact = format!("has another next version, {next}; look at that one first");
+            let fact =
+                format!("is rolling out a different version, {next}; review that version first");
             return refuse(Code::NoRollout, &fact);
         }
         let unfit = || match entry.checks.get(&key) {
@@ -137,7 +138,7 @@ impl Catalog {
         let reason = match published.map(|update| &update.state) {
             Some(ServingState::Ready(version)) => return Ok(version.component.clone()),
             Some(ServingState::Quarantined { reason, .. }) => reason,
-            _ => "its files have changed meanwhile",
+            _ => "its files have changed in the meantime",
         };
         let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
         Err((Code::PluginRefused, text))
@@ -256,8 +257,8 @@ impl PluginEntry {
         let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
         let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
-                "\"{file}\" version {short} was taken back: {reason}; drop a mended one, or accept \
-                 this with oncue plugin rollback {plugin} [{}]",
+                "\"{file}\" version {short} was taken back: {reason}; deploy a corrected \
+                version, or keep the current one with oncue plugin rollback {plugin} [{}]",
                 Code::PluginRefused
             )),
             // Wait for both versions. Otherwise a restart would move message groups back and forth.
@@ -284,8 +285,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
     {
         "a handler of trigger style gets its messages itself, so they cannot be shared"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
-        "the versions embed different process attributes; a manifest beside the file would hold \
-         for both"
+        "the versions embed different process attributes; add a manifest file, which applies to \
+        both versions"
     } else {
         return Ok(next.version.style);
     };

@@ -33,7 +33,11 @@ pub fn compile_child(arguments: &[String]) -> u8 {
 
 pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let unable = |words: String| (UNABLE, words);
-    let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
+    let own = || {
+        unable(format!(
+            "\"{SUBCOMMAND}\" is an internal command of the host"
+        ))
+    };
     let [artifact, engine, memory, seconds] = arguments else {
         return Err(own());
     };
@@ -43,8 +47,11 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         text.parse::<u64>()
             .map_err(|_| unable(format!("\"{text}\" is not a number")))
     };
-    confine(number(memory)?, number(seconds)?)
-        .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
+    confine(number(memory)?, number(seconds)?).map_err(|error| {
+        unable(format!(
+            "the compiler's resource limits cannot be set ({error})"
+        ))
+    })?;
     let own = bridge::compatibility().map_err(|error| unable(error.to_string()))?;
     if *engine != own {
         return Err(unable(
@@ -56,13 +63,13 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         .lock()
         .take(MAX_COMPONENT_BYTES)
         .read_to_end(&mut bytes)
-        .map_err(|error| unable(format!("reading it failed ({error})")))?;
+        .map_err(|error| unable(format!("reading the input failed ({error})")))?;
     let made = artifact.make(&bytes).map_err(|words| (REFUSED, words))?;
     let mut stdout = io::stdout().lock();
     stdout
         .write_all(&made)
         .and_then(|()| stdout.flush())
-        .map_err(|error| unable(format!("writing it failed ({error})")))
+        .map_err(|error| unable(format!("writing the output failed ({error})")))
 }
 
 /// Limits this process's memory, output and processor time.

@@ -38,7 +38,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                     .check_with(file, &bytes, || shared.contents.signature(signature))
                     .and_then(|signature| self.take(file, stem, kind, bytes.to_vec(), signature)),
                 Err(error) => Err(format!(
-                    "has no good copy on this host ({error}); see its log"
+                    "has no intact copy on this host ({error}); see the host's log"
                 )),
             };
             self.unreadable.remove(file);

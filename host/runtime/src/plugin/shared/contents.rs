@@ -36,7 +36,7 @@ impl Contents {
         replace(&self.path(digest), bytes, true).map_err(|error| {
             let folder = self.folder.display();
             io::Error::other(format!(
-                "\"{folder}\" takes no file ({error}); free the disk"
+                "\"{folder}\" cannot be written ({error}); free some disk space"
             ))
         })
     }

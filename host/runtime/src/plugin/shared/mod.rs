@@ -230,7 +230,11 @@ impl PluginSharing {
         store: Box<dyn FileStore>,
     ) -> Result<Self, PluginError> {
         directory::check(config)?;
-        let failed = |error: io::Error| PluginError::Io(format!("plugins have no thread: {error}"));
+        let failed = |error: io::Error| {
+            PluginError::Io(format!(
+                "cannot start a thread for sharing plugins: {error}"
+            ))
+        };
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         let shared = SharedPlugins::new(&config.data);
         let loader = directory::loader(config, sandbox, &shared.cancelled)?;

@@ -128,7 +128,10 @@ impl Synchronizer {
                 format!("\"{directory}\" cannot be read ({why}); the plugins stay as they are")
             }))
             .chain(self.lost.iter().map(|digest| {
-                format!("the database has lost plugin file {digest}; remove it and drop it again")
+                format!(
+                    "the database has lost plugin file {digest}; remove the file and deploy it \
+                    again"
+                )
             }))
             .chain(error.map(|error| format!("plugins are not shared for now: {error}")))
             .collect()
@@ -234,7 +237,10 @@ impl Synchronizer {
             if listing.set(&name, self.local.files.get(&name).cloned()) {
                 changed.push(name);
             } else {
-                let why = format!("is one more than the {MAX_FILES} files of a store; remove some");
+                let why = format!(
+                    "exceeds the limit of {MAX_FILES} plugin files in a shared store; remove \
+                    unused plugins"
+                );
                 self.local.faults.insert(name, why);
             }
         }
@@ -355,7 +361,7 @@ impl Synchronizer {
             }
         }
         if is_changed && let Err(error) = self.save_seen() {
-            warn!("\"{SEEN}\" cannot be written ({error}); free the disk");
+            warn!("\"{SEEN}\" cannot be written ({error}); free some disk space");
         }
     }
 
@@ -375,8 +381,9 @@ impl Synchronizer {
         if !self.local.is_writable || self.local.directory.join(name).is_symlink() {
             if was_changed || (local.is_some() && seen.shared != entry.content) {
                 warn!(
-                    "\"{name}\" differs from the shared store's, which holds; to change that for \
-                     all hosts, drop or remove the file while this one runs"
+                    "\"{name}\" differs from the copy in the shared store, which is the one in \
+                    use; to change it for all hosts, replace or remove the file while this host \
+                    is running"
                 );
             }
             return Ok(true);
@@ -392,11 +399,13 @@ impl Synchronizer {
             .put(name, shared.zip(bytes.as_deref()), aside.as_deref())?;
         match aside {
             Some(aside) if is_done => warn!(
-                "\"{name}\" conflicts with the shared store's, which holds; this host's is kept as \
-                 \"{aside}\": rename it back to use it on all hosts"
+                "\"{name}\" conflicts with the copy in the shared store, which is the one in \
+                use; the local file was saved as \"{aside}\"; rename it back to use it on all \
+                hosts"
             ),
             None if is_done && was_changed => warn!(
-                "\"{name}\" is put back from the shared store; remove it now to remove it for all"
+                "\"{name}\" was restored from the shared store; remove it again to remove it \
+                from all hosts"
             ),
             _ => {}
         }

@@ -71,7 +71,9 @@ impl Body {
                 |why: String| Stop::Host(format!("the body of a message cannot be read: {why}"));
             let piece = read.map_err(|error| lost(error.to_string()))?;
             if piece.is_empty() {
-                return Err(lost("it is shorter than it was".to_owned()));
+                return Err(lost(
+                    "the stored body is shorter than its recorded size".to_owned(),
+                ));
             }
             reader.offset += piece.len() as u64;
             reader.ahead = piece;
@@ -175,8 +177,8 @@ impl Capture {
             return Err(Stop::limit(
                 Outcome::OutputLimit,
                 format!(
-                    "wrote more than {most} to standard output, and queue \"{queue}\" takes \
-                     {most}; write less or raise its max-message-length"
+                    "wrote more than {most} to standard output, but queue \"{queue}\" accepts at \
+                    most {most}; write less or raise its max-message-length"
                 ),
             ));
         }

@@ -148,7 +148,9 @@ impl Body for MessageBody {
         }
         let read = this.session.read_body(&this.message, this.at, length);
         let why = match read {
-            Ok(bytes) if bytes.is_empty() => "the store has less of it than its size".to_owned(),
+            Ok(bytes) if bytes.is_empty() => {
+                "the stored body is shorter than its recorded size".to_owned()
+            }
             Ok(bytes) => {
                 this.at += bytes.len() as u64;
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));

@@ -64,7 +64,7 @@ impl Progress {
 }
 
 fn never() -> HandlerResponse {
-    let why = "returned without an answer; call response-outparam.set";
+    let why = "returned without a response; call response-outparam.set";
     HandlerResponse::Unusable(why.to_owned())
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn gather(
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
             return Ok(HandlerResponse::Unusable(format!(
-                "answered {} and gave its body up",
+                "answered {} but abandoned the response body",
                 status.as_u16()
             )));
         };
@@ -112,7 +112,8 @@ pub(super) async fn gather(
         size += data.len() as u64;
         if size > MAX_BODY {
             let most = format_bytes(MAX_BODY);
-            let detail = format!("answered with a body of more than {most}; answer with less");
+            let detail =
+                format!("answered with a body of more than {most}; send a smaller response");
             return Err(Stop::limit(Outcome::OutputLimit, detail).into());
         }
         let room = most.saturating_sub(kept.len());

@@ -270,7 +270,7 @@ fn names_that_no_plugin_can_have_are_warned_of_once() {
     host.turn();
     assert_eq!(host.warnings.len(), 1);
     assert!(
-        host.warnings[0].contains("\"a b.wasm\" is passed over"),
+        host.warnings[0].contains("\"a b.wasm\" is ignored"),
         "{:?}",
         host.warnings
     );

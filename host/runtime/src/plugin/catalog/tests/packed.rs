@@ -21,7 +21,7 @@ fn check(host: &mut Host, files: &[(&str, &str)], state: &str, queues: &[&str], 
 const ONE: &str = "one|[queue.inbox]\n[queue.more]\n";
 const TWO: &str = "two|[queue.other]\n";
 const INSIDE: &str = "embedded in orders.wasm";
-const BOTH: &str = "orders.toml, which wins over the one embedded in orders.wasm";
+const BOTH: &str = "orders.toml, which overrides the manifest embedded in orders.wasm";
 
 #[test]
 fn the_manifest_inside_holds_until_one_lies_beside() {
