@@ -1,5 +1,6 @@
 //! `dlq export`: writes dead letters with their bodies as JSON lines.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -38,6 +39,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
                 }
                 persisted => persisted.with_context(failed)?,
             };
+            // The user may discard the dead letters next, so the name has to survive a power cut.
+            let synced = File::open(path.with_file_name(".")).and_then(|folder| folder.sync_all());
+            synced.with_context(failed)?;
             exported
         }
     };
