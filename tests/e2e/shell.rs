@@ -104,7 +104,7 @@ fn the_words_of_other_tools_lead_to_the_command() {
     assert!(
         run(&home, &["--help"], &[])
             .1
-            .contains("\nWrite handlers:\n  new ")
+            .contains("\nHandler development:\n  new ")
     );
 }
 

@@ -1,7 +1,7 @@
-//! Attributes of definitions as arguments: `NAME=VALUE`, or a flag for each.
+//! Parses queue, process and channel attributes, given as `NAME=VALUE` or as individual flags.
 //!
-//! The flags and their help are made from core's list of attributes, so a new attribute is a flag
-//! without a line here. Values are read by core's own reader: all faults at once.
+//! The flags and their help are generated from the attribute tables in `oncue_core`, so a new
+//! attribute needs no change here. The parser in `oncue_core` reports all invalid values together.
 
 use std::marker::PhantomData;
 
@@ -15,43 +15,43 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::fields::pair;
 use serde_json::Value;
 
-/// Attributes that have no flag of their own: an option of every command bears the name.
+/// Attributes that can only be given as `NAME=VALUE`, because a global option has the same name.
 const PAIRS_ONLY: &[&str] = &["config", "output", "url", "ca-file", "timeout"];
 
-/// The argument of `NAME=VALUE` texts.
+/// The clap id of the positional `NAME=VALUE` argument.
 pub(super) const PAIRS: &str = "NAME=VALUE";
 
-/// Whose attributes are meant.
+/// A kind of object that has attributes: a queue, a process or a channel.
 pub(crate) trait Owner {
-    /// The list of attributes.
+    /// The attributes that this kind of object supports.
     const TABLE: &'static [AttributeInfo];
 
-    /// Reads attributes and resets into a patch as JSON; all faults at once.
+    /// Converts attribute values and resets into a JSON patch, or returns all validation errors.
     fn patch(pairs: &[(String, String)], resets: &[String]) -> Result<Value, Vec<Fault>>;
 }
 
-/// Attributes of a queue.
+/// Marker type that selects the queue attributes.
 #[derive(Debug)]
 pub(crate) struct OfQueue;
 
-/// Attributes of a process.
+/// Marker type that selects the process attributes.
 #[derive(Debug)]
 pub(crate) struct OfProcess;
 
-/// Attributes of a channel.
+/// Marker type that selects the channel attributes.
 #[derive(Debug)]
 pub(crate) struct OfChannel;
 
-/// The attributes on the command line.
+/// The attributes given on the command line.
 #[derive(Debug)]
 pub(crate) struct Attributes<O> {
-    /// Names and values, in the order of the list, flags last.
+    /// Attribute names and values: the `NAME=VALUE` arguments first, then the flags.
     pub(crate) pairs: Vec<(String, String)>,
     owner: PhantomData<O>,
 }
 
 impl<O: Owner> Attributes<O> {
-    /// These and some more.
+    /// Returns a copy of these attributes with `more` appended.
     pub(crate) fn and(&self, more: impl IntoIterator<Item = (String, String)>) -> Self {
         Self {
             pairs: self.pairs.iter().cloned().chain(more).collect(),
@@ -68,10 +68,10 @@ impl<O: Owner> Attributes<O> {
         }
     }
 
-    /// The patch as JSON, with these attributes reset.
+    /// Returns a JSON patch that sets these attributes and resets the attributes named in `resets`.
     ///
     /// # Errors
-    /// Every fault of the attributes at once; `whom` says whose they are.
+    /// Reports all invalid attributes together. `whom` names the object in the error message.
     pub(crate) fn patch(&self, whom: &str, resets: &[String]) -> Result<Value, Failure> {
         O::patch(&self.pairs, resets).map_err(|faults| {
             let message = format!("the definition of {whom} has faults");
@@ -93,9 +93,12 @@ macro_rules! owner {
                 };
                 for name in resets {
                     if pairs.iter().any(|(set, _)| set == name) {
-                        faults.push(Fault::new(name, "is set and reset; do one of them"));
+                        faults.push(Fault::new(name, "is both set and reset; choose one"));
                     } else if !patch.reset(name) {
-                        faults.push(Fault::new(name, "is not an attribute; name one to reset"));
+                        faults.push(Fault::new(
+                            name,
+                            "is not an attribute, so it cannot be reset",
+                        ));
                     }
                 }
                 if faults.is_empty() {
@@ -119,7 +122,7 @@ impl<O: Owner> clap::Args for Attributes<O> {
             .action(ArgAction::Append)
             .num_args(0..)
             .value_parser(pair)
-            .help("Attributes by their names, such as trigger=depth trigger-depth=100");
+            .help("Attributes as NAME=VALUE, such as trigger=depth trigger-depth=100");
         let mut command = command.arg(pairs);
         for info in O::TABLE {
             if PAIRS_ONLY.contains(&info.name) {

@@ -8,23 +8,23 @@ use super::token::DataArgs;
 
 const BACKUP: &str = "\
 Examples:
-  oncue backup monday.backup                      of the running host; needs the role admin
-  oncue backup monday.backup --data-dir ./data    of a stopped host
+  oncue backup monday.backup                      back up a running host (admin role)
+  oncue backup monday.backup --data-dir ./data    back up a stopped host
   oncue backup - | gzip > monday.backup.gz
-  oncue backup --list                             those under way; --cancel ID ends one
+  oncue backup --list                             list the backups in progress
 
-In it, as of one moment: persistent messages in every state, leases, idempotency keys, the state \
-of plugins, definitions, pauses, open circuits, rollbacks, rollouts, positions of schedules and \
-records of failed tasks. It is not encrypted.
+A backup is a consistent snapshot of persistent messages in every state, leases, idempotency \
+keys, plugin state, definitions, pauses, open circuits, rollbacks, rollouts, schedule positions \
+and records of failed tasks. It is not encrypted.
 
-Not in it: non-persistent messages, plugin files and their kept versions, tokens, secrets, \
-settings and the audit log.
+It does not include non-persistent messages, plugin files and their retained versions, tokens, \
+secrets, settings or the audit log.
 
-On a shared store, --data-dir saves the host's own copy, which may lack the newest commits. Use it \
-only when the database is lost.
+With a shared store, --data-dir backs up the host's local copy, which may lack the newest \
+commits. Use it only if the database is lost.
 
-FILE appears only when it is whole. If a backup of a running host is interrupted, the same command \
-goes on from FILE.partial within ten minutes, and begins again later.";
+FILE is created only when the backup is complete. If a backup of a running host is interrupted, \
+repeat the command within ten minutes to resume from FILE.partial. After that, it starts over.";
 
 const RESTORE: &str = "\
 Examples:
@@ -33,23 +33,24 @@ Examples:
   oncue restore monday.backup --store postgres://oncue@db/oncue
   gunzip < monday.backup.gz | oncue restore -
 
-The data directory or database must hold no store. Messages keep their ids, and new ones get ids \
-that the old host never gives. What was handled since the backup is handled again.";
+The data directory or database must not already contain a store. Restored messages keep their \
+ids, and new messages get ids that the old host never issues. Messages that were handled after \
+the backup was taken are handled again.";
 
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
 #[command(after_long_help = BACKUP)]
 pub(crate) struct BackupArgs {
-    /// The file to write; - is stdout
+    /// File to write the backup to, or - for stdout
     #[arg(value_name = "FILE", required_unless_present_any = ["list", "cancel"])]
     pub(crate) file: Option<PathBuf>,
-    /// Read this data directory of a stopped host, and ask no host
+    /// Back up this data directory directly; the host must be stopped
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Replace FILE once the new backup is whole
+    /// Overwrite FILE once the new backup is complete
     #[arg(long)]
     pub(crate) force: bool,
-    /// List the backups that the running host holds
+    /// List the backups in progress on the running host
     #[arg(long, conflicts_with_all = ["file", "data_dir", "force", "cancel"])]
     pub(crate) list: bool,
     /// Cancel an abandoned backup, so that the host can reuse its disk space
@@ -61,15 +62,15 @@ pub(crate) struct BackupArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = RESTORE)]
 pub(crate) struct RestoreArgs {
-    /// The backup; - is stdin
+    /// Backup file to restore, or - for stdin
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) data: DataArgs,
-    /// Restore into this shared store, which no host has used; the data directory lends the room
+    /// Restore into this unused shared store, with the data directory as scratch space
     #[arg(long, value_name = "URL", conflicts_with = "check")]
     pub(crate) store: Option<String>,
-    /// Restore nothing; check that the file is intact and that a host could start from it
+    /// Only check that the backup is intact and that a host could start from it
     #[arg(long)]
     pub(crate) check: bool,
 }

@@ -12,63 +12,67 @@ Examples:
   oncue put orders@berlin hello
   oncue channel list
 
-A channel bears the name of the queue manager that it reaches (its setting \"name\").";
+A channel has the same name as the queue manager that it connects to (that manager's \"name\" \
+setting).";
 
 const DEFINE: &str = "\
 Examples:
   oncue channel define berlin --to https://berlin.example:7373 --token-secret berlin
   oncue channel alter berlin ca-file=/etc/oncue/berlin.pem timeout=1m
 
-Two attributes are given as NAME=VALUE only: \"ca-file\", a file on the host with the authorities \
-that vouch for the other manager, and \"timeout\", the wait for its answer (30s). The options \
---url, --ca-file and --timeout are about the host that this command talks to.";
+Two attributes can only be given as NAME=VALUE: \"ca-file\", a file on the host with the CA \
+certificates that verify the remote queue manager, and \"timeout\", how long to wait for its \
+response (default 30s). The options --url, --ca-file and --timeout apply to this command's own \
+connection to the host.";
 
-/// What to do with channels.
+/// The subcommands of `channel`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChannelCommand {
-    /// List channels with state and lag, and the managers that send to this one
+    /// List channels with their state and lag, and the queue managers that send to this one
     List,
-    /// Show a channel: its state, what is in doubt, its attributes
+    /// Show a channel's state, in-doubt messages and attributes
     Show(ChannelArg),
-    /// Define a channel with its transmission queue
+    /// Define a channel and its transmission queue
     #[command(after_long_help = DEFINE)]
     Define(DefineArgs),
-    /// Change attributes of a channel
+    /// Change a channel's attributes
     #[command(after_long_help = DEFINE)]
     Alter(AlterArgs),
     /// Delete a channel and its empty transmission queue
     Delete(ChannelArg),
-    /// Stop sending; puts go on, and wait
+    /// Stop a channel; new messages wait on its transmission queue
     Stop(ChannelArg),
-    /// Have a stopped or retrying channel try now
+    /// Start a stopped channel, or make a retrying channel try again now
     Start(ChannelArg),
-    /// Show what is at stake in a stopped channel; with a choice, have it go on
+    /// Show a stopped channel's in-doubt messages, or resolve them and restart it
     Reset(ResetArgs),
-    /// Try address, certificate, token, name and numbers, and send no message
+    /// Test a channel's address, certificate, token, name and sequence numbers without sending
+    /// messages
     Ping(ChannelArg),
-    /// At the receiver: let a sending manager use a token of another name
+    /// On the receiver, allow a sending queue manager to switch to a differently named token
     Release(ReleaseArgs),
 }
 
-/// A channel.
+/// The argument of commands that act on one channel.
 #[derive(Args, Debug)]
 pub(crate) struct ChannelArg {
-    /// The name of the other queue manager
+    /// Name of the remote queue manager
     #[arg(value_name = "CHANNEL")]
     pub(crate) channel: ManagerName,
 }
 
 /// Arguments of `channel define`.
 #[derive(Args, Debug)]
-#[command(mut_arg(PAIRS, |pairs| pairs.help("Attributes by their names, such as batch=500")))]
+#[command(mut_arg(PAIRS, |pairs| pairs.help("Attributes as NAME=VALUE, such as batch=500")))]
 pub(crate) struct DefineArgs {
-    /// The name of the other queue manager
+    /// Name of the remote queue manager
     #[arg(value_name = "CHANNEL")]
     pub(crate) channel: ManagerName,
-    /// Where it listens (the attribute "url"); repeat it for each host of a shared store
+    /// URL of the remote queue manager (the "url" attribute); repeat for each host of a shared
+    /// store
     #[arg(long, value_name = "URL")]
     pub(crate) to: Vec<String>,
-    /// Its attributes.
+    /// The channel's attributes.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfChannel>,
 }
@@ -79,7 +83,7 @@ pub(crate) struct AlterArgs {
     /// The channel and its new attributes.
     #[command(flatten)]
     pub(crate) definition: DefineArgs,
-    /// Give this attribute its default; may be repeated
+    /// Reset this attribute to its default; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) reset: Vec<String>,
 }
@@ -87,16 +91,16 @@ pub(crate) struct AlterArgs {
 /// Arguments of `channel reset`.
 #[derive(Args, Debug)]
 pub(crate) struct ResetArgs {
-    /// The name of the other queue manager
+    /// Name of the remote queue manager
     #[arg(value_name = "CHANNEL")]
     pub(crate) channel: ManagerName,
-    /// Send what may have been delivered already, at the risk of doubles
+    /// Resend messages that may already have been delivered, at the risk of duplicates
     #[arg(long, conflicts_with = "set_aside")]
     pub(crate) resend: bool,
-    /// Move what may have been delivered already to the dead-letter queue
+    /// Move messages that may already have been delivered to the dead-letter queue
     #[arg(long)]
     pub(crate) set_aside: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -104,7 +108,7 @@ pub(crate) struct ResetArgs {
 /// Arguments of `channel release`.
 #[derive(Args, Debug)]
 pub(crate) struct ReleaseArgs {
-    /// The name of the queue manager that sends
+    /// Name of the sending queue manager
     #[arg(value_name = "SENDER")]
     pub(crate) sender: ManagerName,
 }

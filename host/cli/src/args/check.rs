@@ -1,4 +1,4 @@
-//! Arguments of `check`: answers for monitoring systems.
+//! Arguments of `check`, which runs health checks for monitoring systems.
 
 use clap::{Args, Subcommand};
 use oncue_core::names::QueueName;
@@ -12,45 +12,47 @@ Examples:
   oncue check alarms
   oncue check queue orders --warn-depth 1000 --crit-depth 10000 --warn-age 1m --crit-age 10m
 
-For Nagios, Icinga and their like: one line with performance data behind a bar, and their exit \
-codes, which are NOT those of the other commands: 0 ok, 1 warning, 2 critical, 3 unknown (wrong \
-usage, or the queue is not there).
+Each check prints one line with performance data after a \"|\", in the format of Nagios, Icinga \
+and similar systems. The exit codes follow that convention and differ from those of other \
+commands: 0 ok, 1 warning, 2 critical, 3 unknown (usage error, or the queue does not exist).
 
-A raised alarm is a warning; one that only a person can end is critical. alarms covers the whole \
-host, queue the alarms of one queue. ready and live ignore alarms, because a restart fixes none.
+An active alarm is a warning, or critical if it needs an operator to resolve it. \"alarms\" \
+covers the whole host and \"queue\" covers one queue. \"ready\" and \"live\" ignore alarms, \
+because a restart does not fix them.
 
-Without a url, live and ready ask where the setting listen says, with or without TLS; they need no \
-token and do not verify the certificate. With a url the certificate is verified.";
+If no url is set, \"live\" and \"ready\" connect to the address in the listen setting, with or \
+without TLS. They then need no token and do not verify the certificate. If a url is set, the \
+certificate is verified.";
 
-/// What to check.
+/// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {
-    /// Whether the host takes work; critical when it does not answer
+    /// Check that the host is accepting work; critical if it does not respond
     Ready,
-    /// Whether the host's process answers at all; nothing is asked of its disk
+    /// Check that the host process responds, without touching its disk
     Live,
-    /// Whether any alarm is raised
+    /// Check for active alarms
     Alarms,
-    /// Alarms, dead letters, depth and oldest message of a queue
+    /// Check a queue's alarms, dead letters, depth and oldest message
     Queue(CheckQueueArgs),
 }
 
 /// Arguments of `check queue`.
 #[derive(Args, Debug)]
 pub(crate) struct CheckQueueArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Warn at so many messages
+    /// Report a warning when the queue has this many messages
     #[arg(long, value_name = "NUMBER")]
     pub(crate) warn_depth: Option<u64>,
-    /// Critical at so many messages
+    /// Report critical when the queue has this many messages
     #[arg(long, value_name = "NUMBER")]
     pub(crate) crit_depth: Option<u64>,
-    /// Warn when the oldest message is so old, such as 1m
+    /// Report a warning when the oldest message reaches this age, such as 1m
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) warn_age: Option<u64>,
-    /// Critical when the oldest message is so old, such as 10m
+    /// Report critical when the oldest message reaches this age, such as 10m
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) crit_age: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! Arguments of `dlq`: the dead letters of a host.
+//! Arguments of `dlq`, which manages dead letters.
 
 use std::path::PathBuf;
 
@@ -11,12 +11,13 @@ use super::values::message_id;
 
 const LIST: &str = "\
 Examples:
-  oncue dlq list                         the groups: why, from which queue, how many
+  oncue dlq list                         counts by reason and original queue
   oncue dlq list --messages --from orders
   oncue dlq list --queue orders.failed   only this backout queue
 
-The list covers the dead-letter queue and all backout queues. The groups count at most 10 000 \
-messages of each. OLDEST is the age of the oldest message, NEWEST the time since the last failure.";
+The list covers the dead-letter queue and all backout queues. Groups count at most 10 000 \
+messages per queue. OLDEST is the age of the oldest message, and NEWEST is the time since the \
+last failure.";
 
 const SHOW: &str = "\
 Example:
@@ -28,25 +29,26 @@ Examples:
   oncue dlq redrive --from orders --reason trapped
   oncue dlq redrive --all
 
-Each goes back to the queue it came from, with its attempts at zero. Cure the cause first: \
-\"oncue dlq list\" names it. Dead letters that have expired or were resent are skipped, even when \
-named by id, unless --include-expired or --include-resent is given.";
+Each message returns to its original queue with its attempt count reset to zero. Fix the cause \
+first; \"oncue dlq list\" shows it. Dead letters that have expired or were resent are skipped, \
+even when named by id, unless --include-expired or --include-resent is given.";
 
 const EXPORT: &str = "\
 Examples:
   oncue dlq export > dead-letters.ndjson
   oncue dlq export --from orders -O orders.ndjson
 
-Nothing is removed. Each line is a message with its dead-letter record and its body: \"body\" is \
-text, \"body-base64\" anything else.";
+Nothing is removed. Each line is a message with its dead-letter record and its body. A text body \
+is in \"body\", and a binary body is in \"body-base64\".";
 
 const IMPORT: &str = "\
 Examples:
   oncue dlq import dead-letters.ndjson
   oncue dlq import dead-letters.ndjson --label second-time
 
-They are dead letters again, under new ids; \"oncue dlq redrive\" sends them on. Those that were \
-imported before, or whose original is still on the host, are skipped, so a repeat is safe.";
+Imported messages become dead letters with new ids; use \"oncue dlq redrive\" to deliver them. \
+Messages that were already imported, or whose original is still on the host, are skipped, so it \
+is safe to repeat an import.";
 
 const DISCARD: &str = "\
 Examples:
@@ -54,45 +56,46 @@ Examples:
   oncue dlq discard --from orders --detail 'not an order' --yes
   oncue dlq discard --all
 
-What is discarded is gone; \"oncue dlq export\" keeps a copy first. Messages that were put there \
-by hand have no dead-letter record and stay: \"oncue queue clear\" removes those too. Backout \
-queues are included only with ids, --from or --queue.";
+Discarded messages cannot be recovered; use \"oncue dlq export\" first to keep a copy. Messages \
+that were put directly on the queue have no dead-letter record and are not discarded; \"oncue \
+queue clear\" removes those too. Backout queues are included only if you give ids, --from or \
+--queue.";
 
-/// What to do with dead letters.
+/// The subcommands of `dlq`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadLetterCommand {
-    /// List dead letters by groups: why, where they came from, how many
+    /// List dead letters, grouped by reason or individually
     #[command(after_long_help = LIST)]
     List(ListArgs),
-    /// Show a dead letter: its fields, the last log, the backtrace and the body
+    /// Show a dead letter with its failure details and body
     #[command(after_long_help = SHOW)]
     Show(ShowArgs),
-    /// Put dead letters back to the queues they came from
+    /// Move dead letters back to their original queues
     #[command(after_long_help = REDRIVE)]
     Redrive(RedriveArgs),
-    /// Write dead letters with their bodies as JSON lines; they stay where they are
+    /// Export dead letters and their bodies as JSON lines, without removing them
     #[command(after_long_help = EXPORT)]
     Export(ExportArgs),
-    /// Bring exported dead letters back; a repeat doubles none
+    /// Import exported dead letters; repeating an import creates no duplicates
     #[command(after_long_help = IMPORT)]
     Import(ImportArgs),
-    /// Remove dead letters for good
+    /// Permanently delete dead letters
     #[command(after_long_help = DISCARD)]
     Discard(DiscardArgs),
 }
 
-/// The queue that holds them.
+/// The option that restricts a command to one dead-letter or backout queue.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HolderArgs {
-    /// Only this dead-letter or backout queue [default: all of them]
+    /// Use only this dead-letter or backout queue [default: all of them]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
 }
 
-/// The queue that an import puts to.
+/// The option that selects the destination queue of `dlq import`.
 #[derive(Args, Debug)]
 pub(crate) struct DestinationArgs {
-    /// The dead-letter or backout queue
+    /// Dead-letter or backout queue to import into
     #[arg(
         long,
         value_name = "QUEUE",
@@ -102,7 +105,7 @@ pub(crate) struct DestinationArgs {
     pub(crate) queue: QueueName,
 }
 
-/// Marked dead letters that a redrive takes although it normally skips them.
+/// Options that make a redrive include expired or resent dead letters, which it normally skips.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct IncludeArgs {
     /// Also redrive dead letters that have expired; they do not expire again
@@ -113,40 +116,40 @@ pub(crate) struct IncludeArgs {
     pub(crate) include_resent: bool,
 }
 
-/// Which dead letters are meant.
+/// Options that filter dead letters.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct FilterArgs {
-    /// Only those that came from this queue
+    /// Select only dead letters that came from this queue
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) from: Option<QueueName>,
-    /// Only those with this reason, such as rejected, trapped or hop-limit
+    /// Select only dead letters with this reason, such as rejected, trapped or hop-limit
     #[arg(long, value_name = "REASON")]
     pub(crate) reason: Option<String>,
-    /// Only those whose detail contains this text
+    /// Select only dead letters whose error detail contains this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) detail: Option<String>,
-    /// Up to so many
+    /// Select at most this many dead letters
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) max: Option<u32>,
 }
 
 impl FilterArgs {
-    /// Whether they narrow the dead letters down.
+    /// Returns whether `--from`, `--reason` or `--detail` was given.
     pub(crate) fn is_some(&self) -> bool {
         self.from.is_some() || self.reason.is_some() || self.detail.is_some()
     }
 }
 
-/// Dead letters of a queue, by their ids or by what they have in common.
+/// A selection of dead letters, by message id or by filter.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct MeantArgs {
-    /// Only these messages
+    /// Select only the messages with these ids
     #[arg(id = "ID", value_name = "ID", value_parser = message_id)]
     pub(crate) id: Vec<MessageId>,
-    /// Where they are.
+    /// The dead-letter or backout queue to search.
     #[command(flatten)]
     pub(crate) holder: HolderArgs,
-    /// Which.
+    /// The filters that the dead letters must match.
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
 }
@@ -154,16 +157,16 @@ pub(crate) struct MeantArgs {
 /// Arguments of `dlq list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Where they are.
+    /// The dead-letter or backout queue to list.
     #[command(flatten)]
     pub(crate) holder: HolderArgs,
-    /// Which.
+    /// The filters that the dead letters must match.
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
-    /// List single messages, not groups; up to 100 without --max
+    /// List individual messages instead of groups (up to 100 unless --max is given)
     #[arg(long, short)]
     pub(crate) messages: bool,
-    /// List the messages with this text in body, fields or properties, whatever its case
+    /// List messages whose body, fields or properties contain this text, ignoring case
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
 }
@@ -171,13 +174,13 @@ pub(crate) struct ListArgs {
 /// Arguments of `dlq show`.
 #[derive(Args, Debug)]
 pub(crate) struct ShowArgs {
-    /// The message's id
+    /// Id of the message
     #[arg(value_name = "ID", value_parser = message_id)]
     pub(crate) id: MessageId,
-    /// Where it is.
+    /// The dead-letter or backout queue to search.
     #[command(flatten)]
     pub(crate) holder: HolderArgs,
-    /// Print the body alone, byte by byte as it is
+    /// Print only the body, as raw bytes
     #[arg(long)]
     pub(crate) raw: bool,
 }
@@ -185,13 +188,13 @@ pub(crate) struct ShowArgs {
 /// Arguments of `dlq redrive`.
 #[derive(Args, Debug)]
 pub(crate) struct RedriveArgs {
-    /// Which.
+    /// The dead letters to redrive.
     #[command(flatten)]
     pub(crate) meant: MeantArgs,
-    /// All of them
+    /// Redrive all dead letters
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
-    /// Which marked ones.
+    /// Whether expired and resent dead letters are included.
     #[command(flatten)]
     pub(crate) include: IncludeArgs,
 }
@@ -199,7 +202,7 @@ pub(crate) struct RedriveArgs {
 /// Arguments of `dlq export`.
 #[derive(Args, Debug)]
 pub(crate) struct ExportArgs {
-    /// Which; all of them if nothing is said.
+    /// The dead letters to export; all of them by default.
     #[command(flatten)]
     pub(crate) meant: MeantArgs,
     /// Write to this file [default: stdout]
@@ -210,16 +213,16 @@ pub(crate) struct ExportArgs {
 /// Arguments of `dlq import`.
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
-    /// What "dlq export" wrote; - is stdin
+    /// File written by "dlq export", or - for stdin
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Where they go.
+    /// The queue that receives the dead letters.
     #[command(flatten)]
     pub(crate) holder: DestinationArgs,
-    /// Under a new label, what was imported before is imported again
+    /// Label for this import; a new label allows the same dead letters to be imported again
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
-    /// Refuse a longer line, or a longer file in UTF-16; the host's body-limit applies too
+    /// Maximum size of a line, or of a whole UTF-16 file; the host's body-limit also applies
     #[arg(long, value_name = "SIZE", default_value = super::messages::MAX_INPUT,
         value_parser = super::messages::size)]
     pub(crate) max_size: u64,
@@ -228,13 +231,13 @@ pub(crate) struct ImportArgs {
 /// Arguments of `dlq discard`.
 #[derive(Args, Debug)]
 pub(crate) struct DiscardArgs {
-    /// Which.
+    /// The dead letters to discard.
     #[command(flatten)]
     pub(crate) meant: MeantArgs,
-    /// All of them
+    /// Discard all dead letters
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }

@@ -14,7 +14,7 @@ Examples:
   oncue queue list --hide-empty --sort oldest-age --max 20
   oncue queue list --search audit -o json
 
-The host gives a list page by page; without --max all pages are read.";
+The host returns the list in pages. Without --max, all pages are fetched.";
 
 const DEFINE_QUEUE: &str = "\
 Examples:
@@ -27,98 +27,98 @@ Defining a queue again with the same attributes changes nothing.";
 const ALTER_QUEUE: &str = "\
 Examples:
   oncue queue alter orders max-tasks=4
-  oncue queue alter orders --reset max-tasks      the plugin's value shows again
-  oncue queue alter report schedule.cron=@daily   one part; the rest of the schedule stays
-  oncue queue alter report --reset schedule.body  removes that part";
+  oncue queue alter orders --reset max-tasks      revert to the manifest's value
+  oncue queue alter report schedule.cron=@daily   change one field of the schedule
+  oncue queue alter report --reset schedule.body  remove one field of the schedule";
 
 const DEFINE_PROCESS: &str = "\
 Examples:
   oncue process define route-orders component=route-orders.wasm fuel='10 G'
   oncue process define route-orders --grants.put 'invoices,audit.*' config=region=eu
 
-The attributes \"config\" and \"output\" are given as NAME=VALUE only.";
+The attributes \"config\" and \"output\" can only be given as NAME=VALUE.";
 
 const ALTER_PROCESS: &str = "\
 Examples:
   oncue process alter route-orders memory='128 MiB'
-  oncue process alter route-orders --reset memory   the plugin's value shows again
-  oncue process alter route-orders config.region=eu one entry; also grants.environment.NAME
+  oncue process alter route-orders --reset memory   revert to the manifest's value
+  oncue process alter route-orders config.region=eu set one entry (also grants.environment.NAME)
 
-The attributes \"config\" and \"output\" are given as NAME=VALUE only.";
+The attributes \"config\" and \"output\" can only be given as NAME=VALUE.";
 
-/// What to do with queues.
+/// The subcommands of `queue`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
     /// List queues with their depth and state
     #[command(after_long_help = LIST_QUEUES)]
     List(ListQueuesArgs),
-    /// Show a queue: its state, and each attribute with its origin
+    /// Show a queue's state and attributes, and where each value comes from
     Show(QueueArg),
-    /// Define a queue, or lay attributes over its definition
+    /// Define a queue, or set attributes on an existing queue
     #[command(after_long_help = DEFINE_QUEUE)]
     Define(DefineQueueArgs),
-    /// Change attributes of a queue that is defined
+    /// Change the attributes of an existing queue
     #[command(after_long_help = ALTER_QUEUE)]
     Alter(AlterQueueArgs),
-    /// Delete a queue; one that holds messages only with --force
+    /// Delete a queue; requires --force if the queue has messages
     Delete(DeleteQueueArgs),
-    /// Remove all messages of a queue
+    /// Remove all messages from a queue
     Clear(ClearQueueArgs),
-    /// Retry now all messages that wait for their next attempt
+    /// Immediately retry all messages that are waiting for their next attempt
     Retry(QueueArg),
-    /// Show which queue manager holds a queue, and how far its move is
+    /// Show which queue manager holds a queue, and the progress of any move
     Home(QueueArg),
-    /// Move a queue with its messages to another queue manager
+    /// Move a queue and its messages to another queue manager
     #[command(after_long_help = MOVE_QUEUE)]
     Move(MoveQueueArgs),
 }
 
-/// What to do with schedules.
+/// The subcommands of `schedule`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScheduleCommand {
-    /// List schedules with their next run: in their own time zone, in yours (TZ) and in UTC
+    /// List schedules with their next run in the schedule's time zone, local time (TZ) and UTC
     List,
-    /// Put the message of a queue's schedule now; the next scheduled time stays
+    /// Put a queue's scheduled message now, without changing the next scheduled run
     Run(QueueArg),
 }
 
 /// Arguments of `queue list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListQueuesArgs {
-    /// Only those whose name contains this text, in capitals or not
+    /// List only queues whose name contains this text, ignoring case
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
-    /// Only those that hold messages
+    /// List only queues that have messages
     #[arg(long)]
     pub(crate) hide_empty: bool,
-    /// What they are sorted by [default: failures; name with --order or -o json]
+    /// Sort key [default: failures; name with --order or -o json]
     #[arg(long, value_enum, value_name = "WORD")]
     pub(crate) sort: Option<QueueSort>,
-    /// In which order; names ascend, numbers descend if it is left out
+    /// Sort order [default: ascending for names, descending for numbers]
     #[arg(long, value_enum, value_name = "ORDER")]
     pub(crate) order: Option<SortOrder>,
-    /// At most so many; all if it is left out
+    /// List at most this many queues [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max: Option<u32>,
 }
 
-/// By what a list of queues is sorted.
+/// The sort key of `queue list`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum QueueSort {
-    /// By name
+    /// Sort by name
     Name,
-    /// By depth
+    /// Sort by number of messages
     Depth,
-    /// By the age of the oldest message
+    /// Sort by the age of the oldest message
     OldestAge,
-    /// By tasks in process
+    /// Sort by number of running tasks
     Running,
-    /// What fails first, then by name
+    /// List failing queues first, then sort by name
     Failures,
 }
 
 impl QueueSort {
-    /// The word of the API.
+    /// Returns the name of this sort key in the HTTP API.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Name => "name",
@@ -130,17 +130,17 @@ impl QueueSort {
     }
 }
 
-/// In which order a list is sorted.
+/// The sort order of `queue list`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SortOrder {
-    /// The least first
+    /// Smallest value first
     Ascending,
-    /// The greatest first
+    /// Largest value first
     Descending,
 }
 
 impl SortOrder {
-    /// The word of the API.
+    /// Returns the name of this sort order in the HTTP API.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Ascending => "ascending",
@@ -149,10 +149,10 @@ impl SortOrder {
     }
 }
 
-/// A queue.
+/// The argument of commands that act on one queue.
 #[derive(Args, Debug)]
 pub(crate) struct QueueArg {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
 }
@@ -160,10 +160,10 @@ pub(crate) struct QueueArg {
 /// Arguments of `queue define`.
 #[derive(Args, Debug)]
 pub(crate) struct DefineQueueArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Its attributes.
+    /// The queue's attributes.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfQueue>,
 }
@@ -171,13 +171,13 @@ pub(crate) struct DefineQueueArgs {
 /// Arguments of `queue alter`.
 #[derive(Args, Debug)]
 pub(crate) struct AlterQueueArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Its new attributes.
+    /// The attributes to change.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfQueue>,
-    /// Take the operator's value of this attribute away; may be repeated
+    /// Reset this attribute to the manifest's value or the default; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) reset: Vec<String>,
 }
@@ -185,13 +185,13 @@ pub(crate) struct AlterQueueArgs {
 /// Arguments of `queue delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteQueueArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Delete it with all its messages
+    /// Delete the queue even if it has messages, and delete the messages too
     #[arg(long)]
     pub(crate) force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -199,35 +199,35 @@ pub(crate) struct DeleteQueueArgs {
 /// Arguments of `queue clear`.
 #[derive(Args, Debug)]
 pub(crate) struct ClearQueueArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
 
-/// What to do with processes.
+/// The subcommands of `process`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProcessCommand {
-    /// List all processes with their component's state
+    /// List processes and the state of their components
     List,
-    /// Show a process: its state, and each attribute with its origin
+    /// Show a process's state and attributes, and where each value comes from
     Show(ProcessArg),
-    /// Define a process, or lay attributes over its definition
+    /// Define a process, or set attributes on an existing process
     #[command(after_long_help = DEFINE_PROCESS)]
     Define(DefineProcessArgs),
-    /// Change attributes of a process that is defined
+    /// Change the attributes of an existing process
     #[command(after_long_help = ALTER_PROCESS)]
     Alter(AlterProcessArgs),
     /// Delete a process that no queue is bound to
     Delete(ProcessArg),
 }
 
-/// A process.
+/// The argument of commands that act on one process.
 #[derive(Args, Debug)]
 pub(crate) struct ProcessArg {
-    /// The process's name
+    /// Name of the process
     #[arg(value_name = "PROCESS", value_parser = process_name)]
     pub(crate) process: ProcessName,
 }
@@ -235,10 +235,10 @@ pub(crate) struct ProcessArg {
 /// Arguments of `process define`.
 #[derive(Args, Debug)]
 pub(crate) struct DefineProcessArgs {
-    /// The process's name
+    /// Name of the process
     #[arg(id = "PROCESS", value_name = "PROCESS", value_parser = process_name)]
     pub(crate) process: ProcessName,
-    /// Its attributes.
+    /// The process's attributes.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfProcess>,
 }
@@ -246,13 +246,13 @@ pub(crate) struct DefineProcessArgs {
 /// Arguments of `process alter`.
 #[derive(Args, Debug)]
 pub(crate) struct AlterProcessArgs {
-    /// The process's name
+    /// Name of the process
     #[arg(id = "PROCESS", value_name = "PROCESS", value_parser = process_name)]
     pub(crate) process: ProcessName,
-    /// Its new attributes.
+    /// The attributes to change.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfProcess>,
-    /// Take the operator's value of this attribute away; may be repeated
+    /// Reset this attribute to the manifest's value or the default; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) reset: Vec<String>,
 }

@@ -4,21 +4,21 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo demo                    runs until Ctrl-C
-  cargo demo --once             ends after the summary; exit code 0 if the sums agree";
+  cargo demo                    run until Ctrl-C
+  cargo demo --once             exit after the summary, with code 0 if the totals match";
 
 /// Arguments of `demo`.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct DemoArgs {
-    /// How many orders to put
+    /// Number of orders to put
     #[arg(long, value_name = "NUMBER", default_value_t = 500,
         value_parser = clap::value_parser!(u64).range(20..=1_000_000))]
     pub(crate) orders: u64,
-    /// End after the summary instead of serving on
+    /// Exit after printing the summary instead of continuing to serve
     #[arg(long)]
     pub(crate) once: bool,
-    /// Where the host listens
+    /// Address for the host to listen on
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
     pub(crate) listen: String,
 }

@@ -9,42 +9,44 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue dev
   oncue dev route-orders --listen 127.0.0.1:0 --fresh
-  oncue dev --test                      its golden cases too, as \"oncue test .\" does
+  oncue dev --test                      also run the golden cases, like \"oncue test .\"
 
-The folder has oncue-project.toml: the command that builds, the component it makes, the manifest, \
-what is watched. The host is in this process, on this machine only, and keeps what it has in \
-.oncue in the folder. Queues that the manifest lets the handler put to are made. Put a message \
-from another terminal: oncue put QUEUE 'hello'.
+The directory must contain oncue-project.toml, which names the build command, the component it \
+produces, the manifest and the files to watch. The host runs inside this process, accepts local \
+connections only, and stores its data in the project's .oncue directory. The queues that the \
+manifest allows the handler to put to are created automatically. Put a message from another \
+terminal: oncue put QUEUE 'hello'.
 
-A change builds again, one build at a time; a build that fails leaves the version before serving. \
-Ctrl-C ends all of it.";
+Each change starts a rebuild, one build at a time. If a build fails, the previous version keeps \
+serving. Press Ctrl-C to stop.";
 
-/// Failed tasks and refused plugins are news already.
+/// The default log filter. It hides warnings about failed tasks and rejected plugins, because `dev`
+/// prints those events itself.
 const QUIET_LOG: &str =
     "warn,oncue_manager::scheduler::main_loop=error,oncue_manager::scheduler::plugins=error";
 
 /// Arguments of `dev`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DevArgs {
-    /// The project's folder
+    /// Project directory
     #[arg(value_name = "DIR", default_value = ".")]
     pub(crate) directory: PathBuf,
-    /// Where the host listens; port 0 takes any that is free [default: 127.0.0.1:7373]
+    /// Address to listen on; port 0 picks a free port [default: 127.0.0.1:7373]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Begin with no messages, no state and no earlier version
+    /// Start with no messages, no plugin state and no previous plugin version
     #[arg(long)]
     pub(crate) fresh: bool,
-    /// Run the project's golden cases after each build
+    /// Run the project's golden test cases after each build
     #[arg(long)]
     pub(crate) test: bool,
-    /// What the host logs on stderr [default: warnings that are not shown anyway]
+    /// Filter for the host's log on stderr [default: warnings that dev does not already show]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }
 
 impl DevArgs {
-    /// The settings that were given.
+    /// Returns the settings that were given as flags.
     pub(crate) fn flags(&self) -> Flags {
         let listen = self.listen.clone().map(|listen| ("listen", listen));
         listen

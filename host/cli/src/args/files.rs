@@ -1,4 +1,4 @@
-//! Arguments of `export` and `apply`: definitions as a file.
+//! Arguments of `export` and `apply`, which write and read definitions files.
 
 use std::path::PathBuf;
 
@@ -7,12 +7,12 @@ use clap::Args;
 const EXPORT: &str = "\
 Examples:
   oncue export > definitions.toml
-  oncue export --all                    every attribute that holds, and where it comes from
+  oncue export --all                    all effective values and where each comes from
   oncue export -o json
 
-What operators have set is written, in the words of manifests; what manifests and defaults say is \
-not, unless --all is given. The order is always the same, so that two exports can be compared. \
-Messages, pauses and \"trigger off\" are no definitions.";
+The output uses manifest syntax and contains the values that operators have set. Values from \
+manifests and defaults are included only with --all. The order is stable, so two exports can be \
+compared. Messages, pauses and \"trigger off\" are not definitions and are not exported.";
 
 const APPLY: &str = "\
 Examples:
@@ -20,17 +20,20 @@ Examples:
   oncue apply -f definitions.toml
   oncue export --url http://old:7373 | oncue apply --url http://new:7373 -f -
 
-Queues and processes that the file names get exactly the operator's values that it has: others of \
-theirs are taken away, and the manifest's or the default shows again. Those that it does not name \
-stay as they are. All of it is done, or nothing: a definition that the host refuses keeps the \
-others from being changed too. Each change is a line: + added, ~ changed, - taken away; --dry-run \
-asks the host for the same lines and the same refusals. Doing it again changes nothing.";
+For each queue and process in the file, the operator-set values are replaced by those in the \
+file. An attribute that the file omits reverts to the manifest's value or the default. Queues and \
+processes that are not in the file are left unchanged.
+
+The file is applied atomically: if the host rejects any definition, nothing changes. Each change \
+is printed on a line marked + (added), ~ (changed) or - (removed). With --dry-run, the host \
+reports the same changes and errors without applying them. Applying the same file again has no \
+effect.";
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXPORT)]
 pub(crate) struct ExportArgs {
-    /// Every queue and process with every attribute that holds
+    /// Export every queue and process with all effective attribute values
     #[arg(long)]
     pub(crate) all: bool,
 }
@@ -39,10 +42,10 @@ pub(crate) struct ExportArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = APPLY)]
 pub(crate) struct ApplyArgs {
-    /// The definitions: TOML as "oncue export" writes it, or JSON; - reads stdin
+    /// Definitions file in TOML (as written by "oncue export") or JSON, or - for stdin
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Show what would change, and change nothing
+    /// Show what would change without applying it
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

@@ -1,10 +1,10 @@
-//! The list of commands in the help, in groups. clap has headings for options only.
+//! Groups the commands under headings in the help, because clap supports headings only for options.
 
 use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Headings, and their commands in order.
+/// Each help heading with the space-separated names of its commands, in display order.
 const GROUPS: [(&str, &str); 6] = [
     ("Messages", "put get browse message lease dlq redrive"),
     (
@@ -12,21 +12,21 @@ const GROUPS: [(&str, &str); 6] = [
         "queue process plugin schedule channel target trigger pause resume export apply mqsc",
     ),
     (
-        "See what happens",
+        "Monitoring",
         "status top explain alarms hosts workers tasks task logs ledger check",
     ),
-    ("Write handlers", "new dev run test replay wit"),
+    ("Handler development", "new dev run test replay wit"),
     (
-        "Run a host",
+        "Host administration",
         "serve worker handover drain config doctor token audit",
     ),
-    ("Protect data", "backup restore verify repair"),
+    ("Backup and recovery", "backup restore verify repair"),
 ];
 
-/// The heading of all commands that no group names.
+/// The heading for commands that are not listed in `GROUPS`.
 const REST: &str = "Other commands";
 
-/// The same program, with its commands listed by group.
+/// Returns `program` with a help template that lists its commands by group.
 pub(super) fn grouped(program: Command) -> Command {
     let styles = program.get_styles();
     let (header, literal) = (*styles.get_header(), *styles.get_literal());
@@ -50,14 +50,14 @@ pub(super) fn grouped(program: Command) -> Command {
         let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
         let _ = writeln!(list, "  {literal}{name:width$}{literal:#}  {about}");
     }
-    list.push_str("\n\"oncue help COMMAND\" says more about one.");
+    list.push_str("\nRun \"oncue help COMMAND\" for details of a command.");
     program.before_help(list).help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{{before-help}}\
-         {header}Options of every command:{header:#}\n{{options}}{{after-help}}"
+         {header}Global options:{header:#}\n{{options}}{{after-help}}"
     ))
 }
 
-/// A command's group, and its place in it.
+/// Returns the index of a command's group and the command's position within that group.
 fn rank(command: &Command) -> (usize, usize) {
     let found = GROUPS.iter().enumerate().find_map(|(group, (_, names))| {
         Some((

@@ -8,37 +8,40 @@ pub(super) const MOVE_QUEUE: &str = "\
 Examples:
   oncue queue move orders --to berlin
 
-Ask the present home. Messages keep their order, attempts and delays and get new ids; idempotency \
-keys go along. Attributes, plugin state and dead letters stay. Gets are refused until the move has \
-ended, and it goes on if this command or a host ends.
+Run this command against the queue's current home. Messages keep their order, attempt counts and \
+delays, but get new ids. Idempotency keys move with them; attributes, plugin state and dead \
+letters do not. Gets are rejected until the move finishes. The move continues even if this \
+command or a host is interrupted.
 
-The move is refused unless the new home has the same pause, target limits, schedule and plugin \
-rollback. It waits until the outputs of the queue's handler have left by their channels.
+The move is rejected unless the new home has the same pause, target limits, schedule and plugin \
+rollback. It waits until channels have sent the messages that the queue's handler produced.
 
-Naming the present home cancels a move. What has moved then comes back behind the rest; to keep \
-the order, let it end and move back.";
+To cancel a move, name the current home in --to. Messages that have already moved then return \
+behind the remaining ones. To preserve the order, let the move finish and then move the queue \
+back.";
 
 #[derive(Args, Debug)]
 pub(crate) struct MoveQueueArgs {
-    /// The queue
+    /// Name of the queue to move
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// The queue manager that is to be its home
+    /// Queue manager that becomes the queue's new home
     #[arg(long, value_name = "MANAGER")]
     pub(crate) to: ManagerName,
-    /// Move although the state of the queue's plugin stays behind
+    /// Move the queue even though its plugin's state stays behind
     #[arg(long)]
     pub(crate) leave_state: bool,
-    /// Move although the plugin has state at the new home, and go on with that
+    /// Move the queue even though its plugin already has state at the new home, and use that state
     #[arg(long)]
     pub(crate) reuse_state: bool,
-    /// Return once the move has begun
+    /// Return as soon as the move has started
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Change this manager alone, when another is lost or they disagree; keeps no order
+    /// Change only this queue manager, when another is lost or they disagree; order is not
+    /// preserved
     #[arg(long)]
     pub(crate) force: bool,
-    /// Do not ask before --force
+    /// Do not ask for confirmation of --force
     #[arg(long, short, requires = "force")]
     pub(crate) yes: bool,
 }

@@ -1,4 +1,4 @@
-//! Arguments of commands about messages.
+//! Arguments of the commands that put, get and manage messages.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ pub(super) const MAX_INPUT: &str = "64MiB";
 /// Parses a size such as `64MiB`.
 pub(super) fn size(text: &str) -> Result<u64, String> {
     let size = parse_size(text).map_err(|error| format!("it {}", error.fact()))?;
-    // JSON may be twice as long as the longest body.
+    // Allow twice the maximum message length, because JSON encoding enlarges a body.
     Ok(size.min(2 * MAX_MESSAGE_LENGTH))
 }
 
@@ -30,28 +30,29 @@ Examples:
   generate | oncue put orders -
   oncue put orders hello --idempotency-key import-1 --count 10
 
-Prints the id of each message on stdout once it is durable; with -o json, each answer of the host \
-on a line.";
+Prints the id of each message on stdout once the message is durable. With -o json, prints each \
+response from the host on its own line.";
 
 const GET_EXAMPLES: &str = "\
 Examples:
-  oncue get invoices                     one message, or exit code 3 at once
-  oncue get invoices --wait 5m           wait for one
-  oncue get invoices --max 100 -o json   up to 100, as JSON
+  oncue get invoices                     get one message; exit code 3 if there is none
+  oncue get invoices --wait 5m           wait up to 5 minutes for a message
+  oncue get invoices --max 100 -o json   get up to 100 messages as JSON
   oncue get invoices --keep              do not acknowledge; settle it with \"oncue lease\"
 
-A message is acknowledged after it was printed: if this command dies before, the message is \
-back on its queue when the lease ends. With --keep a line \"lease TOKEN\" stands before each body. \
-A single body goes into a file or pipe byte for byte; with --max each is followed by a line end.";
+A message is acknowledged after it is printed. If the command is interrupted before that, the \
+message returns to its queue when the lease expires. With --keep, each body is preceded by the \
+line \"lease TOKEN\". A single body is written to a file or pipe unchanged; with --max, each body \
+is followed by a newline.";
 
 const RESEND_EXAMPLES: &str = "\
 Examples:
   oncue message resend oncue.dead-letter 00c0ffee0000000000000042 --edit
   oncue message resend orders 00c0ffee0000000000000042 --file order.json --to test
 
-The copy has the original's body, fields and properties unless others are given, but not its \
-expiry or delay. Its id is printed. The original stays unless --remove is given. A dead letter \
-that stays is marked as resent, and a redrive skips it.";
+The copy has the original's body, fields and properties unless you override them, but not its \
+expiry or delay. The id of the copy is printed. The original is kept unless --remove is given. A \
+dead letter that is kept is marked as resent, so that a redrive skips it.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
@@ -62,10 +63,10 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_long_help = PUT_EXAMPLES)]
 pub(crate) struct PutArgs {
-    /// The queue to put to
+    /// Queue to put the message on
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// The body; - reads it from stdin
+    /// Message body, or - to read it from stdin
     #[arg(
         value_name = "BODY",
         allow_hyphen_values = true,
@@ -75,14 +76,14 @@ pub(crate) struct PutArgs {
     /// Read the body from this file
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// One message for each line, of --file or stdin; empty lines are passed over
+    /// Put one message for each non-empty line of --file or stdin
     #[arg(long, short)]
     pub(crate) lines: bool,
-    /// Put the same message so many times
+    /// Put this many copies of the message
     #[arg(long, value_name = "NUMBER", conflicts_with = "lines", default_value_t = 1,
         value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub(crate) count: u64,
-    /// Its fields.
+    /// The message's fields and properties.
     #[command(flatten)]
     pub(crate) fields: FieldArgs,
 }
@@ -91,32 +92,32 @@ pub(crate) struct PutArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = GET_EXAMPLES)]
 pub(crate) struct GetArgs {
-    /// The queue to get from
+    /// Queue to get messages from
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Wait so long for a message, such as 20s
+    /// How long to wait for a message, such as 20s
     #[arg(long, value_name = "TIME", value_parser = millis, default_value = "0s")]
     pub(crate) wait: u64,
-    /// Get up to so many
+    /// Get at most this many messages
     #[arg(long, value_name = "NUMBER", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) max: u32,
-    /// How long the messages are yours before they must be settled
+    /// How long the messages stay leased before they return to the queue
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) lease: Option<u64>,
-    /// Only the message of this id
+    /// Get only the message with this id
     #[arg(long, value_name = "ID", value_parser = message_id)]
     pub(crate) id: Option<MessageId>,
-    /// Only messages of this correlation id
+    /// Get only messages with this correlation id
     #[arg(long, value_name = "ID")]
     pub(crate) correlation_id: Option<String>,
-    /// Acknowledge each message after it was printed (the default)
+    /// Acknowledge each message after printing it (the default)
     #[arg(long, overrides_with = "keep")]
     pub(crate) ack: bool,
-    /// Leave the messages under their leases and print the tokens
+    /// Keep the messages leased instead of acknowledging them, and print the lease tokens
     #[arg(long, overrides_with = "ack")]
     pub(crate) keep: bool,
-    /// Print bodies byte by byte as they are, with nothing between them
+    /// Print the bodies as raw bytes, with no separator
     #[arg(long)]
     pub(crate) raw: bool,
 }
@@ -124,74 +125,74 @@ pub(crate) struct GetArgs {
 /// Arguments of `browse`.
 #[derive(Args, Debug)]
 pub(crate) struct BrowseArgs {
-    /// The queue to look at
+    /// Queue to browse
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Show up to so many messages
+    /// Show at most this many messages
     #[arg(long, value_name = "NUMBER", default_value_t = 100,
         value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) max: u32,
-    /// Go on where an earlier browse ended
+    /// Continue from the cursor that an earlier browse printed
     #[arg(long, value_name = "CURSOR")]
     pub(crate) cursor: Option<String>,
-    /// Only messages that a get would take now
+    /// Show only messages that a get could receive now
     #[arg(long)]
     pub(crate) ready: bool,
-    /// Only messages with this text in body, fields or properties, whatever its case
+    /// Show only messages whose body, fields or properties contain this text, ignoring case
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
 }
 
-/// What to do with one message.
+/// The subcommands of `message`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageCommand {
     /// Print a message's fields and body
     Show(ShowMessageArgs),
-    /// Show a message, on whichever queue it is
+    /// Find a message by id on any queue and show it
     Find(IdArg),
-    /// Search the messages of all queues for a text
+    /// Search the messages on all queues for text
     Search(SearchArgs),
-    /// Show a message's way from queue to queue: what led to it, what came of it
+    /// Trace a message across queues, showing the messages that caused it and that it caused
     Lineage(IdArg),
-    /// Put an edited copy of a message
+    /// Put a copy of a message, optionally with changes
     #[command(after_long_help = RESEND_EXAMPLES)]
     Resend(Box<ResendArgs>),
     /// Remove a message from its queue
     Remove(RemoveMessageArgs),
-    /// Free a parked message: it is tried again
+    /// Release a parked message so that it is retried
     Release(MessageArgs),
 }
 
 /// Arguments of `message search`.
 #[derive(Args, Debug)]
 pub(crate) struct SearchArgs {
-    /// The text to find in bodies, fields and properties, ignoring case
+    /// Text to find in bodies, fields and properties, ignoring case
     #[arg(value_name = "TEXT")]
     pub(crate) text: String,
-    /// Show up to so many messages
+    /// Show at most this many messages
     #[arg(long, value_name = "NUMBER", default_value_t = 100,
         value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) max: u32,
-    /// Continue where an earlier search ended
+    /// Continue from the cursor that an earlier search printed
     #[arg(long, value_name = "CURSOR")]
     pub(crate) cursor: Option<String>,
 }
 
-/// One message of a queue.
+/// The arguments that identify a message by queue and id.
 #[derive(Args, Debug)]
 pub(crate) struct MessageArgs {
-    /// The queue it is on
+    /// Queue that holds the message
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// The message's id
+    /// Id of the message
     #[arg(value_name = "ID", value_parser = message_id)]
     pub(crate) id: MessageId,
 }
 
-/// A message on any queue.
+/// The argument that identifies a message by id alone.
 #[derive(Args, Debug)]
 pub(crate) struct IdArg {
-    /// The message's id
+    /// Id of the message
     #[arg(value_name = "ID", value_parser = message_id)]
     pub(crate) id: MessageId,
 }
@@ -199,31 +200,31 @@ pub(crate) struct IdArg {
 /// Arguments of `message resend`.
 #[derive(Args, Debug)]
 pub(crate) struct ResendArgs {
-    /// The original.
+    /// The message to copy.
     #[command(flatten)]
     pub(crate) message: MessageArgs,
-    /// The new body
+    /// Use this text as the new body
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["file", "edit"])]
     pub(crate) body: Option<String>,
-    /// Read the new body from this file; - is stdin
+    /// Read the new body from this file, or from stdin if FILE is -
     #[arg(long, short, value_name = "FILE", conflicts_with = "edit")]
     pub(crate) file: Option<PathBuf>,
-    /// Change the body in $VISUAL or $EDITOR
+    /// Edit the body in $VISUAL or $EDITOR
     #[arg(long)]
     pub(crate) edit: bool,
-    /// Refuse a longer file; the host's body-limit applies too
+    /// Maximum size of the file; the host's body-limit also applies
     #[arg(long, value_name = "SIZE", default_value = MAX_INPUT, value_parser = size)]
     pub(crate) max_size: u64,
-    /// The queue for the copy [default: where a dead letter came from, else the same]
+    /// Queue to put the copy on [default: a dead letter's original queue, otherwise the same queue]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) to: Option<QueueName>,
-    /// Leave this property out; may be repeated
+    /// Omit this property from the copy; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) unset: Vec<String>,
     /// Remove the original in the same commit
     #[arg(long)]
     pub(crate) remove: bool,
-    /// Fields that differ.
+    /// The fields and properties to override in the copy.
     #[command(flatten)]
     pub(crate) fields: FieldArgs,
 }
@@ -231,10 +232,10 @@ pub(crate) struct ResendArgs {
 /// Arguments of `message show`.
 #[derive(Args, Debug)]
 pub(crate) struct ShowMessageArgs {
-    /// Which message.
+    /// The message to show.
     #[command(flatten)]
     pub(crate) message: MessageArgs,
-    /// Print the body alone, byte by byte as it is
+    /// Print only the body, as raw bytes
     #[arg(long)]
     pub(crate) raw: bool,
 }
@@ -242,29 +243,29 @@ pub(crate) struct ShowMessageArgs {
 /// Arguments of `message remove`.
 #[derive(Args, Debug)]
 pub(crate) struct RemoveMessageArgs {
-    /// Which message.
+    /// The message to remove.
     #[command(flatten)]
     pub(crate) message: MessageArgs,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
 
-/// What to do with a lease.
+/// The subcommands of `lease`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// The messages are handled: remove them
+    /// Acknowledge leased messages, which removes them from the queue
     Ack(TokenArgs),
-    /// Give messages back; this counts as a failed attempt
+    /// Return leased messages to the queue; this counts as a failed attempt
     Nack(NackArgs),
-    /// Keep messages for longer
+    /// Extend the leases on messages
     Extend(ExtendArgs),
 }
 
-/// Leases by their tokens.
+/// The argument that identifies leases by their tokens.
 #[derive(Args, Debug)]
 pub(crate) struct TokenArgs {
-    /// The tokens that "get --keep" printed
+    /// Lease tokens printed by "get --keep"
     #[arg(value_name = "TOKEN", required = true)]
     pub(crate) token: Vec<String>,
 }
@@ -272,13 +273,13 @@ pub(crate) struct TokenArgs {
 /// Arguments of `lease nack`.
 #[derive(Args, Debug)]
 pub(crate) struct NackArgs {
-    /// Which leases.
+    /// The leases whose messages are returned.
     #[command(flatten)]
     pub(crate) tokens: TokenArgs,
-    /// Why, for the record
+    /// Reason for the failure, which is recorded
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// Try again after so long, such as 10s
+    /// Delay before the next attempt, such as 10s
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) delay: Option<u64>,
 }
@@ -286,10 +287,10 @@ pub(crate) struct NackArgs {
 /// Arguments of `lease extend`.
 #[derive(Args, Debug)]
 pub(crate) struct ExtendArgs {
-    /// Which leases.
+    /// The leases to extend.
     #[command(flatten)]
     pub(crate) tokens: TokenArgs,
-    /// How long from now, such as 1m
+    /// New lease duration, counted from now, such as 1m
     #[arg(long, value_name = "TIME", value_parser = millis, default_value = "30s")]
     pub(crate) lease: u64,
 }
@@ -298,19 +299,19 @@ pub(crate) struct ExtendArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = REDRIVE_EXAMPLES)]
 pub(crate) struct RedriveArgs {
-    /// The queue that holds the dead letters [default: the dead-letter and all backout queues]
+    /// Queue that holds the dead letters [default: the dead-letter queue and all backout queues]
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
-    /// Only this message; may be repeated
+    /// Redrive only the message with this id; may be repeated
     #[arg(long, value_name = "ID", value_parser = message_id)]
     pub(crate) id: Vec<MessageId>,
-    /// Which.
+    /// The filters that the dead letters must match.
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
-    /// All of them
+    /// Redrive all dead letters
     #[arg(long, conflicts_with_all = ["id", "from", "reason", "detail"])]
     pub(crate) all: bool,
-    /// Which marked ones.
+    /// Whether expired and resent dead letters are included.
     #[command(flatten)]
     pub(crate) include: super::dead_letters::IncludeArgs,
 }

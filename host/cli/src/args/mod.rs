@@ -1,9 +1,8 @@
-//! The command line: every command and argument, with its help.
+//! Defines every command and argument, with its help text.
 //!
-//! Arguments are checked for form only (a name is a name, a time is a time); what they mean is up
-//! to `commands` and to the host. Settings have flags here and everything else in
-//! `oncue_daemon::config`. The
-//! list of commands is [`Command`]; each group has a file.
+//! Only the syntax of arguments is checked here; `commands` and the host check their meaning.
+//! Settings have their flags here and are defined in `oncue_daemon::config`. [`Command`] lists the
+//! commands, and each group of commands has its own file.
 
 pub(crate) mod attributes;
 pub(crate) mod backup;
@@ -44,24 +43,24 @@ const ABOUT: &str = "A durable message-queue manager that runs sandboxed WASM ha
 const LONG_ABOUT: &str = "\
 A durable message-queue manager that runs sandboxed WASM handlers on cue.
 
-Drop a component into the plugins directory of a running host, and it handles the messages of \
-its queue: when a trigger fires, the queue manager itself starts the handler, if the resources \
-are there.";
+Copy a component into the plugins directory of a running host, and it handles the messages on its \
+queue. When a trigger fires, the queue manager starts the handler as soon as enough resources are \
+available.";
 
 const EXAMPLES: &str = "\
 Examples:
-  oncue serve                           start a host here: ./data, ./plugins, 127.0.0.1:7373
+  oncue serve                           start a host on 127.0.0.1:7373 with ./data, ./plugins
   oncue put orders '{\"order\":\"o-1\"}'    put a message
-  oncue get invoices --wait 10s         get one, print it, acknowledge it
-  oncue explain orders                  why is the queue triggering, or why not?
-  oncue tasks --failed                  what went wrong lately
-  oncue dlq list                        messages that nobody could handle, and why
+  oncue get invoices --wait 10s         get, print and acknowledge a message
+  oncue explain orders                  explain why the trigger is or is not firing
+  oncue tasks --failed                  list recently failed tasks
+  oncue dlq list                        list dead letters by reason
 
 Settings come from flags, then ONCUE_* variables, then oncue.toml; see \"oncue config show\".
 
-Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 refused, 5 unreachable.";
+Exit codes: 0 success, 1 failure, 2 usage error, 3 not found, 4 refused, 5 unreachable.";
 
-/// The whole command line.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "oncue",
@@ -76,19 +75,19 @@ Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 refused, 5 unreachable.";
     max_term_width = 100
 )]
 pub(crate) struct Cli {
-    /// Options of every command.
+    /// The options that every command accepts.
     #[command(flatten)]
     pub(crate) globals: Globals,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 impl Cli {
-    /// Reads a command line, the program's name first.
+    /// Parses a command line whose first element is the program name.
     ///
     /// # Errors
-    /// Wrong usage, or the help or version that was asked for.
+    /// Returns a usage error, or the help or version text if the user asked for it.
     pub(crate) fn read(line: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = groups::grouped(Self::command()).try_get_matches_from(line)?;
         let mut cli = Self::from_arg_matches(&matches)?;
@@ -99,39 +98,39 @@ impl Cli {
     }
 }
 
-/// Options of every command.
+/// The options that every command accepts.
 #[derive(Args, Debug)]
 pub(crate) struct Globals {
-    /// The host to talk to [default: http://127.0.0.1:7373]
+    /// URL of the host to connect to [default: http://127.0.0.1:7373]
     #[arg(
         long,
         global = true,
         value_name = "URL",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     url: Option<String>,
-    /// How long to wait for an answer, such as 30s [default: 30s]
+    /// How long to wait for the host's response, such as 30s [default: 30s]
     #[arg(
         long,
         global = true,
         value_name = "TIME",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     timeout: Option<String>,
-    /// A file with the token that the host asks for; the variable ONCUE_TOKEN wins [default: none]
+    /// File that contains the access token; ONCUE_TOKEN takes precedence [default: none]
     #[arg(
         long,
         global = true,
         value_name = "FILE",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     token_file: Option<String>,
-    /// Certificates in PEM that vouch for the host, instead of the system's [default: none]
+    /// PEM file of CA certificates to verify the host with, instead of the system's [default: none]
     #[arg(
         long,
         global = true,
         value_name = "FILE",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     ca_file: Option<String>,
     /// Read settings from this file [default: ./oncue.toml, else /etc/oncue/oncue.toml]
@@ -139,10 +138,10 @@ pub(crate) struct Globals {
         long,
         global = true,
         value_name = "FILE",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     pub(crate) config: Option<PathBuf>,
-    /// What to print: tables for people, or the JSON of the HTTP API
+    /// Output format: human-readable tables, or the JSON of the HTTP API
     #[arg(
         short = 'o',
         long = "output",
@@ -150,19 +149,19 @@ pub(crate) struct Globals {
         value_enum,
         default_value_t,
         value_name = "FORMAT",
-        help_heading = "Options of every command"
+        help_heading = "Global options"
     )]
     pub(crate) format: Format,
-    /// The same as -o json
-    #[arg(long, global = true, help_heading = "Options of every command")]
+    /// Shorthand for -o json
+    #[arg(long, global = true, help_heading = "Global options")]
     json: bool,
-    /// Say nothing on stderr but errors
-    #[arg(short, long, global = true, help_heading = "Options of every command")]
+    /// Print only errors on stderr
+    #[arg(short, long, global = true, help_heading = "Global options")]
     pub(crate) quiet: bool,
 }
 
 impl Globals {
-    /// The settings among these options.
+    /// Returns the settings that were given as global options.
     pub(crate) fn flags(&self) -> Flags {
         let settings = [
             ("url", &self.url),
@@ -177,130 +176,130 @@ impl Globals {
     }
 }
 
-/// Every command.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a host: queue manager, sandbox, plugins directory and HTTP API
+    /// Run a host: the queue manager, the plugin sandbox and the HTTP API
     #[command(after_long_help = serve::EXAMPLES)]
     Serve(serve::ServeArgs),
-    /// Run the tasks of a host on this machine
+    /// Run a worker that executes a host's tasks on this machine
     #[command(after_long_help = worker::EXAMPLES)]
     Worker(worker::WorkerArgs),
-    /// Make another host the owner of a shared store
+    /// Transfer ownership of a shared store to another host
     #[command(after_long_help = serve::HANDOVER)]
     Handover(serve::HandoverArgs),
-    /// Build and serve a handler's project as it is written, and show what its handler does
+    /// Build and serve a handler project, rebuilding it on every change
     #[command(after_long_help = dev::EXAMPLES)]
     Dev(dev::DevArgs),
-    /// Put messages to a queue
+    /// Put messages on a queue
     Put(messages::PutArgs),
-    /// Get messages from a queue, print and acknowledge them
+    /// Get messages from a queue, print them and acknowledge them
     Get(messages::GetArgs),
-    /// Look at the messages of a queue without getting them
+    /// List the messages on a queue without removing them
     Browse(messages::BrowseArgs),
-    /// Find, show, follow, resend, remove or release one message
+    /// Find, show, trace, resend, remove or release a single message
     #[command(subcommand)]
     Message(messages::MessageCommand),
-    /// Settle messages that were got with --keep
+    /// Acknowledge, return or extend messages leased with "get --keep"
     #[command(subcommand)]
     Lease(messages::LeaseCommand),
-    /// Put dead letters back to the queues they came from
+    /// Move dead letters back to their original queues
     Redrive(messages::RedriveArgs),
-    /// Look at dead letters by their reasons; put them back, keep a copy, discard them
+    /// Inspect, redrive, export, import or discard dead letters
     #[command(subcommand)]
     Dlq(dead_letters::DeadLetterCommand),
     /// Define, show and change queues
     #[command(subcommand)]
     Queue(definitions::QueueCommand),
-    /// Show when the host itself puts messages
+    /// List queue schedules, or run a schedule now
     #[command(subcommand)]
     Schedule(definitions::ScheduleCommand),
-    /// Define, show and change processes: what runs when a trigger fires
+    /// Define, show and change processes, which specify what a trigger runs
     #[command(subcommand)]
     Process(definitions::ProcessCommand),
-    /// Define, watch and operate channels to other queue managers
+    /// Define, monitor and control channels to other queue managers
     #[command(subcommand, after_long_help = channel::EXAMPLES)]
     Channel(channel::ChannelCommand),
-    /// Write the definitions that operators have made, as a file
+    /// Export queue, process and channel definitions
     Export(files::ExportArgs),
-    /// Lay a file of definitions over the host, and show each change
+    /// Apply a definitions file and show what changed
     Apply(files::ApplyArgs),
-    /// Do a script of IBM MQ: queues, processes, triggers, sender channels
+    /// Run an IBM MQ MQSC script
     Mqsc(mqsc::MqscArgs),
-    /// Show plugins, check components, go back to an earlier version
+    /// List, inspect, check, promote and roll back plugins
     #[command(subcommand)]
     Plugin(operations::PluginCommand),
-    /// Make a handler project from a template; no host is asked
+    /// Create a handler project from a template
     #[command(after_long_help = oncue_authors::args::new::after_help())]
     New(oncue_authors::args::new::NewArgs),
-    /// Run a plugin once with no host, and show all that it does
+    /// Run a plugin once without a host and show its effects
     Run(Box<oncue_authors::args::handler_tests::RunArgs>),
-    /// Test a plugin with golden cases and injected faults; no host is asked
+    /// Test a plugin against golden cases and injected faults, without a host
     Test(oncue_authors::args::handler_tests::TestArgs),
-    /// Turn the trigger of a queue on or off
+    /// Turn a queue's trigger on or off
     Trigger(operations::TriggerArgs),
-    /// Pause the host, a queue or a process: running tasks end, no new ones start
+    /// Stop starting new tasks on the host, or for one queue or process
     Pause(operations::PauseArgs),
-    /// Resume the host, a queue or a process
+    /// Resume a paused host, queue or process
     Resume(operations::PauseArgs),
-    /// Say why a queue is triggering or not, condition by condition
+    /// Explain why a queue's trigger is or is not firing
     Explain(operations::ExplainArgs),
-    /// List tasks, the newest first
+    /// List tasks, newest first
     Tasks(operations::TasksArgs),
-    /// Show one task, or make a golden case of its failure
+    /// Show a task, or export its failure as a test case
     #[command(subcommand)]
     Task(operations::TaskCommand),
-    /// Run a failed task again with its recorded inputs; does another version cure it?
+    /// Rerun a failed task with its recorded inputs, for example to test a fix
     Replay(oncue_authors::args::replay::ReplayArgs),
-    /// Show what tasks wrote to their logs; -f goes on as tasks end
+    /// Show or follow the log output of tasks
     Logs(operations::LogsArgs),
-    /// Show the state of the host
+    /// Show the status of the host
     Status,
-    /// Watch the host: queues, running tasks, what waits and why
+    /// Show a live view of queues, running tasks and waiting triggers
     Top(top::TopArgs),
-    /// Show what the host has reserved for tasks, and what is left
+    /// Show the resources reserved for tasks and the resources still available
     Ledger,
-    /// Show shared limits and circuit breakers; probe or close a circuit
+    /// List shared rate limits and circuit breakers, or probe or close a circuit
     #[command(subcommand, after_long_help = target::EXAMPLES)]
     Target(target::TargetCommand),
-    /// Answer a monitoring system: one line, and its own exit codes
+    /// Run a health check for a monitoring system such as Nagios
     #[command(subcommand, after_long_help = check::CHECK)]
     Check(check::CheckCommand),
-    /// Check this machine, the directories and the host; says what to do
+    /// Diagnose problems with this machine or the host, and suggest fixes
     #[command(after_long_help = serve::DOCTOR)]
     Doctor(serve::DoctorArgs),
-    /// List the alarms that are raised, each with what to do about it
+    /// List active alarms and how to resolve them
     Alarms,
-    /// Show who owns the store, who could take over, and the last take-overs
+    /// Show the owner and followers of a shared store, and recent failovers
     Hosts,
-    /// List the machines that run tasks: their room, versions, labels, and what they run
+    /// List the machines that run tasks, with their capacity, versions and labels
     Workers,
-    /// Take a worker or a host out, and wait until it can be switched off
+    /// Take a worker or host out of service and wait until it is safe to stop
     #[command(after_long_help = drain::EXAMPLES)]
     Drain(drain::DrainArgs),
-    /// Make, list and revoke the tokens of a data directory
+    /// Create, list and revoke access tokens
     #[command(subcommand, after_long_help = token::EXAMPLES)]
     Token(token::TokenCommand),
-    /// Show who changed what, and who was refused
+    /// Show the audit log of changes and denied requests
     Audit(token::AuditArgs),
-    /// Save one moment of the host's messages, state and definitions to a file
+    /// Save a consistent snapshot of messages, state and definitions to a file
     Backup(backup::BackupArgs),
-    /// Make a data directory from a backup, or check the backup
+    /// Restore a store from a backup, or check a backup
     Restore(backup::RestoreArgs),
-    /// Check the store of a stopped host for damage
+    /// Check the store of a stopped host for corruption
     Verify(verify::VerifyArgs),
-    /// Keep what can be read of a damaged store
+    /// Recover the readable data from a damaged store
     Repair(verify::RepairArgs),
-    /// Show the settings that hold, and where each comes from
+    /// Show the effective settings and where each value comes from
     #[command(subcommand)]
     Config(serve::ConfigCommand),
-    /// Write the WIT packages that handlers are built against
+    /// Write out the WIT packages that handlers are built against
     Wit(oncue_authors::args::components::WitArgs),
-    /// Print what a shell needs to complete commands
+    /// Print a shell completion script
     Completions(shell::CompletionsArgs),
-    /// Write man pages, one for each command
+    /// Generate a man page for each command
     Man(shell::ManArgs),
-    /// Run the samples on a host of their own and show the triggers firing
+    /// Run the sample plugins on a temporary host and show their triggers firing
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
 }

@@ -10,29 +10,32 @@ Examples:
   dmpmqcfg -m QM1 -a | oncue mqsc
   echo 'DISPLAY QLOCAL(*) WHERE(CURDEPTH GT 0)' | oncue mqsc
 
-DEFINE, ALTER, DISPLAY and DELETE of QLOCAL and PROCESS, with the attributes of triggering. Each \
-attribute is reported as accepted, ignored (why) or refused (why). A command with a refused \
-attribute is not done; the next one is. Exit code 4 tells that some were refused.
+Supports DEFINE, ALTER, DISPLAY and DELETE for QLOCAL and PROCESS objects, including the trigger \
+attributes. Each attribute is reported as accepted, ignored or refused, with the reason. A \
+command with a refused attribute is skipped, and the script continues. The exit code is 4 if any \
+command was refused.
 
-Names outside quotes are folded to upper case, as MQ does it; those with / or % are refused. What \
-a script leaves out has this host's default, not MQ's: puts are persistent, the backout threshold \
-is 5. Only the trigger is off unless the script says TRIGGER, as in MQ.
+Unquoted names are converted to upper case, as in MQ. Names that contain / or % are refused. \
+Attributes that a script omits get this host's defaults, not MQ's: puts are persistent and the \
+backout threshold is 5. The exception is the trigger, which is off unless the script specifies \
+TRIGGER, as in MQ.
 
-Channels of CHLTYPE(SDR) also know START, STOP and PING. They reach another oncue over https, and \
-must bear its name. USAGE(XMITQ) makes a transmission queue.
+Sender channels, CHLTYPE(SDR), also support START, STOP and PING. A channel connects to another \
+oncue queue manager over HTTPS and must have that manager's name. USAGE(XMITQ) defines a \
+transmission queue.
 
-Queue events of MQ are alarms here. QDEPTHHI, QDEPTHLO and QSVCINT set alarm-depth-high, \
-alarm-depth-low and service-interval; QDPHIEV(DISABLED), QDPLOEV(DISABLED) and QSVCIEV(NONE) take \
-them away. A level without its switch is an alarm that is on.";
+MQ queue events map to alarms. QDEPTHHI, QDEPTHLO and QSVCINT set alarm-depth-high, \
+alarm-depth-low and service-interval, and QDPHIEV(DISABLED), QDPLOEV(DISABLED) and QSVCIEV(NONE) \
+remove them. A threshold given without its event switch enables the alarm.";
 
 /// Arguments of `mqsc`.
 #[derive(Args, Debug)]
 #[command(after_long_help = MQSC)]
 pub(crate) struct MqscArgs {
-    /// The script, or - for stdin [default: stdin]
+    /// MQSC script to run, or - for stdin [default: stdin]
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Report what would be done, and do nothing
+    /// Report what the script would do without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

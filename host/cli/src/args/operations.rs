@@ -1,4 +1,4 @@
-//! Arguments of commands that operate a host: triggers, tasks, plugins.
+//! Arguments of the commands that manage triggers, tasks and plugins.
 
 use std::path::PathBuf;
 
@@ -14,8 +14,8 @@ const EXPLAIN: &str = "\
 Example:
   oncue explain orders
 
-The sentence on top is the verdict. Below it stands each condition of the trigger rule with its \
-present value and where the value comes from; the one that holds the queue is marked.";
+The first line is the conclusion. Below it, each trigger condition is listed with its current \
+value and the source of that value. The condition that blocks the queue is marked.";
 
 const TASKS: &str = "\
 Examples:
@@ -25,58 +25,60 @@ Examples:
 
 const LOGS: &str = "\
 Examples:
-  oncue logs                            what the last tasks wrote to their logs
-  oncue logs -f --plugin route-orders   and what tasks write from now on, as they end
+  oncue logs                            show the logs of recent tasks
+  oncue logs -f --plugin route-orders   also follow new tasks as they finish
   oncue logs --failed --max 5 -o json
 
-The host keeps the end of each task's log (the process's \"log-limit\"), not all of it. With -o \
-json each task's record is a line.";
+The host keeps only the tail of each task's log, up to the process's \"log-limit\". With -o json, \
+each task record is printed on its own line.";
 
 const EXPORT: &str = "\
 Examples:
   oncue task export 17
   oncue test route-orders.wasm --case cases/task-17
 
-The host keeps the last failures in memory: what the handler had in hand, the state it read, what \
-it had put. The case is a folder, task-ID, with input.json and expected.json; failure.json tells \
-what happened, with the puts that were undone. What a case cannot hold is said as a note. \
-recording.json has that too, clock and HTTP responses included, for \"oncue replay\".";
+The host keeps recent failures in memory, with the messages that the handler received, the state \
+it read and the messages it put. The test case is a directory named task-ID that contains \
+input.json and expected.json. failure.json describes the failure, including the puts that were \
+rolled back. Inputs that a test case cannot represent are reported as notes. recording.json has \
+all inputs, including clock readings and HTTP responses, for \"oncue replay\".";
 
 const WAIT: &str = "\
 Examples:
   cp fixed.wasm plugins/orders.wasm && oncue plugin wait orders
-  oncue plugin wait --timeout 30s       all plugins
+  oncue plugin wait --timeout 30s       wait for all plugins
 
-Until a new file is ready, messages go to the version before it. The exit code is 0 when the files \
-serve, 3 when there is no such plugin, and 4 when one is refused, missing or not ready in time.";
+Until a new file is ready, the previous version keeps handling messages. The exit code is 0 when \
+the files are live, 3 if the plugin does not exist, and 4 if a file is rejected, missing or not \
+ready in time.";
 
-/// What to do with plugins.
+/// The subcommands of `plugin`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PluginCommand {
-    /// List all plugins of the host with their state
+    /// List the host's plugins and their state
     List,
-    /// Show a plugin of the host
+    /// Show the details of a plugin
     Show(PluginArg),
-    /// Wait until the files in the plugins directory serve; fail if one is refused
+    /// Wait until the files in the plugins directory are live; fail if one is rejected
     Wait(WaitArgs),
-    /// Say what a component exports, imports and needs; no host is asked
+    /// Show a component's exports, imports and requirements, without a host
     Inspect(InspectArgs),
-    /// End a rollout: the next version gets all messages
+    /// Complete a rollout by sending all messages to the new version
     Promote(PromoteArgs),
-    /// Go back to the last good version, until the file changes; ends a rollout
+    /// Revert to the last good version until the file changes again; this cancels any rollout
     Rollback(PluginArg),
-    /// Check components and manifests as a host would at load; no host is asked
+    /// Validate components and manifests as a host would when loading them, without a host
     Check(CheckArgs),
-    /// Make a component of a core module; no host is asked
+    /// Convert a core WebAssembly module into a component, without a host
     Componentize(ComponentizeArgs),
-    /// Embed the manifest in the component, so that the plugin is one file; no host is asked
+    /// Embed a manifest in its component to produce a single-file plugin, without a host
     Pack(PackArgs),
 }
 
-/// A plugin.
+/// The argument of commands that act on one plugin.
 #[derive(Args, Debug)]
 pub(crate) struct PluginArg {
-    /// The plugin's name
+    /// Name of the plugin
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: String,
 }
@@ -84,10 +86,10 @@ pub(crate) struct PluginArg {
 /// Arguments of `plugin promote`.
 #[derive(Args, Debug)]
 pub(crate) struct PromoteArgs {
-    /// The plugin's name
+    /// Name of the plugin
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: String,
-    /// Only if the next version's digest begins with this
+    /// Promote only if the new version's digest starts with this prefix
     #[arg(long, value_name = "DIGEST")]
     pub(crate) digest: Option<String>,
 }
@@ -96,11 +98,11 @@ pub(crate) struct PromoteArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = WAIT)]
 pub(crate) struct WaitArgs {
-    /// The plugin's name [default: all plugins]
+    /// Name of the plugin [default: all plugins]
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: Option<String>,
-    /// Give up after so long, at most 1h [default: 5m]
-    // It stands in for the global flag of this name, and so must have its type.
+    /// Maximum time to wait, up to 1h [default: 5m]
+    // This flag shadows the global `--timeout`, so clap requires it to have the same type.
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<String>,
 }
@@ -108,7 +110,7 @@ pub(crate) struct WaitArgs {
 /// Arguments of `plugin inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {
-    /// The component's file
+    /// Component file to inspect
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
 }
@@ -116,27 +118,27 @@ pub(crate) struct InspectArgs {
 /// Arguments of `plugin check`.
 #[derive(Args, Debug)]
 pub(crate) struct CheckArgs {
-    /// Components (NAME.wasm, with NAME.toml beside it if there is one), or directories of them
+    /// Component files or directories of them; a NAME.toml next to NAME.wasm is checked too
     #[arg(value_name = "FILE", required = true)]
     pub(crate) file: Vec<PathBuf>,
 }
 
-/// On or off.
+/// The state that `trigger` sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnOff {
-    /// The trigger may fire.
+    /// The trigger is enabled.
     On,
-    /// Messages wait.
+    /// The trigger is disabled, so messages stay on the queue.
     Off,
 }
 
 /// Arguments of `trigger`.
 #[derive(Args, Debug)]
 pub(crate) struct TriggerArgs {
-    /// Whether the trigger may fire
+    /// Whether to enable or disable the trigger
     #[arg(value_name = "on|off", value_enum, hide_possible_values = true)]
     pub(crate) state: OnOff,
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
 }
@@ -144,10 +146,10 @@ pub(crate) struct TriggerArgs {
 /// Arguments of `pause` and `resume`.
 #[derive(Args, Debug)]
 pub(crate) struct PauseArgs {
-    /// Only this queue
+    /// Apply to this queue only, instead of the whole host
     #[arg(long, value_name = "QUEUE", value_parser = queue_name, conflicts_with = "process")]
     pub(crate) queue: Option<QueueName>,
-    /// Only this process
+    /// Apply to this process only, instead of the whole host
     #[arg(long, value_name = "PROCESS", value_parser = process_name)]
     pub(crate) process: Option<ProcessName>,
 }
@@ -156,7 +158,7 @@ pub(crate) struct PauseArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = EXPLAIN)]
 pub(crate) struct ExplainArgs {
-    /// The queue's name
+    /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
 }
@@ -165,19 +167,19 @@ pub(crate) struct ExplainArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = TASKS)]
 pub(crate) struct TasksArgs {
-    /// Only tasks of this queue
+    /// List only tasks for this queue
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
-    /// Only tasks that ended so, such as trapped
+    /// List only tasks with this outcome, such as trapped
     #[arg(long, value_name = "OUTCOME")]
     pub(crate) outcome: Option<String>,
-    /// Only tasks that failed
+    /// List only failed tasks
     #[arg(long)]
     pub(crate) failed: bool,
-    /// Only tasks older than this one
+    /// List only tasks older than the task with this id
     #[arg(long, value_name = "TASK")]
     pub(crate) before: Option<String>,
-    /// Up to so many
+    /// List at most this many tasks
     #[arg(long, value_name = "NUMBER", default_value_t = 50,
         value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) max: u32,
@@ -187,30 +189,30 @@ pub(crate) struct TasksArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = LOGS)]
 pub(crate) struct LogsArgs {
-    /// Go on with tasks as they end, until Ctrl-C
+    /// Keep printing logs as tasks finish, until Ctrl-C
     #[arg(long, short)]
     pub(crate) follow: bool,
-    /// Only tasks of this queue
+    /// Show only tasks for this queue
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
-    /// Only tasks of this plugin
+    /// Show only tasks run by this plugin
     #[arg(long, value_name = "PLUGIN")]
     pub(crate) plugin: Option<String>,
-    /// Only tasks that failed
+    /// Show only failed tasks
     #[arg(long)]
     pub(crate) failed: bool,
-    /// Begin with up to so many tasks that have ended
+    /// Number of already finished tasks to show
     #[arg(long, value_name = "NUMBER", default_value_t = 20,
         value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub(crate) max: u32,
 }
 
-/// What to do with a task.
+/// The subcommands of `task`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {
-    /// Show a task: outcome, detail, steps, messages, cost, log tail, backtrace
+    /// Show a task's outcome, steps, messages, resource usage, log tail and backtrace
     Show(TaskArg),
-    /// Make a golden case of a failed task: its message, the state it read, how it ended
+    /// Export a failed task as a golden test case with its message, state and outcome
     Export(ExportArgs),
 }
 
@@ -218,21 +220,21 @@ pub(crate) enum TaskCommand {
 #[derive(Args, Debug)]
 #[command(after_long_help = EXPORT)]
 pub(crate) struct ExportArgs {
-    /// The task's id
+    /// Id of the task
     #[arg(value_name = "ID")]
     pub(crate) task: String,
-    /// Its failure on this message [default: the last one]
+    /// Export the task's failure on this message [default: its last failure]
     #[arg(long, value_name = "MESSAGE", value_parser = message_id)]
     pub(crate) message: Option<MessageId>,
-    /// Make the case's folder in this directory
+    /// Directory in which to create the test case
     #[arg(short = 'd', long, value_name = "DIR", default_value = "cases")]
     pub(crate) directory: PathBuf,
 }
 
-/// A task.
+/// The argument of commands that act on one task.
 #[derive(Args, Debug)]
 pub(crate) struct TaskArg {
-    /// The task's id
+    /// Id of the task
     #[arg(value_name = "ID")]
     pub(crate) task: String,
 }

@@ -11,19 +11,20 @@ Examples:
   oncue completions zsh > \"${fpath[1]}/_oncue\"
   oncue completions fish > ~/.config/fish/completions/oncue.fish
 
-These three also complete the names of queues, processes and plugins, by asking the host.";
+The scripts for these three shells also complete queue, process and plugin names by querying the \
+host.";
 
 const MAN: &str = "\
 Example:
   oncue man ~/.local/share/man/man1     then: man oncue, man oncue-dlq-redrive
 
-One page for each command. Files of the same name are replaced.";
+Writes one page per command and overwrites existing files with the same names.";
 
 /// Arguments of `completions`.
 #[derive(Args, Debug)]
 #[command(after_long_help = COMPLETIONS)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(value_name = "SHELL")]
     pub(crate) shell: Shell,
 }
@@ -32,7 +33,7 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = MAN)]
 pub(crate) struct ManArgs {
-    /// The folder to write them to; it is made
+    /// Directory to write the pages to; created if it does not exist
     #[arg(value_name = "DIR")]
     pub(crate) directory: PathBuf,
 }

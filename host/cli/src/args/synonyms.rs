@@ -1,8 +1,9 @@
-//! Words that other tools have for what a command does here. They lead to a tip, and run nothing.
+//! Maps the command names of other tools to oncue commands. A synonym only produces a suggestion
+//! and never runs a command.
 
 use clap::Command;
 
-/// Verbs that mean the same below a command such as `queue`.
+/// Groups of interchangeable subcommand verbs, such as `list` and `ls`, separated by spaces.
 const VERBS: [&str; 8] = [
     "list ls",
     "show describe info inspect view cat",
@@ -14,7 +15,8 @@ const VERBS: [&str; 8] = [
     "rollback revert undo",
 ];
 
-/// A command, and what people type for it. A word in capitals stands for the rest of the line.
+/// Each oncue command with the synonyms that users may type instead. An upper-case placeholder
+/// stands for the remaining arguments.
 const COMMANDS: [(&str, &[&str]); 23] = [
     (
         "browse QUEUE",
@@ -73,10 +75,10 @@ const COMMANDS: [(&str, &[&str]); 23] = [
     ("--version", &["version"]),
 ];
 
-/// Where a verb that stands alone is looked for, in this order.
+/// The command groups that are searched, in order, when the user types a verb without a group.
 const OWNERS: [&str; 4] = ["queue", "lease", "dlq", "plugin"];
 
-/// The command of a group that a word names or means.
+/// Returns the subcommand of `group` that is called `word` or is a synonym of it.
 pub(super) fn verb<'a>(group: &'a Command, word: &str) -> Option<&'a Command> {
     let alike = VERBS
         .iter()
@@ -87,7 +89,7 @@ pub(super) fn verb<'a>(group: &'a Command, word: &str) -> Option<&'a Command> {
     names.find_map(|name| group.find_subcommand(name))
 }
 
-/// The words that were meant, if these name a command that does not exist.
+/// Returns the command line to suggest when `words` name a command that does not exist.
 pub(super) fn meant<'a>(program: &'a Command, words: &[&'a str]) -> Option<Vec<&'a str>> {
     let group = program.find_subcommand(words.first()?);
     let (typed, rest) = words.split_at_checked(if group.is_some() { 2 } else { 1 })?;

@@ -10,23 +10,24 @@ Examples:
   oncue target list
   oncue target probe bank
 
-A target is what handlers call. Queues that name the same one share its limits and its circuit.";
+A target is an external service that handlers call. Queues that name the same target share its \
+limits and its circuit breaker.";
 
-/// What to do with targets.
+/// The subcommands of `target`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TargetCommand {
-    /// List the targets with their limits, open circuits first
+    /// List targets and their limits, with open circuits first
     List,
-    /// Try one message now, instead of after the pause
+    /// Probe an open circuit with one message now, instead of waiting for the next probe
     Probe(TargetArg),
-    /// Close the circuit without a probe: all its queues go on
+    /// Close a circuit without probing it, which resumes all of the target's queues
     Close(TargetArg),
 }
 
-/// A target.
+/// The argument of commands that act on one target.
 #[derive(Args, Debug)]
 pub(crate) struct TargetArg {
-    /// The target's name
+    /// Name of the target
     #[arg(value_name = "TARGET")]
     pub(crate) target: TargetName,
 }

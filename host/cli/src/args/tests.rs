@@ -224,5 +224,5 @@ fn a_reset_is_null() {
 #[test]
 fn help_has_examples_and_exit_codes() {
     let help = Cli::command().render_long_help().to_string();
-    assert!(help.contains("Exit codes: 0 done"), "{help}");
+    assert!(help.contains("Exit codes: 0 success"), "{help}");
 }

@@ -1,7 +1,7 @@
-//! What was meant by a command line with the words, or the order of words, of other tools.
+//! Suggests the intended command when a command line uses another tool's words or word order.
 //!
-//! Asked only after a line was refused. It reads the words up to the next option; where it is
-//! not sure it says nothing, for a wrong tip is worse than none.
+//! A suggestion is made only after parsing has failed, and only the words before the next option
+//! are considered. Nothing is suggested in doubtful cases, because a wrong tip is worse than none.
 
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
@@ -9,13 +9,14 @@ use oncue_core::message::MessageId;
 
 use super::{Cli, synonyms};
 
-/// Commands that take a queue or a process by an option, and the whole host without.
+/// Commands that select a queue or process with an option, and otherwise apply to the whole host.
 const BY_OPTION: [&str; 2] = ["pause", "resume"];
 
-/// Commands whose first word is the queue itself.
+/// Commands whose first argument is a queue name.
 const ON_QUEUE: [&str; 4] = ["put", "get", "browse", "explain"];
 
-/// The line that was meant, with a name in capitals where one is missing.
+/// Returns the command line that the user probably intended, with an upper-case placeholder for any
+/// missing name.
 pub(crate) fn meant(arguments: &[String]) -> Option<String> {
     let program = Cli::command();
     let words: Vec<&str> = after_options(&program, arguments)
@@ -48,7 +49,7 @@ pub(super) fn has_unknown_argument(program: &Command, words: &[&str]) -> bool {
     })
 }
 
-/// The line without the options that stand before its command.
+/// Returns the arguments without the global options that precede the command.
 fn after_options<'a>(program: &Command, mut arguments: &'a [String]) -> &'a [String] {
     while let Some(first) = arguments.first().filter(|first| first.starts_with('-')) {
         let name = first.trim_start_matches('-');
@@ -90,7 +91,8 @@ fn reordered(words: &[&str]) -> Option<String> {
     }
 }
 
-/// `pause queue X`, `queue pause X`, `queue X pause`: the option names what is paused.
+/// Rewrites `pause queue X`, `queue pause X` and `queue X pause` as `pause --queue X`, and likewise
+/// for `resume` and for processes.
 fn by_option(first: &str, second: &str, third: Option<&str>) -> Option<String> {
     let is_verb = |word: &str| BY_OPTION.contains(&word);
     let is_what = |word: &str| matches!(word, "queue" | "process");
@@ -105,7 +107,8 @@ fn by_option(first: &str, second: &str, third: Option<&str>) -> Option<String> {
     Some(line(&[verb, &format!("--{what}"), &name]))
 }
 
-/// `show queue X`, `list plugins`, `queue X show`: the group stands first, then what to do.
+/// Reorders lines such as `show queue X`, `list plugins` and `queue X show` so that the command
+/// group comes first and the verb second.
 fn of_group(words: &[&str]) -> Option<String> {
     let (first, second) = (*words.first()?, *words.get(1)?);
     if let Some(group) = group(second).or_else(|| group(second.strip_suffix('s')?)) {
@@ -123,7 +126,7 @@ fn of_group(words: &[&str]) -> Option<String> {
     Some(line(&[&[first, &verb, second], rest].concat()))
 }
 
-/// A command that has commands of its own.
+/// Returns the top-level command called `name` if it has subcommands.
 fn group(name: &str) -> Option<Command> {
     let all = Cli::command();
     let found = all.find_subcommand(name)?;

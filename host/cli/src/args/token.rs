@@ -16,107 +16,110 @@ Examples:
   oncue token list
   oncue token revoke shop
 
-Tokens are kept, as hashes, in tokens.toml of the data directory. Within a second of the first \
-one a running host asks every request for a token, until the file is removed and the host \
-restarted; a token that is made or revoked later counts at once. The token is printed once, alone \
-on stdout; commands take it from the variable ONCUE_TOKEN or from a file (--token-file).";
+Tokens are stored as hashes in tokens.toml in the data directory. Within a second after the first \
+token is created, a running host requires a token for every request. To undo that, remove the \
+file and restart the host. Creating or revoking further tokens takes effect immediately.
 
-/// What to do with tokens. Works on the data directory; no host is asked.
+A new token is printed only once, by itself on stdout. Pass it to other commands in the \
+ONCUE_TOKEN environment variable or with --token-file.";
+
+/// The subcommands of `token`. They work directly on the data directory and need no host.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token and print it
+    /// Create a token and print it
     Create(Box<CreateArgs>),
-    /// List the tokens, without what could be used
+    /// List tokens without their secret values
     List(DataArgs),
-    /// Take a token back: the host refuses it from then on
+    /// Revoke a token so that the host no longer accepts it
     Revoke(RevokeArgs),
 }
 
-/// Where the tokens are.
+/// The `--data-dir` option of commands that work directly on a data directory.
 #[derive(Args, Debug)]
 pub(crate) struct DataArgs {
-    /// The host's data directory [default: data-dir of the settings, else ./data]
+    /// The host's data directory [default: the data-dir setting, otherwise ./data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
 
 impl DataArgs {
-    /// The setting, if it was given.
+    /// Returns the `data-dir` setting if it was given as a flag.
     pub(crate) fn flags(&self) -> Flags {
         let given = self.data_dir.clone();
         given.map(|text| ("data-dir", text)).into_iter().collect()
     }
 }
 
-/// A new token.
+/// Arguments of `token create`.
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Who is to have it: the putter's name on messages, the identity in the audit log
+    /// Name of the token, which identifies its user on messages and in the audit log
     pub(crate) name: String,
-    /// What it may do everywhere: admin, operator, application (nothing but grants) or observer
+    /// Role that applies to all queues: admin, operator, observer or application (explicit grants
+    /// only)
     #[arg(long, value_parser = role)]
     pub(crate) role: Role,
-    /// Queues it may put to; * stands for any characters; may be repeated
+    /// Allow putting to matching queues; * matches any characters; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) put: Vec<Pattern>,
-    /// Queues it may get from
+    /// Allow getting from matching queues
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) get: Vec<Pattern>,
-    /// Queues whose messages it may see
+    /// Allow browsing the messages on matching queues
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) browse: Vec<Pattern>,
-    /// Queues it may define, alter and delete
+    /// Allow defining, altering and deleting matching queues
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) define: Vec<Pattern>,
-    /// Queues it may pause, trigger and clear, and whose messages it may remove, release, discard
-    /// and redrive to wherever they came from; * also pauses the host and processes, and rolls
-    /// plugins back
+    /// Allow pausing, triggering and clearing matching queues, and removing, releasing, discarding
+    /// and redriving their messages (to any original queue); * also allows pausing the host and
+    /// processes and rolling back plugins
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
-    /// Queues it may bind a process to; * for process definitions too
+    /// Allow binding a process to matching queues; * also allows defining processes
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
-    /// Queues whose tasks it may run as a worker
+    /// Allow running the tasks of matching queues as a worker
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) work: Vec<Pattern>,
-    /// Queues that another manager may deliver to with it, over a channel
+    /// Allow another queue manager to deliver to matching queues over a channel
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) transfer: Vec<Pattern>,
-    /// The only queue manager name under which it may deliver [default: any name]
+    /// Allow channel deliveries only under this queue manager name [default: any name]
     #[arg(long, value_name = "MANAGER", requires = "transfer")]
     pub(crate) sends_as: Option<ManagerName>,
-    /// Secrets that it is sent as a worker; no role gives any
+    /// Allow a worker to receive matching secrets; no role includes this right
     #[arg(long, alias = "secret", value_name = "PATTERN", value_parser = pattern)]
     #[arg(requires = "work")]
     pub(crate) secrets: Vec<Pattern>,
-    /// How long it is good for, such as 90d [default: until it is revoked]
+    /// How long the token is valid, such as 90d [default: until it is revoked]
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) expires: Option<u64>,
-    /// Where the tokens are.
+    /// The data directory that holds the tokens.
     #[command(flatten)]
     pub(crate) data: DataArgs,
 }
 
-/// A token to take back.
+/// Arguments of `token revoke`.
 #[derive(Args, Debug)]
 pub(crate) struct RevokeArgs {
-    /// Its name
+    /// Name of the token
     pub(crate) name: String,
-    /// Where the tokens are.
+    /// The data directory that holds the tokens.
     #[command(flatten)]
     pub(crate) data: DataArgs,
 }
 
-/// What to show of the audit log.
+/// Arguments of `audit`.
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {
-    /// Go on with what comes
+    /// Keep printing new entries as they are recorded
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Only what is not older, such as 1h
+    /// Show only entries from this recent period, such as 1h
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) since: Option<u64>,
-    /// At most so many entries at first
+    /// Show at most this many existing entries
     #[arg(long, value_name = "NUMBER", default_value_t = 100,
         value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) max: u32,

@@ -7,46 +7,48 @@ use super::values::millis;
 const TOP: &str = "\
 Examples:
   oncue top
-  oncue top --once --sort oldest        one frame, for pipes
+  oncue top --once --sort oldest        print one frame, for use in a pipe
   oncue top --once --sort put --interval 5s -o json
 
-Keys: q ends; d n o p l r sort by depth, name, oldest, puts, what left, growth; e shows or hides \
-queues that are empty and idle; up, down, page up, page down move through the queues. PUT/s is \
-what came to a queue a second, LEFT/s what was got, moved, removed or expired, both between two \
-looks; --once takes two. With -o json each frame is a line, with \"rates\" from the second on.";
+Keys: q quits. d, n, o, p, l and r sort by depth, name, oldest message, put rate, leave rate and \
+growth. e shows or hides queues that are empty and idle. Up, Down, Page Up and Page Down scroll.
+
+PUT/s is the number of messages arriving per second. LEFT/s is the number consumed, moved, \
+removed or expired per second. Both are measured between two samples, so --once takes two. With \
+-o json, each frame is one line, and frames after the first include \"rates\".";
 
 /// Arguments of `top`.
 #[derive(Args, Debug)]
 #[command(after_long_help = TOP)]
 pub(crate) struct TopArgs {
-    /// Print one frame and end; so it is when stdout is no terminal
+    /// Print one frame and exit (the default when stdout is not a terminal)
     #[arg(long)]
     pub(crate) once: bool,
-    /// What stands first
+    /// Sort key for the queues
     #[arg(long, value_enum, default_value_t, value_name = "WORD")]
     pub(crate) sort: Sort,
-    /// Show queues that are empty and idle too
+    /// Also show queues that are empty and idle
     #[arg(long)]
     pub(crate) all: bool,
-    /// How often it is looked at, and the time between the two looks of --once
+    /// Refresh interval; with --once, the time between the two samples
     #[arg(long, value_name = "TIME", value_parser = millis, default_value = "1s")]
     pub(crate) interval: u64,
 }
 
-/// By what queues are sorted.
+/// The sort key of the queues in `top`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sort {
-    /// The deepest first
+    /// Most messages first
     #[default]
     Depth,
-    /// By name
+    /// Alphabetically by name
     Name,
-    /// The one that grows fastest first
+    /// Fastest growth first
     Rate,
-    /// The one with the most puts a second first
+    /// Most puts per second first
     Put,
-    /// The one that most messages leave a second first
+    /// Most messages leaving per second first
     Left,
-    /// The one with the oldest message first
+    /// Oldest message first
     Oldest,
 }

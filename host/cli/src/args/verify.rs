@@ -6,19 +6,20 @@ use super::token::DataArgs;
 
 const VERIFY: &str = "\
 Examples:
-  oncue verify --data-dir ./data    with the host stopped, as its user
+  oncue verify --data-dir ./data    stop the host first and run as its user
 
-Reads every file, row and message, and compares the queues' counts with them. Exits with 1 if the \
-store is damaged.";
+Reads every file, row and message, and checks the queues' counts against them. Exits with code 1 \
+if the store is damaged.";
 
 const REPAIR: &str = "\
 Examples:
-  oncue repair --data-dir ./data                  says what is damaged, and changes nothing
-  oncue repair --data-dir ./data --accept-loss    keeps all that can be read
+  oncue repair --data-dir ./data                  report the damage without changing anything
+  oncue repair --data-dir ./data --accept-loss    keep all readable data and discard the rest
 
-What unreadable commits put is gone afterwards, and what they removed may be back. The damaged \
-files, a report and a list of the lost messages, idempotency keys and definitions stay in \
-store/damaged-N. A damaged keyspace is copied, which needs as much room again.";
+Messages put by unreadable commits are lost, and messages that those commits removed may \
+reappear. The damaged files, a report, and a list of the lost messages, idempotency keys and \
+definitions are saved in store/damaged-N. Repairing a damaged keyspace copies it, which needs \
+free disk space equal to its size.";
 
 /// Arguments of `verify`.
 #[derive(Args, Debug)]
@@ -34,7 +35,7 @@ pub(crate) struct VerifyArgs {
 pub(crate) struct RepairArgs {
     #[command(flatten)]
     pub(crate) data: DataArgs,
-    /// Give up what cannot be read
+    /// Repair the store and discard the data that cannot be read
     #[arg(long)]
     pub(crate) accept_loss: bool,
 }

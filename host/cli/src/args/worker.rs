@@ -13,55 +13,59 @@ Examples:
   oncue worker --of https://mq.example.com:7373 --token-file farm.token
   oncue worker --of https://mq-1:7373,https://mq-2:7373 --label gpu --token-file farm.token
 
-A worker opens no port and stores no message. It waits until a host answers, then prints one line \
-on stdout: \"oncue worker ready ...\". Before that, a wrong token or certificate ends it; later it \
-keeps trying. The token file is read again every second.
+A worker does not listen on a port or store messages. It waits until a host responds and then \
+prints one line on stdout: \"oncue worker ready ...\". Until then, an invalid token or \
+certificate is fatal; afterwards, the worker keeps retrying. The token file is reread every \
+second.
 
-SIGTERM or SIGINT: it lets calls end within --shutdown-deadline, and leaves.";
+On SIGTERM or SIGINT, the worker gives running handler calls until --shutdown-deadline to finish \
+and then disconnects.";
 
 #[derive(Args, Debug)]
 pub(crate) struct WorkerArgs {
-    /// The host to work for, or those of a shared store between commas [default: the setting url]
+    /// URL of the host to work for, or comma-separated URLs of a shared store's hosts [default: the
+    /// url setting]
     #[arg(long, value_name = "URL")]
     of: Vec<String>,
-    /// Its token. Other users of this machine can read arguments: prefer --token-file
+    /// Access token; prefer --token-file, because other users of this machine can see arguments
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// Its name, which no other worker may have [default: the machine's]
+    /// Unique name of this worker [default: the machine's name]
     #[arg(long, value_name = "NAME")]
     name: Option<WorkerName>,
-    /// What a process can ask for with runs-on; may be repeated [default: the setting labels]
+    /// Label that a process can require with runs-on; may be repeated [default: the labels setting]
     #[arg(long, alias = "labels", value_name = "LABEL", value_delimiter = ',')]
     label: Vec<Label>,
-    /// Where up to 2 GiB of compiled plugins are kept [default: ~/.cache/oncue]
+    /// Directory that caches up to 2 GiB of compiled plugins [default: ~/.cache/oncue]
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
-    /// Memory for tasks, such as "2 GiB" [default: half of the machine's or the cgroup's]
+    /// Total memory for tasks, such as "2 GiB" [default: half of the machine's or cgroup's memory]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Fuel outstanding at a time, such as "200 G" [default: 30 s of all cores, measured]
+    /// Total fuel (CPU budget) that running tasks may reserve, such as "200 G" [default: 30 s of
+    /// all cores, measured]
     #[arg(long, value_name = "COUNT")]
     fuel: Option<String>,
-    /// Most tasks at a time [default: by address space]
+    /// Maximum number of concurrent tasks [default: derived from the available address space]
     #[arg(long, value_name = "NUMBER")]
     slots: Option<String>,
-    /// Threads that run tasks [default: one for each core that it may use]
+    /// Number of threads that run tasks [default: one per available core]
     #[arg(long, visible_alias = "threads", value_name = "NUMBER")]
     workers: Option<String>,
-    /// How long a stopping worker lets its calls end [default: 30s]
+    /// How long running handler calls get to finish at shutdown [default: 30s]
     #[arg(long, value_name = "TIME")]
     shutdown_deadline: Option<String>,
-    /// Minisign's public keys between commas, or a file of them: it loads only what one of them
-    /// signed [default: none]
+    /// Comma-separated Minisign public keys, or a file of keys; only plugins signed by one of the
+    /// keys are loaded [default: none]
     #[arg(long, value_name = "KEYS")]
     plugin_keys: Option<String>,
-    /// Speak plain HTTP with other machines
+    /// Allow plain HTTP with other machines
     #[arg(long)]
     insecure_http: bool,
-    /// What is logged: a level, or TARGET=LEVEL between commas [default: info]
+    /// Log filter: a level, or comma-separated TARGET=LEVEL pairs [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
-    /// The form of the log on stderr: text or json [default: text]
+    /// Format of the log on stderr: text or json [default: text]
     #[arg(long, value_name = "FORM")]
     log_format: Option<String>,
 }
@@ -77,7 +81,7 @@ impl WorkerArgs {
         }
     }
 
-    /// The settings that were given.
+    /// Returns the settings that were given as flags.
     pub(crate) fn flags(&self) -> Flags {
         let labels: Vec<_> = self.label.iter().map(Label::as_str).collect();
         let all = [
