@@ -1,20 +1,19 @@
-//! The oncue command: arguments, commands, rendering, exit codes.
+//! The `oncue` command line: argument parsing and the implementation of each command.
 //!
-//! Most commands are clients of `/v1` and do nothing that a program could not do over HTTP. Only
-//! `serve`, `worker`, `run` and `test` run plugins, and only the commands for authors
-//! (`plugin inspect`, `check`, `componentize`, `pack`) look at components by themselves. This crate
-//! decides nothing about messages or triggers. Output and exit codes are `oncue-terminal`'s; what
-//! authors do without a host is `oncue-authors`'; hosts and workers are `oncue-daemon`'s.
+//! Most commands are clients of `/v1` and do nothing that another program could not do over HTTP.
+//! This crate makes no decisions about messages or triggers. Output and exit codes are in
+//! `oncue-terminal`, the offline tools for handler authors are in `oncue-authors`, and hosts and
+//! workers are in `oncue-daemon`.
 //!
-//! | Module | What |
+//! | Module | Purpose |
 //! |---|---|
-//! | `args` | every command and argument with its help |
-//! | `commands` | what each command asks and shows, a file for each group |
-//! | `client` | one request, one answer, refusals as failures |
-//! | `complete` | names for the shell's completion |
+//! | `args` | Commands and arguments, with their help |
+//! | `commands` | The requests and output of each command, one file per group |
+//! | `client` | The HTTP client |
+//! | `complete` | Shell completion |
 //! | `offline` | `plugin inspect` and `plugin check` |
-//! | `dev` | a project, built and served as it is written |
-//! | `demo` | the samples on a host of their own (feature `demo`) |
+//! | `dev` | Building and serving a project on every change |
+//! | `demo` | The sample plugins on a temporary host (feature `demo`) |
 
 mod args;
 mod client;
@@ -38,7 +37,7 @@ use oncue_terminal::render::text::escape_line;
 
 use args::{Cli, Command};
 
-/// The way of `tests/fuzz` to parsers that are private.
+/// Exposes private parsers to `tests/fuzz`.
 #[doc(hidden)]
 pub mod fuzzing {
     pub use crate::commands::definitions::fuzzing::rewrite_definitions;
@@ -50,31 +49,32 @@ pub mod fuzzing {
 #[derive(Clone, Debug)]
 pub struct Sample {
     pub component: PathBuf,
-    /// Its manifest, if it has one.
+    /// The path of the plugin's manifest, if it has one.
     pub manifest: Option<PathBuf>,
 }
 
-/// The samples that the demo runs, built and found by whoever calls [`run`].
+/// The sample plugins that the demo runs. The caller of [`run`] builds and locates them.
 #[derive(Clone, Debug)]
 pub struct Samples {
-    /// Routes orders by their kind: queue `orders` to `invoices` and `audit.KIND`.
+    /// The plugin that routes messages from `orders` to `invoices` or `audit.KIND` by their kind.
     pub route_orders: Sample,
-    /// Adds each order up: queue `running-total` to `totals`.
+    /// The plugin that sums the orders on `running-total` and puts the sums on `totals`.
     pub running_total: Sample,
 }
 
-/// Runs the command line of this process. `samples` is what `oncue demo` runs; without them it is
-/// refused.
+/// Runs this process's command line. `samples` are the plugins for `oncue demo`, which fails
+/// without them.
 #[must_use]
 pub fn run(samples: Option<Samples>) -> ExitCode {
     run_line(std::env::args_os().collect(), samples)
 }
 
-/// Runs a command line, its first argument being the name of the program. For programs that hold
-/// the whole host in themselves, as the benchmarks do.
+/// Runs the given command line, whose first element is the program name. This is for programs that
+/// embed the whole host, such as the benchmarks.
 #[must_use]
 pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
-    // The host runs itself as its compiler. Not a command: nobody else can use it.
+    // The host re-executes itself to compile plugins. That subcommand is internal, so it bypasses
+    // clap.
     let arguments: Vec<String> = line
         .iter()
         .skip(1)
@@ -94,7 +94,7 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
     let is_check = arguments.first().is_some_and(|first| first == "check");
     let cli = match Cli::read(line) {
         Ok(cli) => cli,
-        // Monitoring takes the usual code of wrong usage for an alarm.
+        // Monitoring systems would read the usual usage exit code, 2, as critical.
         Err(answer) if is_check && answer.use_stderr() => {
             let _ = answer.print();
             return ExitCode::from(commands::check::UNKNOWN);
@@ -113,14 +113,15 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
     }
 }
 
-/// Help and version are answers, not errors; everything else is wrong usage.
+/// Prints a clap error and returns the exit code, which is success for help and version output and
+/// a usage error otherwise.
 fn parsed_to_end(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
     let meant = args::tips::meant(arguments).filter(|_| answer.use_stderr());
     if meant.is_some() {
-        // clap goes by spelling alone.
+        // Drop clap's suggestion, which is based on spelling alone.
         answer.remove(ContextKind::SuggestedSubcommand);
     }
-    // A closed pipe is no error here either.
+    // Ignore write errors such as a closed pipe.
     let _ = answer.print();
     if let Some(meant) = meant {
         let _ = writeln!(

@@ -1,5 +1,6 @@
-//! `plugin inspect` and `plugin check`: what a component is, and whether a host would load it. No
-//! host is asked; components are compiled and tried here, in a child process and under limits.
+//! `plugin inspect` and `plugin check`, which describe a component and check whether a host would
+//! load it. They need no host: components are compiled in a child process and instantiated locally
+//! under resource limits.
 
 use std::path::{Path, PathBuf};
 
@@ -20,10 +21,11 @@ use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use serde_json::json;
 
-/// Instances of the sandbox: one component is tried at a time.
+/// The number of instance slots in the sandbox. Few are needed, because components are checked one
+/// at a time.
 const SLOTS: u32 = 16;
 
-/// Attributes that a check shows: what the plugin may take and reach.
+/// The attributes that `plugin check` prints, which cover a plugin's resource limits and grants.
 const SHOWN: &[&str] = &[
     "fuel",
     "memory",
@@ -47,7 +49,7 @@ fn compiler() -> Result<Compiler, Failure> {
     Ok(Compiler::Child(command))
 }
 
-/// The sandbox of this command.
+/// Creates the sandbox in which components are checked.
 fn sandbox() -> Result<Sandbox, Failure> {
     let config = SandboxConfig {
         slots: Some(SLOTS),
@@ -56,7 +58,7 @@ fn sandbox() -> Result<Sandbox, Failure> {
     Ok(Sandbox::new(config).context("the sandbox cannot be made")?)
 }
 
-/// Says what a component exports, imports, asks for and costs.
+/// Prints a component's exports, imports, requested grants and resource costs.
 pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
     if !file.is_file() {
         let message = format!("\"{}\" is not a file; name a component", file.display());
@@ -132,7 +134,7 @@ fn inspection_table(inspection: &Inspection) -> Table {
     table
 }
 
-/// What it took to compile, to instantiate and to call.
+/// Reports the cost of compiling, instantiating and calling a component as rows passed to `fact`.
 fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
     if let Some(time) = inspection.compile_time {
         let size = inspection.compiled_size.map(format_bytes);
@@ -160,7 +162,7 @@ fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
     }
 }
 
-/// So many microseconds, in words.
+/// Formats a duration given in microseconds.
 fn microseconds(time: u64) -> String {
     if time < 10_000 {
         format!("{time} us")
@@ -169,14 +171,14 @@ fn microseconds(time: u64) -> String {
     }
 }
 
-/// A fact of several lines.
+/// Adds one table row per line, with `name` as the label of the first row only.
 fn rows<'a>(fact: &mut impl FnMut(&str, String), name: &str, lines: impl Iterator<Item = &'a str>) {
     for (index, line) in lines.enumerate() {
         fact(if index == 0 { name } else { "" }, line.to_owned());
     }
 }
 
-/// Checks plugins as a host of these settings would at load.
+/// Validates plugins as a host with the given settings would when loading them.
 pub(crate) fn check(screen: &Screen, config: &Config, files: &[PathBuf]) -> Result<(), Failure> {
     let sandbox = sandbox()?;
     let total = Demand {

@@ -1,9 +1,7 @@
-//! Exit codes, and the failure that carries one to the end of the program.
+//! Exit codes, and the error type that carries one out of a command.
 //!
-//! Every command ends in one of six codes, whatever went wrong. A [`Failure`] is printed here and
-//! nowhere else, so that all errors look the same. It does not log: what the user did not ask for
-//! is no talk of the command line. Neighbours: `client` makes failures from answers, `render`
-//! from a closed output.
+//! Every command exits with one of six codes. A [`Failure`] is printed only here, so that all
+//! errors have the same format. This module does not log.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -13,38 +11,39 @@ use oncue_core::code::{Class, Code};
 
 use crate::render::text::escape_text;
 
-/// Most faults that are printed; the rest are counted.
+/// The maximum number of detail lines printed for a failure. The rest are only counted.
 const MAX_FAULTS: usize = 200;
 
-/// Longest message or fault that is printed whole, in bytes.
+/// The maximum length, in bytes, of an error message or detail line that is printed in full.
 const MAX_SENTENCE: usize = 8 << 10;
 
-/// How the program ends. The numbers are a promise to scripts.
+/// The exit code of the program. Scripts depend on these values, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// What was asked is done.
+    /// The command succeeded.
     Done = 0,
-    /// It failed for a reason that none of the others names.
+    /// The command failed for a reason that no other exit code covers.
     Failed = 1,
-    /// The command line, a setting or the input is wrong.
+    /// The command line, a setting or the input is invalid.
     Usage = 2,
-    /// What was named is not there; a get found no message.
+    /// The named object does not exist, or a get found no message.
     NotFound = 3,
-    /// Understood, and not allowed or not possible now.
+    /// The request is valid, but it is not permitted or not possible at the moment.
     Refused = 4,
-    /// No host answers, or it is starting or stopping.
+    /// The host does not respond, or it is starting or stopping.
     Unreachable = 5,
 }
 
 impl Exit {
-    /// The exit code of a permanent error code.
+    /// Returns the exit code for an API error code.
     pub fn of_code(code: Code) -> Self {
         match code {
             Code::Unreachable | Code::Starting | Code::Draining | Code::TimedOut => {
                 Self::Unreachable
             }
             Code::HomeUnreachable => Self::Unreachable,
-            // Done or not done: neither "refused" nor "repeat it" would be true.
+            // The outcome is unknown, so neither "refused" nor "unreachable, retry" would be
+            // accurate.
             Code::CommitUnknown => Self::Failed,
             _ => match code.class() {
                 Class::Absent => Self::NotFound,
@@ -55,7 +54,7 @@ impl Exit {
         }
     }
 
-    /// The exit code of an HTTP status, for an answer whose code this version does not know.
+    /// Returns the exit code for an HTTP status. Used when a response has no known error code.
     pub fn of_status(status: u16) -> Self {
         match status {
             404 | 410 => Self::NotFound,
@@ -73,21 +72,21 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a command was not done.
+/// The error that a command fails with.
 #[derive(Debug)]
 pub struct Failure {
-    /// How the program ends.
+    /// The exit code of the program.
     pub exit: Exit,
-    /// The permanent code, if it has one that this version knows.
+    /// The stable API error code, if the failure has one that this version knows.
     pub code: Option<Code>,
-    /// For people: object, fact, what to do, code. Empty: there is nothing to say.
+    /// The error message for the user. If it is empty, nothing is printed.
     pub message: String,
-    /// Everything that is wrong with the input, one sentence each.
+    /// Detail lines that are printed below the message, such as one for each validation error.
     pub faults: Vec<String>,
 }
 
 impl Failure {
-    /// A failure without a permanent code.
+    /// Creates a failure without an API error code.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
             exit,
@@ -97,7 +96,8 @@ impl Failure {
         }
     }
 
-    /// A failure with a permanent code, which ends the sentence and decides the exit code.
+    /// Creates a failure with an API error code, which is appended to the message and determines
+    /// the exit code.
     pub fn coded(code: Code, message: impl fmt::Display) -> Self {
         Self {
             code: Some(code),
@@ -105,18 +105,19 @@ impl Failure {
         }
     }
 
-    /// The same failure with all faults of the input.
+    /// Sets the detail lines that are printed below the message.
     pub fn with_faults(mut self, faults: Vec<String>) -> Self {
         self.faults = faults;
         self
     }
 
-    /// The reader of our output went away: it has seen enough, so all is well.
+    /// Returns a silent failure with exit code 0, for when the reader of stdout has closed the
+    /// pipe.
     pub fn reader_gone() -> Self {
         Self::new(Exit::Done, "")
     }
 
-    /// A failure to write the output.
+    /// Converts an error from writing to stdout into a failure. A broken pipe counts as success.
     pub fn output(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Self::reader_gone();
@@ -127,14 +128,14 @@ impl Failure {
         )
     }
 
-    /// Prints the failure: the one place where errors are printed.
+    /// Prints the message and its detail lines. All command errors are printed by this function.
     pub fn report(&self, mut talk: impl Write) {
         if self.message.is_empty() {
             return;
         }
         let mut text = format!("oncue: {}\n", printable(&self.message));
         for fault in self.faults.iter().take(MAX_FAULTS) {
-            // A fault with a look at the input has several lines.
+            // A detail that quotes the input may span several lines.
             let shown = printable(fault).replace('\n', "\n  ");
             text.push_str("  ");
             text.push_str(&shown);
@@ -144,12 +145,13 @@ impl Failure {
             let more = self.faults.len() - MAX_FAULTS;
             text.push_str(&format!("  and {more} more; correct these first\n"));
         }
-        // With nowhere left to say it, the exit code still tells.
+        // If this write fails, the exit code still reports the failure.
         let _ = talk.write_all(text.as_bytes());
     }
 }
 
-/// A sentence for a terminal. One that quotes much input loses its middle: the cure is at its end.
+/// Escapes a message for the terminal. An overlong message is shortened in the middle, because the
+/// suggested fix is at its end.
 fn printable(sentence: &str) -> String {
     if sentence.len() <= MAX_SENTENCE {
         return escape_text(sentence);
@@ -166,7 +168,7 @@ impl fmt::Display for Failure {
 }
 
 impl From<anyhow::Error> for Failure {
-    /// The whole chain as one sentence: contexts in the present tense, outermost first.
+    /// Joins the error and its chain of causes into one message, outermost first.
     fn from(error: anyhow::Error) -> Self {
         Self::new(Exit::Failed, format!("{error:#}"))
     }

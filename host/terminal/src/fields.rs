@@ -1,14 +1,14 @@
-//! The flags that describe a message, for every command that makes one.
+//! The flags that set message fields, shared by all commands that create a message.
 
 use clap::Args;
 use oncue_core::names::QueueName;
 
-/// Reads a queue's name.
+/// Parses a queue name.
 pub fn queue_name(text: &str) -> Result<QueueName, String> {
     QueueName::new(text).map_err(|error| error.to_string())
 }
 
-/// Reads `NAME=VALUE`.
+/// Parses a `NAME=VALUE` argument.
 pub fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
@@ -18,57 +18,57 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// What can be said of a message that is put.
+/// The flags that set the fields and properties of a new message.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Message fields")]
 pub struct FieldArgs {
-    /// Any field by its HTTP header, such as oncue-priority=5; may be repeated
+    /// Set a field by its HTTP header name, such as oncue-priority=5; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub header: Vec<(String, String)>,
-    /// Ties a reply to its request
+    /// Correlation id, which links a reply to its request
     #[arg(long, value_name = "ID")]
     pub correlation_id: Option<String>,
-    /// The queue where a reply is wanted
+    /// Queue that replies should be sent to
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub reply_to: Option<QueueName>,
-    /// Messages of one group are handled one after the other
+    /// Message group; messages in the same group are handled one at a time, in order
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// A number of yours within the group
+    /// Application-defined sequence number within the group
     #[arg(long, value_name = "NUMBER")]
     pub group_sequence: Option<u32>,
-    /// 0 to 9; higher ones are got first [default: the queue's]
+    /// Priority from 0 to 9; higher priorities are delivered first [default: the queue's default]
     #[arg(long, value_name = "NUMBER")]
     pub priority: Option<u8>,
-    /// persistent, or non-persistent: lost at a restart [default: the queue's]
+    /// Either persistent, or non-persistent (lost on restart) [default: the queue's default]
     #[arg(long, value_name = "WORD")]
     pub persistence: Option<String>,
-    /// How long the message lives, such as 10m, or never [default: the queue's]
+    /// Time until the message expires, such as 10m, or never [default: the queue's default]
     #[arg(long, value_name = "TIME")]
     pub expiry: Option<String>,
-    /// How long it stays out of sight first, such as 5s
+    /// Delay before the message can be delivered, such as 5s
     #[arg(long, value_name = "TIME")]
     pub delay: Option<String>,
-    /// Makes a repeated put harmless: it answers with the first one's id. With several messages,
-    /// each has the key with -1, -2, ... behind it
+    /// Key that makes a put safe to retry: a repeat returns the original message's id. With several
+    /// messages, -1, -2, ... is appended to the key
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
-    /// A property of the message; may be repeated
+    /// Set a message property; may be repeated
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = pair)]
     pub property: Vec<(String, String)>,
-    /// The media type of the body, such as application/json
+    /// Media type of the body, such as application/json
     #[arg(long, value_name = "TYPE")]
     pub content_type: Option<String>,
 }
 
-/// Reads a header: `NAME=VALUE`, or `NAME: VALUE` as other tools have it.
+/// Parses a header given as `NAME=VALUE` or in curl's form, `NAME: VALUE`.
 fn header(text: &str) -> Result<(String, String), String> {
     let split = text.find(['=', ':']).map(|at| text.split_at(at));
     match split {
         Some((name, value)) if !name.trim().is_empty() => {
             let name = name.trim().to_ascii_lowercase();
             let known = ["content-type", "idempotency-key"].contains(&name.as_str());
-            // A host passes over any other header, and the field would be lost without a word.
+            // The host ignores any other header, so the field would be lost silently.
             if !known && !name.starts_with("oncue-") && !name.starts_with("ce-") {
                 return Err(format!(
                     "\"{name}\" is no field of a message; use content-type, idempotency-key, \

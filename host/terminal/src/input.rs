@@ -1,4 +1,4 @@
-//! Files that a command is given: read whole and within a limit, with faults that stay short.
+//! Reads the input files of commands, with a size limit and with error messages that stay short.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +11,8 @@ use oncue_core::text::{position, read_bytes};
 /// The file name that stands for standard input.
 pub const STDIN: &str = "-";
 
-/// The bytes of a file, or of standard input.
+/// Reads at most `limit` bytes from a file, or from stdin if `path` is `-`. Fails if there are
+/// more.
 pub fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
     let read = if path == Path::new(STDIN) {
         read_bytes(io::stdin().lock(), limit)
@@ -21,7 +22,7 @@ pub fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
     read.map_err(|error| unreadable(path, error))
 }
 
-/// The failure for a file that cannot be read or decoded.
+/// Returns the failure for an input file that cannot be read or decoded.
 pub fn unreadable(path: &Path, error: impl Into<io::Error>) -> Failure {
     let error = error.into();
     let exit = match error.kind() {
@@ -37,8 +38,8 @@ pub fn unreadable(path: &Path, error: impl Into<io::Error>) -> Failure {
     Failure::new(exit, format!("{source} cannot be read: {error}"))
 }
 
-/// Parses TOML. A fault names its place and does not quote the line, which may be megabytes long
-/// or hold a password.
+/// Parses TOML. An error gives the line and column but does not quote the line, which may be
+/// megabytes long or contain a password.
 pub fn parse_toml(text: &str) -> Result<Raw, String> {
     toml::from_str(text).map_err(|error| {
         let (line, column) = position(text, error.span().map_or(0, |span| span.start));

@@ -1,5 +1,5 @@
-//! What all commands share at the terminal: tables and JSON, untrusted text, exit codes, and the
-//! flags that describe a message.
+//! Terminal support shared by all commands: table and JSON output, escaping of untrusted text, exit
+//! codes, and the flags that set message fields.
 
 pub mod exit;
 pub mod fields;

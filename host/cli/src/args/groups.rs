@@ -91,7 +91,7 @@ mod tests {
         let order = [
             "Messages:",
             "\n  put ",
-            "Run a host:",
+            "Host administration:",
             "\n  serve ",
             REST,
             "\n  novel ",

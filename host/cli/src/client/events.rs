@@ -1,4 +1,4 @@
-//! What happens on a host, as it happens: the stream of `/v1/events`.
+//! Reads the server-sent event stream at `/v1/events`.
 
 use std::io::{BufRead, BufReader, Read};
 
@@ -9,20 +9,20 @@ use ureq::http;
 
 use super::{Client, HttpAnswer, Request};
 
-/// Longest line of the stream, in bytes.
+/// The maximum length of a line in the event stream, in bytes.
 const MAX_LINE: u64 = 1 << 20;
 
-/// An open stream.
+/// An open connection to the host's event stream.
 pub(crate) struct Events {
     lines: BufReader<ureq::BodyReader<'static>>,
     base: String,
 }
 
 impl Client {
-    /// Opens the stream of events: what happens from now on.
+    /// Opens the host's event stream, which delivers only events that occur from now on.
     ///
     /// # Errors
-    /// As [`send`](Client::send).
+    /// Same as [`send`](Client::send).
     pub(crate) fn events(&self) -> Result<Events, Failure> {
         let mut request = http::Request::builder()
             .uri(Request::get(&["events"]).url(&self.url))
@@ -31,7 +31,7 @@ impl Client {
             request = request.header(http::header::AUTHORIZATION, token.header());
         }
         let request = request.body(()).map_err(|error| super::malformed(&error))?;
-        // Without a limit: it lasts until one end closes.
+        // No timeout is set, because the stream stays open until one side closes it.
         let request = self.agent.configure_request(request);
         let response = self
             .agent
@@ -51,10 +51,10 @@ impl Client {
 }
 
 impl Events {
-    /// Waits for the next event: its kind is the field `kind`.
+    /// Blocks until the next event arrives and returns its JSON. The `kind` field gives its type.
     ///
     /// # Errors
-    /// Unreachable when the host is gone.
+    /// Returns `Code::Unreachable` when the stream ends.
     pub(crate) fn next(&mut self) -> Result<Value, Failure> {
         loop {
             let mut line = String::new();
@@ -63,7 +63,7 @@ impl Events {
                 let message = format!("host \"{}\" has ended the stream of events", self.base);
                 return Err(Failure::coded(Code::Unreachable, message));
             }
-            // The other lines name the event, end it, or keep the connection alive.
+            // Lines other than `data:` are event names, separators or keep-alives.
             let data = line.strip_prefix("data:").map(str::trim);
             if let Some(event) = data.and_then(|data| serde_json::from_str(data).ok()) {
                 return Ok(event);

@@ -1,18 +1,19 @@
-//! How much of an answer is read: as much as a host can send, whoever it is that answers.
+//! Limits the size of HTTP responses to what a real host can send, so that a misbehaving server
+//! cannot exhaust the client's memory.
 
-/// Longest JSON answer, in bytes: a page of 1,000 messages with all their properties, and with
-/// 16 MiB of bodies in which every byte needs an escape.
+/// The maximum size of a JSON response, in bytes. It fits a page of 1,000 messages with all their
+/// properties and 16 MiB of bodies in which every byte is escaped.
 pub(super) const MAX_DOCUMENT: u64 = 256 << 20;
 
-/// Longest answer that does not declare its length, in bytes. A host always declares it; a proxy
-/// may not pass it on.
+/// The maximum size of a response without a `Content-Length`, in bytes. A host always sends that
+/// header, but a proxy may drop it.
 const MAX_UNDECLARED: u64 = 64 << 20;
 
-/// Reads an answer of at most `limit` bytes.
+/// Reads a response body of at most `limit` bytes.
 pub(super) fn read(body: ureq::Body, limit: u64) -> Result<Vec<u8>, ureq::Error> {
     let limit = match body.content_length() {
         Some(length) if length > limit => return Err(ureq::Error::BodyExceedsLimit(limit)),
-        // The reader fails at its limit before it has seen the end.
+        // ureq fails on reaching its limit, before it sees EOF, so allow one more byte.
         Some(length) => length + 1,
         None => MAX_UNDECLARED,
     };

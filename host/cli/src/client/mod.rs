@@ -1,7 +1,8 @@
-//! The HTTP client of the command line: one request, one answer, every refusal a [`Failure`].
+//! The CLI's blocking HTTP client. Every error response becomes a [`Failure`].
 //!
-//! It knows how `/v1` says things (paths, headers, problems), not what they mean. It does not
-//! retry: whether a repeat is harmless is known by the caller alone.
+//! The client knows the conventions of `/v1` (paths, headers and problem documents) but not the
+//! meaning of any endpoint. It never retries, because only the caller knows whether a retry is
+//! safe.
 
 mod decode;
 mod events;
@@ -30,43 +31,43 @@ pub(crate) use decode::decode;
 pub(crate) use decode::sample;
 pub(crate) use request::{Request, decode_header, property_header};
 
-/// How long a connection may take to come about.
+/// The timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A longer body waits for the host's leave, in bytes. A host that refuses a request reads no
-/// further, and its answer would be lost in a broken pipe.
+/// Request bodies longer than this many bytes are sent with `Expect: 100-continue`. A host that
+/// rejects a request stops reading it, so its response would otherwise be lost in a broken pipe.
 const LONG_BODY: usize = 64 << 10;
 
-/// How long it waits; some proxies never give that leave.
+/// How long to wait for `100 Continue` before sending the body anyway. Some proxies never send it.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The status of a request without a token that the host knows.
+/// The HTTP status for a request with a missing or unknown token.
 const NOT_AUTHORIZED: u16 = 401;
 
-/// Asks one host.
+/// An HTTP client for one host.
 pub(crate) struct Client {
     agent: ureq::Agent,
-    /// The address as it was given, with the password of a proxy if it has one. Never printed.
+    /// The host's URL as configured. It may contain a proxy password, so it is never printed.
     url: String,
-    /// The same for people.
+    /// The host's URL with credentials masked, for use in messages.
     base: String,
     timeout: Duration,
     token: Option<Token>,
-    /// Why a token that was found is not sent.
+    /// The reason for not sending a token that was found, if the token is being withheld.
     withheld: Option<String>,
     ca_file: Option<String>,
 }
 
-/// What was answered, with a status of success.
+/// The status and body of an HTTP response.
 pub(crate) struct HttpAnswer {
-    /// The HTTP status.
+    /// The HTTP status code.
     pub(crate) status: u16,
-    /// The body, whole.
+    /// The complete response body.
     pub(crate) body: Vec<u8>,
 }
 
 impl HttpAnswer {
-    /// The body as JSON; `null` when there is none.
+    /// Parses the body as JSON. An empty body gives `null`.
     pub(crate) fn json(&self) -> Result<Value, Failure> {
         if self.body.is_empty() {
             return Ok(Value::Null);
@@ -79,10 +80,10 @@ impl HttpAnswer {
 }
 
 impl Client {
-    /// The client that the settings and the environment name.
+    /// Creates a client from the settings and the environment.
     ///
     /// # Errors
-    /// Usage: the address, or the token's file.
+    /// Returns a usage error if the URL or the token file is invalid.
     pub(crate) fn of(config: &Config) -> Result<Self, Failure> {
         let (url, timeout) = (config.text("url"), config.duration("timeout"));
         let mut client = Self::with(url, timeout, config.optional("ca-file"))?;
@@ -113,11 +114,11 @@ impl Client {
         Ok(client)
     }
 
-    /// A client of the host at `url`: `http://HOST:PORT`, `https://HOST:PORT`, or `HOST:PORT`. A
-    /// request may take `timeout` beyond what the host is asked to wait.
+    /// Creates a client for `url`, which is `http://HOST:PORT`, `https://HOST:PORT` or `HOST:PORT`.
+    /// Each request may take `timeout` in addition to any long-poll wait.
     ///
     /// # Errors
-    /// Usage, when the address is none that can be spoken to.
+    /// Returns a usage error if the URL is invalid.
     #[cfg(any(test, feature = "demo"))]
     pub(crate) fn new(url: &str, timeout: Duration) -> Result<Self, Failure> {
         Self::with(url, timeout, None)
@@ -135,7 +136,7 @@ impl Client {
             config = config.tls_config(tls::config(ca_file)?);
         }
         if is_loopback(&base) {
-            // A proxy of the environment would look for the host on its own machine.
+            // A proxy from the environment would resolve the loopback address to itself.
             config = config.proxy(None);
         }
         Ok(Self {
@@ -149,7 +150,7 @@ impl Client {
         })
     }
 
-    /// The same client, which waits so long for an answer.
+    /// Returns a copy of this client with a different request timeout.
     pub(crate) fn waiting(&self, timeout: Duration) -> Self {
         Self {
             agent: self.agent.clone(),
@@ -162,15 +163,16 @@ impl Client {
         }
     }
 
-    /// The address that is asked, without credentials.
+    /// Returns the host's URL with credentials masked.
     pub(crate) fn base(&self) -> &str {
         &self.base
     }
 
-    /// Asks, and waits for the whole answer.
+    /// Sends a request and reads the complete response.
     ///
     /// # Errors
-    /// Unreachable when no host answers; else what the host refused, as it says it.
+    /// Returns `Code::Unreachable` if the host does not respond, or the host's error if the status
+    /// is not 2xx.
     pub(crate) fn send(&self, request: Request) -> Result<HttpAnswer, Failure> {
         let url = request.url(&self.url);
         let mut builder = http::Request::builder()
@@ -207,10 +209,10 @@ impl Client {
         }
     }
 
-    /// Asks, and reads the answer as JSON.
+    /// Sends a request and parses the response as JSON.
     ///
     /// # Errors
-    /// As [`send`](Self::send), and when the answer is not JSON.
+    /// Same as [`send`](Self::send). Also fails if the response is not JSON.
     pub(crate) fn ask(&self, request: Request) -> Result<Value, Failure> {
         self.send(request)?.json()
     }
@@ -239,7 +241,7 @@ impl Client {
         asked.failure(error)
     }
 
-    /// The host's refusal in its own words; for want of a token, with how a command gets one.
+    /// Converts an error response into a failure. For a 401, adds a hint on supplying a token.
     fn refusal(&self, answer: &HttpAnswer) -> Failure {
         let failure = problem(answer);
         if answer.status == NOT_AUTHORIZED {

@@ -1,4 +1,4 @@
-//! Lists that the host gives page by page, read as one.
+//! Fetches all pages of a paginated list and merges them into one response.
 
 use std::collections::HashSet;
 
@@ -7,28 +7,28 @@ use serde_json::Value;
 
 use super::{Client, Request};
 
-/// Entries of one page: the most that a host gives.
+/// The number of entries requested per page, which is the host's maximum.
 const PAGE: usize = 1_000;
 
-/// Lists that come whole, and know no `max`.
+/// List endpoints that are not paginated and do not accept a `max` parameter.
 const UNPAGED: [&str; 1] = ["channels"];
 
-/// Most entries that are read of one list.
+/// The maximum number of entries fetched for one list.
 const MOST: usize = 1_000_000;
 
-/// Most pages that are read of one list: twice what [`MOST`] entries fill.
+/// The maximum number of pages fetched for one list: twice the number that [`MOST`] entries fill.
 const MAX_PAGES: usize = 2 * MOST / PAGE;
 
-/// Most bytes of all pages of one list together.
+/// The maximum total size of all pages of one list, in bytes.
 const MAX_BYTES: usize = 512 << 20;
 
 impl Client {
-    /// All entries of a list below `/v1`, or the first `most`, in one answer that has the form of
-    /// a page. `query` is what is asked of the list. An entry that changed its place between two
-    /// pages is in it once.
+    /// Fetches the entries of `/v1/{list}`, up to `most`, and returns them as a single page.
+    /// `query` holds additional query parameters. An entry that appears on two pages because its
+    /// position changed is included once.
     ///
     /// # Errors
-    /// As [`ask`](Client::ask).
+    /// Same as [`ask`](Client::ask).
     pub(crate) fn list(
         &self,
         list: &str,
@@ -53,7 +53,7 @@ impl Client {
         })
     }
 
-    /// The failure for a list whose pages go on and on.
+    /// Returns the error for a list whose pagination never ends.
     pub(crate) fn endless(&self, list: &str) -> Failure {
         let message = format!(
             "host \"{}\" lists {list} without an end; ask for fewer, or see whether --url names an \
@@ -86,7 +86,7 @@ fn collect(
             name.is_none_or(|name| known.insert(name.to_owned()))
         };
         entries.extend(found.into_iter().filter(is_new));
-        // A host whose pages lead back to themselves would be asked for ever.
+        // Stop if the cursor does not advance, or the loop would never end.
         if next.is_none() || next == cursor || entries.len() >= most {
             entries.truncate(most);
             page.insert(list.to_owned(), Value::Array(entries));

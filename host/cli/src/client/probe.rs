@@ -1,9 +1,9 @@
-//! Asking for a host's health from beside it, as the probes of a container do.
+//! Sends health probes to a host on the same machine, as a container runtime does.
 //!
-//! With no `url` given, the host is looked for where the setting `listen` says, with and without
-//! TLS: its certificate may come from flags that a probe does not see. That certificate names the
-//! service and not loopback, and a restart would not renew it, so it is not verified. For that
-//! reason these clients carry no token.
+//! If no `url` is set, the probe tries the `listen` address both with and without TLS, because the
+//! host's certificate may be configured by flags that the probe cannot see. The certificate is not
+//! verified, since it names the service rather than loopback and a restart would not renew it. For
+//! that reason, these clients send no token.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use ureq::tls::TlsConfig;
 use super::{CONNECT_TIMEOUT, Client, Request};
 
 impl Client {
-    /// Asks a health route, `livez` or `readyz`; answers with the client that got through.
+    /// Requests the health endpoint `livez` or `readyz` and returns the client that succeeded.
     ///
     /// # Errors
-    /// No host answers, or it is not well.
+    /// Fails if the host does not respond or reports that it is unhealthy.
     pub(crate) fn probe(&self, config: &Config, route: &'static str) -> Result<Self, Failure> {
         let ask = |client: Self| client.send(Request::of_host(route)).map(|_| client);
         let Some(address) = own_address(config) else {
@@ -39,8 +39,8 @@ impl Client {
         }
     }
 
-    /// This client if `base` is its own address; else one without a token that takes any
-    /// certificate.
+    /// Returns a copy of this client if `base` is its URL. Otherwise, returns a client for `base`
+    /// that sends no token and accepts any certificate.
     fn at(&self, base: &str) -> Result<Self, Failure> {
         if base == self.base {
             return Ok(self.waiting(self.timeout));
@@ -61,8 +61,8 @@ impl Client {
     }
 }
 
-/// Where a host with these settings is reached from its own machine. `None` when a `url` is given
-/// or the port is left to chance.
+/// Returns the local address of a host that runs with `config`, or `None` if a `url` is set or the
+/// listen port is 0.
 fn own_address(config: &Config) -> Option<String> {
     let url = config.all().iter().find(|it| it.setting.name == "url")?;
     let listen = config.text("listen");

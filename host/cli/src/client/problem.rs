@@ -1,4 +1,5 @@
-//! Refusals: `application/problem+json`, and what others send that stand between us and a host.
+//! Converts error responses into failures. Hosts send `application/problem+json`, but a proxy may
+//! send anything.
 
 use oncue_core::code::Code;
 use oncue_terminal::exit::{Exit, Failure};
@@ -7,10 +8,10 @@ use serde_json::Value;
 
 use super::HttpAnswer;
 
-/// Longest text that is shown of an answer that is no problem document, in characters.
+/// The maximum number of characters shown from an error response that is not a problem document.
 const SHOWN_LENGTH: usize = 200;
 
-/// The host's refusal in its own words.
+/// Converts an error response into a failure that carries the host's message and error code.
 pub(super) fn problem(answer: &HttpAnswer) -> Failure {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
     let status = answer.status;
@@ -45,7 +46,7 @@ pub(super) fn problem(answer: &HttpAnswer) -> Failure {
     }
 }
 
-/// One fault as a sentence: it comes as one, or as path and message.
+/// Formats one validation error, which is either a string or an object with a path and a message.
 fn fault(fault: &Value) -> String {
     if let Some(text) = fault.as_str() {
         return text.to_owned();
@@ -62,15 +63,15 @@ fn fault(fault: &Value) -> String {
     }
 }
 
-/// Takes sentence and faults apart: faults are printed one by one, so the sentence need not list
-/// them too. One fault alone stays in the sentence.
+/// Removes the list of validation errors from `sentence`, because they are printed separately. A
+/// single error stays in the sentence instead.
 fn apart(sentence: &str, title: &str, faults: Vec<String>) -> (String, Vec<String>) {
     let listed = faults
         .first()
         .and_then(|fault| sentence.find(fault.as_str()));
     match listed {
         Some(_) if faults.len() == 1 => (sentence.to_owned(), Vec::new()),
-        // The sentence consists of faults alone: what the code means stands for it.
+        // The sentence contains nothing but the errors, so use the title instead.
         Some(0) => (title.trim_end_matches('.').to_owned(), faults),
         Some(start) => {
             let before = sentence[..start].trim_end().trim_end_matches(':');

@@ -1,5 +1,4 @@
-//! One request: method, path, query, headers, body; and how text becomes part of an address or of
-//! a header.
+//! Builds HTTP requests, and percent-encodes text for URLs and headers.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use ureq::http;
 
 use super::limits::MAX_DOCUMENT;
 
-/// What is asked.
+/// An HTTP request to a host.
 pub(crate) struct Request {
     pub(super) method: http::Method,
     path: String,
@@ -20,7 +19,7 @@ pub(crate) struct Request {
     pub(super) headers: Vec<(String, String)>,
     pub(super) body: Option<Vec<u8>>,
     pub(super) wait: Duration,
-    /// Longest answer, in bytes.
+    /// The maximum size of the response, in bytes.
     pub(super) answer_limit: u64,
     pub(super) when_unknown: Option<String>,
 }
@@ -44,12 +43,12 @@ impl Request {
         }
     }
 
-    /// A `GET` of a path below `/v1`, given step by step.
+    /// Creates a `GET` request for a path under `/v1`, given as segments.
     pub(crate) fn get(path: &[&str]) -> Self {
         Self::new(http::Method::GET, path)
     }
 
-    /// A `GET` of one of the host's own paths, which stand beside `/v1`.
+    /// Creates a `GET` request for a path outside `/v1`, such as `livez`.
     pub(crate) fn of_host(path: &str) -> Self {
         Self {
             path: format!("/{path}"),
@@ -57,7 +56,7 @@ impl Request {
         }
     }
 
-    /// A `POST`.
+    /// Creates a `POST` request with an empty body.
     pub(crate) fn post(path: &[&str]) -> Self {
         Self {
             body: Some(Vec::new()),
@@ -65,35 +64,35 @@ impl Request {
         }
     }
 
-    /// A `PUT` of JSON.
+    /// Creates a `PUT` request with a JSON body.
     pub(crate) fn put(path: &[&str], json: &Value) -> Self {
         Self::new(http::Method::PUT, path).json(json)
     }
 
-    /// A `PATCH` with JSON.
+    /// Creates a `PATCH` request with a JSON body.
     pub(crate) fn patch(path: &[&str], json: &Value) -> Self {
         Self::new(http::Method::PATCH, path).json(json)
     }
 
-    /// A `DELETE`.
+    /// Creates a `DELETE` request.
     pub(crate) fn delete(path: &[&str]) -> Self {
         Self::new(http::Method::DELETE, path)
     }
 
-    /// Adds a parameter, if there is one.
+    /// Adds a query parameter unless `value` is `None`.
     pub(crate) fn query(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
         self.query
             .extend(value.map(|value| (name, value.to_string())));
         self
     }
 
-    /// Adds a header; text that a header cannot hold is encoded.
+    /// Adds a header, percent-encoding any characters that a header value cannot contain.
     pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), encode(value)));
         self
     }
 
-    /// Adds properties, all in one header.
+    /// Adds all message properties in a single `oncue-properties` header.
     pub(crate) fn properties(mut self, properties: &[(String, &str)]) -> Self {
         let pairs = properties
             .iter()
@@ -118,26 +117,26 @@ impl Request {
         self
     }
 
-    /// The answer is a message's body as it is, which may be longer than any document.
+    /// Raises the response size limit to the maximum message length, for fetching a raw body.
     pub(crate) fn raw_answer(mut self) -> Self {
         self.answer_limit = MAX_MESSAGE_LENGTH;
         self
     }
 
-    /// The host may take so much longer to answer, because it was asked to wait.
+    /// Extends the timeout by `millis`, for a request that asks the host to wait.
     pub(crate) fn wait(mut self, millis: u64) -> Self {
         self.wait = Duration::from_millis(millis);
         self
     }
 
-    /// What to say if the connection ends before the answer, so that it is not known whether the
-    /// request was done: the fact, and how it is repeated safely.
+    /// Sets the message to show if the connection fails after the request was sent. It should say
+    /// that the outcome is unknown and how to retry safely.
     pub(crate) fn when_unknown(mut self, text: impl Into<String>) -> Self {
         self.when_unknown = Some(text.into());
         self
     }
 
-    /// The whole address.
+    /// Returns the full URL, including the query string.
     pub(super) fn url(&self, base: &str) -> String {
         let mut url = format!("{base}{}", self.path);
         for (index, (name, value)) in self.query.iter().enumerate() {
@@ -150,12 +149,13 @@ impl Request {
     }
 }
 
-/// The header that carries a property. Header names know no capitals, so those are encoded.
+/// Returns the name of the header that carries a message property. Upper-case letters are
+/// percent-encoded, because header names are case-insensitive.
 pub(crate) fn property_header(name: &str) -> String {
     format!("oncue-property-{}", encode_name(name))
 }
 
-/// Reads what a header or a property's name encodes; what is no encoding stands for itself.
+/// Percent-decodes a header value or property name. Invalid escapes are left unchanged.
 pub(crate) fn decode_header(bytes: &[u8]) -> String {
     percent_decode(bytes).decode_utf8_lossy().into_owned()
 }

@@ -1,5 +1,5 @@
-//! What is said of a request that brought no answer of the host's: nobody is there, its certificate
-//! is not believed, or the connection ended while the answer was awaited.
+//! Builds error messages for requests that got no response, because the host was unreachable, its
+//! certificate was not trusted, or the connection was lost.
 
 use std::io;
 
@@ -10,18 +10,18 @@ use oncue_terminal::exit::{Exit, Failure};
 use tokio_rustls::rustls::CertificateError;
 use ureq::Timeout;
 
-/// Whom a request was for.
+/// The details of a request that are needed to describe a transport error.
 pub(super) struct RequestTarget<'a> {
-    /// The host's address.
+    /// The host's URL.
     pub(super) base: &'a str,
-    /// The file whose certificates alone vouch for the host.
+    /// The CA file that the host's certificate is verified against, if one is configured.
     pub(super) ca_file: Option<&'a str>,
-    /// What to say when it is not known whether the request was done.
+    /// The message to show if it is unknown whether the host processed the request.
     pub(super) when_unknown: Option<&'a str>,
 }
 
 impl RequestTarget<'_> {
-    /// The failure: no answer came, because of `error`.
+    /// Converts a transport error into a failure that suggests a fix.
     pub(super) fn failure(&self, error: &ureq::Error) -> Failure {
         let base = self.base;
         if let Some(fault) = unfit_certificate(error, base) {
@@ -89,7 +89,7 @@ impl RequestTarget<'_> {
     }
 }
 
-/// Whether the host may have read the request: the connection had come about.
+/// Returns whether the connection was established, so that the host may have received the request.
 fn may_have_arrived(error: &ureq::Error) -> bool {
     use io::ErrorKind as Kind;
     match error {

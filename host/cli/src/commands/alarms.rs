@@ -1,4 +1,4 @@
-//! `alarms`: what a person should know of.
+//! The `alarms` command.
 
 use oncue_api_types::client::AlarmsView;
 use oncue_terminal::cells;
@@ -9,7 +9,7 @@ use oncue_terminal::render::time::{format_number, format_timestamp};
 use super::Context;
 use crate::client::Request;
 
-/// Lists the alarms that are raised.
+/// Lists the active alarms.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let screen = &context.screen;
     context.show(Request::get(&["alarms"]), |view: AlarmsView| {

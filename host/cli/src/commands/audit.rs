@@ -1,4 +1,4 @@
-//! `audit`: who changed what, and who was refused.
+//! The `audit` command, which shows the log of changes and denied requests.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::{Context, short_digest};
 use crate::args::token::AuditArgs;
 use crate::client::{Request, decode};
 
-/// How often a follower asks for more.
+/// The polling interval of `audit --follow`.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Shows the log.
+/// Prints the audit log, and keeps polling for new entries with `--follow`.
 pub(super) fn run(context: &Context, args: &AuditArgs) -> Result<(), Failure> {
     let now = SystemClock.now().0;
     let since = args.since.map(|time| now.saturating_sub(time));

@@ -5,7 +5,7 @@
 use oncue_core::code::Code;
 use oncue_terminal::exit::Failure;
 
-/// The most messages to send in one request, once the host has refused a larger batch.
+/// The maximum number of messages per request. There is no limit until the host rejects a batch.
 #[derive(Debug, Default)]
 pub(super) struct BatchLimit(Option<usize>);
 

@@ -1,4 +1,4 @@
-//! `browse`: the messages of a queue, left where they are.
+//! The `browse` command, which lists messages without removing them.
 
 use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
 use oncue_core::cause::words_first;
@@ -14,10 +14,10 @@ use super::Context;
 use crate::args::messages::{BrowseArgs, SearchArgs};
 use crate::client::{Request, decode};
 
-/// Longest text of a putter in a column, in characters.
+/// The maximum width of the group and correlation id columns, in characters.
 const TEXT_LENGTH: usize = 40;
 
-/// Longest preview, or detail of a dead letter, in characters.
+/// The maximum width of a body preview or an error detail, in characters.
 pub(super) const DETAIL_LENGTH: usize = 60;
 
 /// Shows one page of messages.
@@ -54,14 +54,15 @@ fn show(context: &Context, page: &Value, has_queues: bool, none: &str) -> Result
     })
 }
 
-/// A browse of `queue`; for people, with previews.
+/// Builds a request to browse `queue`. Body previews are requested unless the output is JSON.
 pub(super) fn request(context: &Context, queue: &str, search: Option<&str>) -> Request {
     Request::get(&["queues", queue, "messages"])
         .query("search", search)
         .query("preview", (!context.screen.is_json()).then_some(true))
 }
 
-/// A full page: where the host stops at its bound on work, it is asked to go on.
+/// Fetches up to `max` messages, sending more requests whenever the host returns a short page
+/// because it reached its scan limit.
 fn read(
     context: &Context,
     mut cursor: Option<String>,
@@ -97,7 +98,7 @@ fn read(
     }
 }
 
-/// Messages as a table; columns that nobody fills are left out.
+/// Builds a table of messages, omitting optional columns that would be empty.
 pub(super) fn table(messages: &[MessageJson], has_queues: bool) -> Table {
     let groups = messages.iter().any(|it| it.group.is_some());
     let correlations = messages.iter().any(|it| it.correlation_id.is_some());
@@ -147,7 +148,7 @@ fn state(state: Option<&str>) -> Cell {
     }
 }
 
-/// The reason of a dead letter, with the last attempt's outcome and its marks.
+/// Formats a dead letter's reason, its last outcome, and whether it expired or was resent.
 fn reason(record: &DeadLetterJson) -> String {
     let mut words = vec![record.reason.as_str()];
     words.extend(record.outcome.as_deref());

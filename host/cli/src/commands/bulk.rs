@@ -1,7 +1,7 @@
-//! Waiting for work on a whole queue, which the host finishes whether or not anybody waits.
+//! Waits for a bulk operation on a queue, which the host completes even if the client disconnects.
 //!
-//! The timeout holds for the questions after its progress, not for the work: the command waits for
-//! as long as the host answers them.
+//! The request timeout applies to the progress polls and not to the operation, so the command waits
+//! for as long as the host keeps responding to them.
 
 use std::io::IsTerminal;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -15,20 +15,20 @@ use serde_json::Value;
 use super::{Context, messages};
 use crate::client::{Request, decode};
 
-/// The longest wait for the work.
+/// The maximum time to wait for a bulk operation.
 const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Between two looks at the queue.
+/// The interval between progress polls.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks for each line of progress, where stderr is no terminal.
+/// The number of polls per printed progress line when stderr is not a terminal.
 const LOOKS_A_LINE: u64 = 10;
 
-/// The one kind of work that may wait before it begins.
+/// The progress label of a redrive, which is the only bulk operation that may wait before starting.
 pub(super) const REDRIVING: &str = "redriving";
 
-/// Sends `request`, and shows how many messages `queue` has left until it is answered. `doing` is
-/// a word like "clearing".
+/// Sends `request` and shows how many messages remain on `queue` until the response arrives.
+/// `doing` is the progress label, such as "clearing".
 pub(super) fn ask(
     context: &Context,
     request: Request,

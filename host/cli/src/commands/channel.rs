@@ -1,4 +1,4 @@
-//! `channel`: the ways to other queue managers.
+//! The `channel` commands, which manage connections to other queue managers.
 
 use oncue_api_types::client::{ChannelView, ChannelsView, PingView, ResetView, SenderView};
 use oncue_core::code::Code;
@@ -30,7 +30,7 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
         ChannelCommand::Alter(args) => {
             let name = args.definition.channel.as_str();
             let patch = patch(&args.definition, &args.reset)?;
-            // --url, --ca-file and --timeout look like attributes, and are this command's own.
+            // --url, --ca-file and --timeout look like attributes but are global options.
             if patch.as_object().is_some_and(|patch| patch.is_empty()) {
                 let message = "no attribute is given; write --to URL, ca-file=FILE, timeout=TIME \
                                or another NAME=VALUE";
@@ -63,7 +63,7 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
     )
 }
 
-/// Alters a channel, and warns of the addresses that a new list drops.
+/// Alters a channel, and warns about any URLs that the change removes.
 fn alter(context: &Context, name: &str, patch: &Value) -> Result<(), Failure> {
     let urls = |view: ChannelView| {
         let urls = items(&view.attributes["url"]).iter();
@@ -83,7 +83,7 @@ fn look(context: &Context, name: &str) -> Result<ChannelView, Failure> {
     context.client.read(Request::get(&["channels", name]))
 }
 
-/// A channel's state in a sentence.
+/// Returns a sentence that describes a channel's state.
 fn headline(view: &ChannelView) -> String {
     let is = format!("channel \"{}\" is {}", view.name, view.state);
     // The detail of a stopped or retrying channel already names the channel and its state.
@@ -95,7 +95,7 @@ fn headline(view: &ChannelView) -> String {
     }
 }
 
-/// A sentence for each channel of the list that is stopped, retrying or held.
+/// Returns a sentence for each channel that is stopped, retrying or blocked.
 pub(super) fn troubles(list: &ChannelsView) -> impl Iterator<Item = String> {
     let channels = list.channels.iter();
     channels
@@ -210,7 +210,8 @@ fn patch(args: &DefineArgs, resets: &[String]) -> Result<Value, Failure> {
 
 fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let (name, patch) = (args.channel.as_str(), patch(args, &[])?);
-    // Checked here: who wrote --url for --to would send this host's token to the other one.
+    // Check locally, because a user who wrote --url instead of --to would send this host's token to
+    // the remote host.
     if patch["url"].is_null() {
         let message = format!("channel \"{name}\" has no address; give it with --to URL");
         return Err(Failure::new(Exit::Usage, message));
@@ -222,7 +223,8 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     done(context, &view, &sentence)
 }
 
-/// The answer, and a sentence. Fails also if the two ends disagree, or one address fails.
+/// Pings a channel and returns the response with a summary. Fails if the two ends disagree or if
+/// any of the channel's addresses is unreachable.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
     let attributes = look(context, name).unwrap_or_default().attributes;
     let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();

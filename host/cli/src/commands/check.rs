@@ -1,7 +1,8 @@
-//! `check`: one line and one exit code for monitoring systems, by the convention of their plugins.
+//! The `check` command, which prints one status line in the Nagios plugin format.
 //!
-//! The exit codes are theirs and not those of the other commands: 0 ok, 1 warning, 2 critical,
-//! 3 unknown. So nothing here ends as a [`Failure`] does, but for an output that cannot be written.
+//! Its exit codes follow that convention and differ from those of other commands: 0 ok, 1 warning,
+//! 2 critical, 3 unknown. Errors are therefore reported in the status line rather than as a
+//! [`Failure`], unless the output cannot be written.
 
 use oncue_api_types::client::{AlarmView, AlarmsView, QueueView, StatusView};
 use oncue_core::alarm::Alarm;
@@ -14,13 +15,13 @@ use super::Context;
 use crate::args::check::{CheckCommand, CheckQueueArgs};
 use crate::client::{Client, Request};
 
-/// The exit code for what cannot be told, wrong usage among it.
+/// The exit code for an unknown status, which includes usage errors.
 pub(crate) const UNKNOWN: u8 = CheckState::Unknown as u8;
 
-/// Alarms that the line of `check alarms` names.
+/// The maximum number of alarms named in the output of `check alarms`.
 const NAMED_ALARMS: usize = 5;
 
-/// How it stands. The numbers are a promise of the convention.
+/// The status of a check. The values are the exit codes of the Nagios plugin convention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CheckState {
     Ok = 0,
@@ -40,12 +41,12 @@ impl CheckState {
     }
 }
 
-/// What is answered.
+/// The result of a check.
 #[derive(Clone, Debug)]
 struct Verdict {
     state: CheckState,
     text: String,
-    /// Performance data: label, value with unit, warning, critical.
+    /// The performance data that is printed after the text.
     data: Vec<Measure>,
 }
 
@@ -70,7 +71,8 @@ impl Measure {
         }
     }
 
-    /// `'label'=value[unit];[warning];[critical];0`
+    /// Formats the measurement as Nagios performance data:
+    /// `'label'=value[unit];[warning];[critical];0`.
     fn written(&self) -> String {
         let bound = |bound: Option<f64>| bound.map(|bound| bound.to_string()).unwrap_or_default();
         format!(
@@ -84,7 +86,7 @@ impl Measure {
     }
 }
 
-/// Checks, prints the line, and answers with the exit code of the convention.
+/// Runs a check, prints its status line, and sets the Nagios exit code.
 pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failure> {
     let verdict = match command {
         CheckCommand::Ready => ready(context),
@@ -106,7 +108,7 @@ pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failu
     }
     match verdict.state {
         CheckState::Ok => Ok(()),
-        // Said on stdout already.
+        // The status is already on stdout, so these failures only carry the exit code.
         CheckState::Warning => Err(Failure::new(Exit::Failed, "")),
         CheckState::Critical => Err(Failure::new(Exit::Usage, "")),
         CheckState::Unknown => Err(Failure::new(Exit::NotFound, "")),
@@ -122,7 +124,7 @@ fn measure_json(measure: &Measure) -> Value {
 
 fn line(verdict: &Verdict) -> String {
     let mut line = format!("ONCUE {} - {}", verdict.state.word(), verdict.text);
-    // A bar begins the data: none may stand in the text.
+    // A `|` starts the performance data, so the text must not contain one.
     line = line.replace('|', "/");
     if !verdict.data.is_empty() {
         let data: Vec<String> = verdict.data.iter().map(Measure::written).collect();
@@ -131,7 +133,7 @@ fn line(verdict: &Verdict) -> String {
     line
 }
 
-/// A host that does not answer, or not as it should.
+/// Returns the check result for a request that failed.
 fn failed(failure: &Failure) -> Verdict {
     let state = match failure.exit {
         Exit::Unreachable | Exit::Failed => CheckState::Critical,
@@ -146,7 +148,7 @@ fn failed(failure: &Failure) -> Verdict {
 
 fn ready(context: &Context) -> Verdict {
     let answered = context.client.probe(&context.config, "readyz");
-    // Another client has no token, and each refusal would be a line of the audit log.
+    // A fallback client has no token, so its request would add a denial to the audit log.
     let status = |client: Client| -> Option<StatusView> {
         let is_ours = client.base() == context.client.base();
         is_ours
@@ -178,12 +180,12 @@ fn ready(context: &Context) -> Verdict {
             })
             .into(),
         },
-        // Not ready is critical, whatever the reason's code is.
+        // A host that is not ready is critical regardless of the error code.
         Err(failure) => Verdict {
             state: CheckState::Critical,
             ..failed(&failure)
         },
-        // Ready, but it does not tell us more: we may not ask.
+        // The host is ready, but this client may not read its status.
         Ok(None) => Verdict {
             state: CheckState::Ok,
             text: "the host takes work".to_owned(),
@@ -203,7 +205,7 @@ fn live(context: &Context) -> Verdict {
     }
 }
 
-/// Returns the state that a raised alarm causes.
+/// Returns the check status for an active alarm.
 fn severity(needs_a_person: bool) -> CheckState {
     match needs_a_person {
         true => CheckState::Critical,

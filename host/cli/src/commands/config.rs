@@ -1,4 +1,4 @@
-//! `config show`: every setting with its value and where it comes from.
+//! The `config show` command.
 
 use oncue_core::printable::mask_url;
 use oncue_daemon::config::{Config, Resolved};
@@ -10,7 +10,7 @@ use super::Context;
 use crate::args::Cli;
 use crate::args::serve::ConfigCommand;
 
-/// Prints the settings that hold.
+/// Prints the effective settings and the origin of each value.
 pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Result<(), Failure> {
     let ConfigCommand::Show(args) = command;
     let mut flags = cli.globals.flags();
@@ -37,13 +37,13 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
     context.screen.table(&table, "")
 }
 
-/// A setting's value, without the credentials that a URL may hold.
+/// Returns a setting's value with any credentials masked.
 fn shown(resolved: &Resolved) -> String {
     let is_url = matches!(resolved.setting.name, "url" | "otlp-endpoint");
     let scheme = resolved.text.split_once("://").map(|(scheme, _)| scheme);
     let is_list = !resolved.text.is_empty() && scheme.is_none_or(|it| it.contains('='));
     if resolved.setting.name == "store" && is_list {
-        // Such as "host=db password=...".
+        // A key-value connection string, such as "host=db password=...".
         "***".to_owned()
     } else if is_url || scheme.is_some() {
         mask_url(&resolved.text)

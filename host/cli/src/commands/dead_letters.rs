@@ -1,4 +1,7 @@
-//! `dlq` and `redrive`: dead letters by groups or one by one; back, kept as a copy, or away.
+//! The `dlq` and `redrive` commands, which list, redrive, export and discard dead letters.
+//!
+//! In this module, a holder is a queue that holds dead letters: the dead-letter queue or a backout
+//! queue.
 
 mod export;
 mod holders;
@@ -27,13 +30,13 @@ use crate::args::dead_letters::{
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::{Request, decode};
 
-/// Single messages that are listed when no number is asked for.
+/// The number of messages that `dlq list --messages` shows by default.
 const LISTED: usize = 100;
 
-/// Messages of one page that is asked for.
+/// The number of messages requested per page.
 const PAGE: usize = 1_000;
 
-/// Runs a command about dead letters.
+/// Runs a `dlq` subcommand.
 pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), Failure> {
     match command {
         DeadLetterCommand::List(args) if args.messages || args.search.is_some() => {
@@ -48,7 +51,7 @@ pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), 
     }
 }
 
-/// Shows a dead letter of whichever holder has it.
+/// Finds a dead letter on the dead-letter queue or a backout queue and shows it.
 fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
     let (id, mut missing) = (args.id.to_string(), None);
     for queue in holders::find(context, &args.holder, None)? {
@@ -94,7 +97,7 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
         let mut view = context.client.ask(request)?;
         if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
-            // A group has the fields of a record that filters look at.
+            // A group has the same filterable fields as a dead-letter record.
             groups.retain(|group| decode(group).is_ok_and(|it| is_meant(&it, &args.filter)));
             for group in groups.iter_mut().filter_map(Value::as_object_mut) {
                 group.insert("holder".to_owned(), queue.as_str().into());
@@ -114,7 +117,7 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reports the messages of a holder that its groups do not count.
+/// Prints a note about any messages on the queue that the groups do not count.
 fn say_what_is_missing(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
@@ -146,7 +149,7 @@ fn groups(views: &[DeadLettersView]) -> Table {
     for view in views {
         let age = |time: u64| duration_cell(view.now.saturating_sub(time));
         for it in &view.groups {
-            // A backout is named by how its last attempt ended.
+            // For a backed-out message, show the outcome of its last attempt as the reason.
             let reason = Cell::new(it.outcome.as_ref().unwrap_or(&it.reason)).tone(Tone::Bad);
             let mut row = cells![it.count, reason, it.queue];
             row.extend(shows_holder.then(|| Cell::new(&view.queue)));
@@ -215,7 +218,7 @@ fn each(
     }
 }
 
-/// Which are meant, as the host reads it.
+/// Converts a selection of dead letters into the API's filter request.
 fn body(MeantArgs { id, filter, .. }: &MeantArgs) -> FilterRequest {
     FilterRequest {
         ids: (!id.is_empty()).then(|| id.iter().map(ToString::to_string).collect()),
@@ -227,7 +230,7 @@ fn body(MeantArgs { id, filter, .. }: &MeantArgs) -> FilterRequest {
     }
 }
 
-/// Nothing is done to all dead letters by leaving something out.
+/// Requires an explicit selection, so that omitting an argument never affects all dead letters.
 fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
     if meant.filter.detail.as_deref() == Some("") {
         let message = "--detail is empty, which every dead letter matches; give a text, or leave \
@@ -242,8 +245,9 @@ fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Sends a redrive or discard for each holder, until `--max` is used up. `send` returns the host's
-/// answer, whose field `count` says how many messages were settled.
+/// Sends a redrive or discard request for each queue in `holders` until `--max` is reached. `send`
+/// returns the host's response, in which the field named by `count` is the number of messages
+/// affected.
 fn settle_all(
     context: &Context,
     holders: &[String],
@@ -281,7 +285,7 @@ fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
     })
 }
 
-/// `redrive`: `dlq redrive` with the queue as its argument.
+/// Runs the top-level `redrive` command, which is `dlq redrive` with a positional queue argument.
 pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Result<(), Failure> {
     let meant = MeantArgs {
         id: args.id.clone(),
@@ -335,14 +339,14 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     Ok(answer)
 }
 
-/// Reports one holder's result, unless the output is JSON.
+/// Prints the result for one queue, unless the output is JSON.
 fn say_done(context: &Context, sentence: &str) {
     if !context.screen.is_json() {
         context.screen.say(sentence);
     }
 }
 
-/// What went back goes to the version that may have failed on it before.
+/// Returns a warning that redriven messages go to the old plugin version, which may fail again.
 fn still_compiling(plugin: &str) -> String {
     format!(
         "plugin \"{plugin}\": its next version is still being compiled, and until it is ready the \
@@ -351,7 +355,7 @@ fn still_compiling(plugin: &str) -> String {
     )
 }
 
-/// What to say when the host has stopped at the most that one request may mean; else nothing.
+/// Returns a hint to repeat the command if the per-request limit was reached, or an empty string.
 fn at_the_limit(meant: u64) -> String {
     if meant < MAX_REDRIVE as u64 {
         return String::new();
@@ -359,7 +363,7 @@ fn at_the_limit(meant: u64) -> String {
     format!("one command takes {MAX_REDRIVE} dead letters at most; repeat it for the rest")
 }
 
-/// Says how many are still there, and why.
+/// Prints how many dead letters were left in place, and why.
 fn stayed(context: &Context, count: u64, why: &str) {
     if count > 0 {
         let stay = if count == 1 { "stays" } else { "stay" };

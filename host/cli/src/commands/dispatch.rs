@@ -13,10 +13,10 @@ use super::{
 use crate::args::{Cli, Command};
 use crate::client::Client;
 
-/// Runs a command that talks to a host, or none of the process's own.
+/// Runs any command except the long-running `serve`, `worker`, `dev` and `demo`.
 ///
 /// # Errors
-/// Whatever keeps the command from being done; the caller prints it.
+/// Returns the command's failure for the caller to print.
 pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     let config = Config::load(cli.globals.flags(), cli.globals.config.as_deref())?;
     let context = Context {
@@ -26,7 +26,7 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     };
     let done = dispatch(&context, cli);
     context.screen.end_progress();
-    // What was printed before a failure is handed over too; the failure is the greater news.
+    // Flush even after a failure, but report the command's failure rather than the flush's.
     let flushed = context.screen.flush();
     done.and(flushed)
 }

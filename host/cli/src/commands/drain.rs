@@ -1,4 +1,4 @@
-//! `drain`: takes a machine out, and waits until nothing depends on it.
+//! The `drain` command, which takes a machine out of service and waits until it is safe to stop.
 
 use std::time::{Duration, Instant};
 
@@ -31,11 +31,11 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     done(context, &answer, &sentence)
 }
 
-/// The machines, once that one is out.
+/// Polls until machine `name` is drained, and returns the final state of all machines.
 fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, Failure> {
     let (begun, mut said) = (Instant::now(), String::new());
     loop {
-        // In this order: only an owner that serves answers the second.
+        // The order matters, because only a serving owner responds to the second request.
         let hosts: HostsView = context.client.read(Request::get(&["hosts"]))?;
         let view: WorkersView = context.client.read(Request::get(&["workers"]))?;
         let Some(obstacle) = obstacle(name, &view, &hosts)? else {
@@ -56,7 +56,8 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, F
     }
 }
 
-/// What still depends on the machine. A worker and a host may share its name.
+/// Returns the reason why machine `name` is not drained yet, or `None` if it is. A worker and a
+/// host may have the same name.
 fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<String>, Failure> {
     let is_host = view.drained_hosts.iter().any(|host| host == name);
     let worker = view.workers.iter().find(|it| it.name == name);

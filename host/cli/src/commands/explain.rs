@@ -1,5 +1,5 @@
-//! `explain`: the verdict on top, then each condition of the trigger rule with its present value
-//! and where the value comes from; the one that decides is marked.
+//! The `explain` command, which shows each trigger condition of a queue with its current value and
+//! origin, and marks the condition that blocks the queue.
 
 use oncue_api_types::client::Explanation;
 use oncue_terminal::cells;
@@ -12,10 +12,10 @@ use super::Context;
 use crate::args::operations::ExplainArgs;
 use crate::client::Request;
 
-/// Before the condition that holds the queue.
+/// The marker printed before the condition that blocks the queue.
 const MARK: &str = "->";
 
-/// Explains a queue.
+/// Prints why a queue's trigger is or is not firing.
 pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> {
     let request = Request::get(&["queues", args.queue.as_str(), "explain"]);
     context.show(request, |explanation: Explanation| {
@@ -30,7 +30,7 @@ pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> 
 fn conditions(explanation: &Explanation) -> Table {
     let mut table = Table::new(&["", "CONDITION", "", "VALUE", "FROM"]);
     for it in &explanation.conditions {
-        // At the verdict "fire" a condition may decide too: only what holds the queue is marked.
+        // A satisfied condition can be decisive too, but only a blocking one is marked.
         let (mark, tone, verdict) = match (it.holds, it.decides) {
             (true, _) => ("", Tone::Plain, Cell::new("ok").tone(Tone::Good)),
             (false, true) => (MARK, Tone::Bad, Cell::new("no").tone(Tone::Bad)),
@@ -42,7 +42,7 @@ fn conditions(explanation: &Explanation) -> Table {
     table
 }
 
-/// When it last fired and by which steps, and when it is looked at again.
+/// Formats when the trigger last fired, the steps it took, and when it is next evaluated.
 fn footer(view: &Explanation) -> String {
     let fired = match view.last_fired {
         Some(fired) => {

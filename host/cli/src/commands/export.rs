@@ -1,7 +1,8 @@
-//! `task export`: a failed task of a running host as a golden case, a folder with `input.json` and
-//! `expected.json`, to be run again with `oncue test`; and `failure.json`, what happened.
+//! The `task export` command, which saves a failed task as a golden test case for `oncue test`. The
+//! case is a directory with `input.json`, `expected.json` and `failure.json`.
 //!
-//! The host makes the case; here it becomes files. It never writes into a folder that is there.
+//! The host builds the case, and this module writes the files. It never writes into an existing
+//! directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -17,7 +18,7 @@ use super::{Context, replay};
 use crate::args::operations::ExportArgs;
 use crate::client::Request;
 
-/// Longest body within `input.json`, in characters; a longer one has a file of its own.
+/// The maximum length of a body inside `input.json`. A longer body is written to its own file.
 const MAX_INLINE: usize = 64 << 10;
 
 const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests, and \"oncue test\" \
@@ -31,7 +32,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let folder = args.directory.join(name(&args.task, args));
     write(&folder, &case)?;
     let screen = &context.screen;
-    // By its message, since a task that still runs may have failed again meanwhile.
+    // Select the recording by message, because a running task may have failed again since.
     match replay::fetch(context, &args.task, at(&case, "message").as_str()) {
         Ok(recording) => {
             replay::save(&folder.join(replay::IN_CASE), &recording)?;
@@ -59,7 +60,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// By its grants, since a fix may reach a request that the failure did not.
+/// Returns whether the recorded handler is allowed to send HTTP requests. This checks the grants
+/// rather than the recorded calls, because a fixed handler may reach a request that the failed run
+/// did not.
 fn may_send_requests(recording: &str) -> bool {
     oncue_authors::handler_tests::replay::parse(recording)
         .is_ok_and(|recording| !recording.process.grants.http.is_empty())
@@ -72,7 +75,7 @@ fn name(task: &str, args: &ExportArgs) -> String {
     }
 }
 
-/// Writes the case into a new folder.
+/// Writes the test case into a new directory.
 fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     let shown = folder.display();
     let parent = folder.parent().unwrap_or(Path::new("."));
@@ -96,7 +99,7 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     put_json(&folder.join("failure.json"), &story(case))
 }
 
-/// What happened, for people: all but the case itself.
+/// Returns the contents of `failure.json`, which is the response without the test case itself.
 fn story(case: &Value) -> Value {
     let mut story = case.clone();
     if let Some(fields) = story.as_object_mut() {
@@ -105,7 +108,7 @@ fn story(case: &Value) -> Value {
     story
 }
 
-/// Takes the bodies out of `input` that are too long for it, with the names of their files.
+/// Replaces each oversized body in `input` with a file name, and returns the files to write.
 fn take_long_bodies(input: &mut Value) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     let messages = input.get_mut("messages").and_then(Value::as_array_mut);

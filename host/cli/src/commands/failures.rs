@@ -1,4 +1,4 @@
-//! Failures of queues and plugins, in lists and in a line.
+//! Formats the failure statistics of queues and plugins as table cells or as a summary line.
 
 use oncue_api_types::client::FailuresView;
 use oncue_terminal::cells;
@@ -6,23 +6,23 @@ use oncue_terminal::render::table::{Cell, Tone};
 use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{format_number, number_of};
 
-/// Longest cause in a list, in characters.
+/// The maximum width of a failure cause in a table, in characters.
 const CAUSE_LENGTH: usize = 80;
 
-/// The columns of [`counts`].
+/// The column titles for the cells that [`counts`] returns.
 pub(super) const COUNTS: [&str; 2] = [">FAILED/1h", ">DEAD"];
 
 pub(super) fn is_failing(failures: &Option<FailuresView>) -> bool {
     failures.as_ref().is_some_and(|it| it.failing)
 }
 
-/// Failed attempts of the last hour, and dead letters.
+/// Returns cells for the number of failed attempts in the last hour and the number of dead letters.
 pub(super) fn counts(view: &FailuresView) -> Vec<Cell> {
     let more = if view.more_dead_letters { "+" } else { "" };
     cells![view.last_hour, format_number(view.dead_letters) + more]
 }
 
-/// The last failure, short enough for a list.
+/// Returns a cell with the most recent failure, truncated to fit a table.
 pub(super) fn cause(view: &FailuresView) -> Cell {
     let tone = if view.failing { Tone::Bad } else { Tone::Warn };
     Cell::new(fit_line(&last(view), CAUSE_LENGTH)).tone(tone)
@@ -35,7 +35,7 @@ fn last(view: &FailuresView) -> String {
     }
 }
 
-/// All of it in a line.
+/// Formats the most recent failure and the failure counts as one line.
 pub(super) fn line(view: &FailuresView) -> String {
     let state = match view.failing {
         true => "failing",

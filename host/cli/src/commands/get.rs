@@ -1,7 +1,7 @@
-//! `get`: messages under leases, printed, and then acknowledged.
+//! The `get` command, which leases messages, prints them and then acknowledges them.
 //!
-//! A message is acknowledged only after it was handed to the reader, so a closed pipe or a kill
-//! loses nothing.
+//! A message is acknowledged only after its output has been flushed, so a closed pipe or a killed
+//! process loses nothing.
 
 use std::io::{self, IsTerminal};
 use std::time::Instant;
@@ -18,20 +18,21 @@ use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
 use crate::client::{HttpAnswer, Request, decode};
 
-/// Longest wait of one request, in milliseconds: the host's own bound.
+/// The host's maximum long-poll wait per request, in milliseconds.
 const MAX_WAIT: u64 = 60_000;
 
-/// A failed try uses up at least so many milliseconds of the wait, which bounds their number.
+/// The minimum number of milliseconds that a failed attempt deducts from `--wait`. This bounds the
+/// number of retries.
 const LEAST_TRY: u64 = 1_000;
 
-/// Gets, prints and acknowledges.
+/// Gets messages, prints them, and acknowledges them unless `--keep` is given.
 pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
     let Some(answer) = wait_for(context, args)? else {
         return Err(nothing(args));
     };
     let mut json = answer.json()?;
     if context.screen.is_json() && !args.keep {
-        // Once a message is acknowledged, what was printed is its only copy.
+        // Fetch omitted bodies now, because after the ack the output is the only copy.
         let messages = match &mut json {
             Value::Array(list) => list.as_mut_slice(),
             one => std::slice::from_mut(one),
@@ -55,7 +56,7 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
             context.screen.flush()?;
         }
         if !args.keep {
-            // The others were printed too, so one failure does not keep them from being settled.
+            // Keep going after a failed ack, because the other messages were printed too.
             let acknowledged = acknowledge(context, message);
             first_failure = first_failure.and(acknowledged);
         }
@@ -63,7 +64,7 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
     first_failure
 }
 
-/// Asks until a message comes or the wait is over.
+/// Long-polls until a message arrives. Returns `None` if `--wait` expires first.
 fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpAnswer>, Failure> {
     let mut left = args.wait;
     loop {
@@ -119,11 +120,11 @@ fn nothing(args: &GetArgs) -> Failure {
     )
 }
 
-/// Prints one message for people: its token if it is kept, and its body.
+/// Prints a message's body, preceded by its lease token with `--keep`.
 fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(), Failure> {
     let (screen, id) = (&context.screen, &message.id);
     let body = if message.body_omitted {
-        // The list was too long; the message is ours under its lease, and can be read alone.
+        // The response was too large to include this body. The lease lets us fetch it safely.
         let path = ["queues", args.queue.as_str(), "messages", id];
         context.client.send(Request::get(&path).raw_answer())?.body
     } else {
@@ -143,7 +144,7 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
     if args.raw || (is_redirected && args.max == 1 && !args.keep) {
         screen.raw(&body)
     } else if is_redirected && let Ok(text) = std::str::from_utf8(&body) {
-        // Only text: a line end could not tell binary bodies apart.
+        // Text only, because a newline cannot delimit binary bodies.
         screen.line(text)
     } else {
         print_body(screen, id, &body)

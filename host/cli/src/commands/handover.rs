@@ -1,4 +1,4 @@
-//! `handover`: another host becomes the owner of a shared store.
+//! The `handover` command, which makes another host the owner of a shared store.
 
 use oncue_api_types::client::Handover;
 use oncue_terminal::exit::Failure;
@@ -7,7 +7,7 @@ use super::{Context, done};
 use crate::args::serve::HandoverArgs;
 use crate::client::{Request, decode};
 
-/// Milliseconds beyond the timeout: the owner waits for its tasks first.
+/// Extra milliseconds added to the request timeout, because the owner first waits for its tasks.
 const TASKS_TIME: u64 = 300_000;
 
 pub(super) fn run(context: &Context, args: &HandoverArgs) -> Result<(), Failure> {

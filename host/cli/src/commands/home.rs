@@ -12,10 +12,10 @@ use super::{Context, done};
 use crate::args::home::MoveQueueArgs;
 use crate::client::{Request, decode};
 
-/// The time between two looks at a move doubles between these.
+/// The initial and maximum interval between polls of a queue move. The interval doubles each time.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Milliseconds beyond the timeout: the host asks the new home first.
+/// Extra milliseconds added to the request timeout, because the host first contacts the new home.
 const CHECK_TIME: u64 = 60_000;
 
 fn sentence(view: &HomeView) -> String {

@@ -1,4 +1,4 @@
-//! `hosts`: the owner of the store, its followers, and the last take-overs.
+//! The `hosts` command, which shows a shared store's owner, its followers and recent failovers.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use oncue_terminal::render::time::{duration_cell, format_duration, format_timest
 use super::Context;
 use crate::client::Request;
 
-/// Take-overs in the table; `-o json` has the rest.
+/// The maximum number of failovers shown in the table. `-o json` shows all of them.
 const TAKEOVERS: usize = 10;
 
-/// How long the owner, which alone knows of drains, is waited for. It may be what has failed.
+/// The timeout for asking the owner which hosts are drained. It is short because the owner may be
+/// the host that failed.
 const OWNER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(context: &Context) -> Result<(), Failure> {

@@ -1,5 +1,5 @@
-//! `dlq import`: the lines of an export, sent in batches. The host skips what it has, so the cure
-//! for an import that stopped half way is to repeat it.
+//! The `dlq import` command, which sends exported dead letters to the host in batches. The host
+//! skips duplicates, so an interrupted import can simply be repeated.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -18,16 +18,16 @@ use super::{Context, done};
 use crate::args::dead_letters::ImportArgs;
 use crate::client::Request;
 
-/// Dead letters of one request.
+/// The maximum number of dead letters per request.
 const BATCH_LINES: usize = 250;
 
-/// Bytes of one request, unless its only line has more.
+/// The maximum size of a request in bytes, unless a single line is larger.
 const BATCH_BYTES: usize = 512 << 10;
 
 struct Importer<'a> {
     context: &'a Context,
     args: &'a ImportArgs,
-    /// Dead letters to send, with the numbers of their lines.
+    /// The dead letters waiting to be sent, with their line numbers.
     batch: Vec<(u64, Value)>,
     bytes: usize,
     totals: Imported,
@@ -79,7 +79,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The file as UTF-8. PowerShell's `>` writes UTF-16.
+/// Opens the input and converts it to UTF-8 if needed, because PowerShell's `>` writes UTF-16.
 fn open(path: &Path, max_size: u64) -> io::Result<Box<dyn BufRead>> {
     let mut reader: Box<dyn BufRead> = if path == Path::new(STDIN) {
         Box::new(io::stdin().lock())
@@ -187,7 +187,7 @@ impl Importer<'_> {
     }
 }
 
-/// The host names a fault by its place in the request; the reader knows lines.
+/// Rewrites the host's validation errors to refer to input line numbers instead of batch indexes.
 fn by_lines(mut failure: Failure, lines: &[u64]) -> Failure {
     for text in failure.faults.iter_mut().chain([&mut failure.message]) {
         for (index, line) in lines.iter().enumerate() {

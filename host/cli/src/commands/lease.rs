@@ -1,4 +1,4 @@
-//! `lease`: settle messages that were got with `get --keep`.
+//! The `lease` commands, which acknowledge, return or extend messages leased by `get --keep`.
 
 use oncue_api_types::client::Extended;
 use oncue_api_types::{ExtendRequest, NackRequest};
@@ -10,7 +10,7 @@ use super::{Context, done};
 use crate::args::messages::{ExtendArgs, LeaseCommand, NackArgs, TokenArgs};
 use crate::client::{Request, decode};
 
-/// Runs a command about leases. Each token is settled for itself, in the order given.
+/// Runs a `lease` subcommand, sending one request per lease token in the order given.
 pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failure> {
     match command {
         LeaseCommand::Ack(args) => ack(context, args),

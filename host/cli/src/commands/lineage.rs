@@ -1,4 +1,4 @@
-//! `message lineage`: a message's way from queue to queue, as a tree.
+//! The `message lineage` command, which shows a message's ancestors and descendants as a tree.
 
 use oncue_api_types::client::{EventJson, LineageJson, RelativeJson};
 use oncue_terminal::exit::Failure;
@@ -9,7 +9,7 @@ use super::Context;
 use crate::args::messages::IdArg;
 use crate::client::Request;
 
-/// Characters of a dead letter's detail.
+/// The maximum number of characters shown of a dead letter's error detail.
 const DETAIL_LENGTH: usize = 160;
 
 pub(super) fn run(context: &Context, args: &IdArg) -> Result<(), Failure> {
@@ -29,7 +29,7 @@ pub(super) fn run(context: &Context, args: &IdArg) -> Result<(), Failure> {
 
 fn tree(messages: &[RelativeJson], asked: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    // What each ancestor draws in the lines below it.
+    // The tree-drawing prefix that each ancestor contributes to the lines below it.
     let mut margin: Vec<&str> = Vec::new();
     for (index, message) in messages.iter().enumerate() {
         let depth = message.depth;
@@ -63,7 +63,7 @@ fn tree(messages: &[RelativeJson], asked: &str) -> Vec<String> {
     lines
 }
 
-/// What happened to a message, and where it is.
+/// Returns one line per event in a message's history, and a line for its current location.
 fn facts(message: &RelativeJson) -> Vec<String> {
     let events = message.events.iter();
     let mut facts: Vec<_> = events.map(|it| sentence(it, message.put_time)).collect();

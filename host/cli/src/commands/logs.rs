@@ -1,4 +1,4 @@
-//! `logs`: what tasks wrote, the end of each task's log; with `-f` as tasks end.
+//! The `logs` command, which prints the log tails of finished tasks and can follow new ones.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use super::Context;
 use crate::args::operations::LogsArgs;
 use crate::client::{Request, decode};
 
-/// Tasks that are looked through for those that are meant.
+/// The number of recent tasks that are fetched and then filtered.
 const LOOKED_AT: u32 = 1_000;
 
-/// Longest detail of a task's line, in characters.
+/// The maximum length of the error detail in a task's heading, in characters.
 const DETAIL_LENGTH: usize = 100;
 
-/// Time between the end of a stream of events and the next one.
+/// The delay before reconnecting after the event stream ends.
 const RECONNECT: Duration = Duration::from_millis(500);
 
 /// A task's record, with the host's JSON for `-o json`.
@@ -38,9 +38,9 @@ impl Record {
     }
 }
 
-/// Shows logs of tasks that have ended, and follows those that end.
+/// Prints the logs of finished tasks. With `--follow`, keeps printing as more tasks finish.
 pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
-    // Before the look at what was: nothing falls between the two.
+    // Subscribe before listing the finished tasks, so that no task is missed in between.
     let mut events = match args.follow {
         true => Some(context.client.events()?),
         false => None,
@@ -59,7 +59,8 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
         context.screen.flush()?;
         let event = match events.next() {
             Ok(event) => event,
-            // A shared store may have another owner, whose tasks have higher ids.
+            // Reconnect, because a shared store may have failed over. The new owner's task ids are
+            // higher.
             Err(end) => {
                 std::thread::sleep(RECONNECT);
                 *events = context.client.events().or(Err(end))?;
@@ -95,7 +96,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             continue;
         }
         let record = match context.client.ask(Request::get(&["tasks", &plain(id)])) {
-            // So many tasks have ended since that it is forgotten.
+            // The record has already been evicted by newer tasks.
             Err(failure) if failure.exit == Exit::NotFound => continue,
             record => Record::new(record?)?,
         };
@@ -118,7 +119,7 @@ fn nothing(args: &LogsArgs) -> &'static str {
     }
 }
 
-/// Shows those that have ended, the oldest first. Answers whether there was any.
+/// Prints the logs of the matching finished tasks, oldest first. Returns whether there were any.
 fn show_ended(context: &Context, args: &LogsArgs, records: &[Record]) -> Result<bool, Failure> {
     let meant = records.iter().filter(|it| is_meant(&it.task, args));
     let meant: Vec<_> = meant.take(args.max as usize).collect();
@@ -141,7 +142,7 @@ fn might_be_meant(queue: &str, args: &LogsArgs) -> bool {
     args.queue.as_ref().is_none_or(|it| it.as_str() == queue)
 }
 
-/// Whether it has ended, wrote something, and is one of those that are wanted.
+/// Returns whether a task has finished, has log output, and matches the filters.
 fn is_meant(task: &TaskRecord, args: &LogsArgs) -> bool {
     let is_failure = |outcome: &Outcome| {
         task.outcome.as_deref() == Some(outcome.as_str()) && outcome.fails_task(task.failed)

@@ -1,4 +1,4 @@
-//! `message`: one message of a queue.
+//! The `message` commands, which act on a single message.
 
 use oncue_api_types::client::MessageJson;
 use oncue_terminal::exit::{Exit, Failure};
@@ -14,16 +14,16 @@ use crate::args::messages::{
 };
 use crate::client::{Request, decode};
 
-/// What a dead letter keeps of the log.
+/// The JSON path of a dead letter's log tail.
 const LOG_TAIL: &str = "dead-letter.log-tail";
 
-/// Where in the handler the last attempt at a dead letter ended.
+/// The JSON path of the backtrace from a dead letter's last attempt.
 const BACKTRACE: &str = "dead-letter.backtrace";
 
-/// Fields of several lines: shown below the others.
+/// The multi-line fields, which are printed below the table of other fields.
 const APART: &[&str] = &["body", "body-base64", LOG_TAIL, BACKTRACE];
 
-/// Runs a command about one message.
+/// Runs a `message` subcommand.
 pub(super) fn run(context: &Context, command: &MessageCommand) -> Result<(), Failure> {
     match command {
         MessageCommand::Show(args) => show(context, args),
@@ -52,7 +52,7 @@ fn find(context: &Context, args: &IdArg) -> Result<(), Failure> {
     })
 }
 
-/// Shows one message: fields, what a dead letter left behind, body.
+/// Prints a message's fields and body, and for a dead letter its log tail and backtrace.
 pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> Result<(), Failure> {
     let (client, screen) = (&context.client, &context.screen);
     let request = Request::get(&["queues", queue, "messages", id]);
@@ -71,7 +71,7 @@ pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> R
     })
 }
 
-/// Completes a message whose body was too long for the host's JSON.
+/// Fetches the body and adds it to `message` if the host omitted it because of its size.
 pub(super) fn fetch_omitted_body(
     context: &Context,
     queue: &str,
@@ -90,7 +90,7 @@ pub(super) fn fetch_omitted_body(
     Ok(())
 }
 
-/// The body in a message's JSON.
+/// Returns a message's body, decoding it from base64 if necessary.
 pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
     if let Some(text) = &message.body {
         return Ok(text.as_bytes().to_vec());
@@ -101,7 +101,7 @@ pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Prints a body and a line end: text as text, anything else in base64 with a note.
+/// Prints a body followed by a newline. A binary body is printed as base64, with a note on stderr.
 pub(super) fn print_body(screen: &Screen, id: &str, body: &[u8]) -> Result<(), Failure> {
     match BodyText::of(body) {
         BodyText::Text(text) => screen.line(&text),

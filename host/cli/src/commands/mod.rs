@@ -1,8 +1,8 @@
-//! What each command does: ask the host, show the answer. One file for each group.
+//! Implements the commands, with one module per command group.
 //!
-//! A command knows the paths of `/v1` and what its answer looks like; it never reads the store nor
-//! talks to the manager. `serve`, `demo`, `run`, `test` and the local plugin commands are the
-//! exceptions: no host is asked there.
+//! Most commands send requests to `/v1` and print the response, and never access the store or the
+//! queue manager directly. The exceptions work on local files, such as `verify`, `restore`, `token`
+//! and the offline plugin commands.
 
 mod alarms;
 mod audit;
@@ -64,13 +64,13 @@ use serde_json::Value;
 
 use crate::client::{Client, Request, decode};
 
-/// What a command has at hand.
+/// The client, output and settings that every command uses.
 pub(crate) struct Context {
-    /// Asks the host.
+    /// The HTTP client for the host.
     pub(crate) client: Client,
-    /// Prints.
+    /// The destination of the command's output.
     pub(crate) screen: Screen,
-    /// The settings that hold.
+    /// The effective settings.
     pub(crate) config: Config,
 }
 
@@ -97,12 +97,13 @@ impl Context {
     }
 }
 
-/// So many messages, in words.
+/// Formats a message count, such as `1 message` or `3 messages`.
 fn messages(count: u64) -> String {
     number_of(count, "message")
 }
 
-/// Shows an answer that says what was changed: JSON as it is, or a sentence on stderr.
+/// Reports a successful change by printing the response with `-o json`, or otherwise `sentence` on
+/// stderr.
 fn done(context: &Context, answer: &Value, sentence: &str) -> Result<(), Failure> {
     if context.screen.is_json() {
         return if answer.is_null() {
@@ -115,13 +116,13 @@ fn done(context: &Context, answer: &Value, sentence: &str) -> Result<(), Failure
     Ok(())
 }
 
-/// The attributes of a definition with their origins.
+/// Builds a table of a definition's attributes and the origin of each value.
 fn attributes(values: &Value, origins: &BTreeMap<String, String>) -> Table {
     let mut table = Table::new(&["ATTRIBUTE", "VALUE", "FROM"]);
     let mut row = |name: &str, value: &Value| {
         let origin = origins.get(name).map_or("default", String::as_str);
         let text = match value {
-            // An attribute's value is written as in a manifest.
+            // Print booleans as a manifest spells them, not as yes or no.
             Value::Bool(_) => value.to_string(),
             _ => plain(value),
         };
@@ -129,7 +130,7 @@ fn attributes(values: &Value, origins: &BTreeMap<String, String>) -> Table {
     };
     for (name, value) in values.as_object().into_iter().flatten() {
         match value.as_object() {
-            // A table of attributes, such as retry; a table of the user's own has no such origins.
+            // Expand attribute groups such as `retry`. User-defined maps have no per-entry origins.
             Some(inner) if is_group(name) => {
                 for (member, value) in inner {
                     row(&format!("{name}.{member}"), value);
@@ -141,7 +142,7 @@ fn attributes(values: &Value, origins: &BTreeMap<String, String>) -> Table {
     table
 }
 
-/// Whether attributes stand in a table of that name.
+/// Returns whether `name` is a group of dotted attributes, such as `retry`.
 fn is_group(name: &str) -> bool {
     use oncue_core::definition::{PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
     let all = QUEUE_ATTRIBUTES.iter().chain(PROCESS_ATTRIBUTES);
@@ -152,7 +153,7 @@ fn is_group(name: &str) -> bool {
     })
 }
 
-/// A digest, short enough for a table.
+/// Truncates a digest for display in a table.
 pub(crate) fn short_digest(digest: &str) -> String {
     const SHOWN: usize = 12;
     digest.chars().take(SHOWN).collect()

@@ -18,7 +18,7 @@ use crate::client::Request;
 /// The body of a `define` or `alter` request.
 pub(super) struct DefinitionPatch {
     pub(super) body: Value,
-    /// The attributes of which only parts were given.
+    /// The compound attributes, such as `schedule`, for which only individual fields were given.
     by_parts: Vec<&'static str>,
 }
 
@@ -68,7 +68,7 @@ impl DefinitionPatch {
         Ok(Self { body, by_parts })
     }
 
-    /// Prints the warnings of the host's answer, except for parts that were removed by name.
+    /// Prints the host's warnings, except those about fields that the user removed explicitly.
     pub(super) fn warn(&self, context: &Context, warnings: &[String]) {
         for warning in warnings {
             let is_about = |name: &&str| warning.starts_with(&dropped_parts_prefix(name));

@@ -1,4 +1,4 @@
-//! `plugin`: what the host serves; with no host, what a component is and whether it would load.
+//! The `plugin` commands. Those that need no host are delegated to `offline` and `oncue_authors`.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::args::values::millis;
 use crate::client::{Request, decode};
 
-/// How long `plugin wait` waits unless told.
+/// The default timeout of `plugin wait`.
 const USUAL_WAIT: &str = "5m";
 
-/// Runs a command about plugins.
+/// Runs a `plugin` subcommand.
 pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Failure> {
     match command {
         PluginCommand::List => list(context),
@@ -53,7 +53,7 @@ fn table(mut page: PluginsPage) -> Table {
     }
     titles.push("REASON");
     let mut table = Table::new(&titles);
-    // An ignored file has no other name.
+    // Keep the FILE column if there are ignored files, because it is their only identifier.
     if has_failures && page.ignored.is_empty() {
         table.set_minor(&["STYLE", "FILE"]);
     }
@@ -82,11 +82,12 @@ fn table(mut page: PluginsPage) -> Table {
     table
 }
 
-/// Why it does not serve, in a line: of several faults the first, and where the others are.
+/// Returns the text of a plugin's REASON column: its rollout status, or why it is not serving. Of
+/// several errors, only the first is shown, with a hint on how to see the rest.
 fn reason(plugin: &PluginView) -> String {
     let reason = plugin.reason.clone().unwrap_or_default();
     if has_fact(plugin, NEXT_VERSION) {
-        // What was wrong with the file before needs no cure any more.
+        // A new version is compiling, so the previous file's error is obsolete.
         return String::new();
     }
     if let Some(summary) = rollout::summary(plugin) {
@@ -114,7 +115,7 @@ fn state(plugin: &PluginView) -> Cell {
 }
 
 fn state_text(plugin: &PluginView) -> String {
-    // The version before a bad one goes on.
+    // When a new file is quarantined, the previous version keeps serving.
     let serves_on = plugin.state == "quarantined" && plugin.digest.is_some();
     let mut text = plugin.state.clone();
     text.extend(serves_on.then_some(", serving on"));
@@ -191,7 +192,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     done(context, &all, &format!("{count} ready"))
 }
 
-/// Fails with a line for each plugin whose files do not serve.
+/// Fails with one line for each plugin that is not ready.
 fn demand_ready(plugins: &[PluginView]) -> Result<(), Failure> {
     let fault = |it: &PluginView| {
         format!(

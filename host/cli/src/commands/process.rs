@@ -1,4 +1,4 @@
-//! `process`: list, show, define, alter, delete.
+//! The `process` commands: list, show, define, alter and delete.
 
 use oncue_api_types::client::{ProcessView, ProcessesPage};
 use oncue_terminal::cells;
@@ -11,7 +11,7 @@ use super::{Context, attributes, done, short_digest};
 use crate::args::definitions::{AlterProcessArgs, DefineProcessArgs, ProcessArg, ProcessCommand};
 use crate::client::{Request, decode};
 
-/// Runs a command about processes.
+/// Runs a `process` subcommand.
 pub(super) fn run(context: &Context, command: &ProcessCommand) -> Result<(), Failure> {
     match command {
         ProcessCommand::List => list(context),
@@ -75,7 +75,7 @@ fn show(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
     })
 }
 
-/// Says what is accepted and probably not meant.
+/// Prints the host's warnings about a definition that is valid but probably unintended.
 pub(super) fn warn(context: &Context, warnings: &[String]) {
     for warning in warnings {
         context.screen.say(&format!("warning: {warning}"));

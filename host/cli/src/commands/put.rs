@@ -1,5 +1,5 @@
-//! `put`: one message by its headers; many as units of work, each of them durable when its ids are
-//! printed.
+//! The `put` command. A single message is sent with its fields as HTTP headers. Multiple messages
+//! are sent in units of work, and each unit is durable by the time its ids are printed.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -19,19 +19,20 @@ use super::batch_limit::BatchLimit;
 use crate::args::messages::PutArgs;
 use crate::client::{Request, decode, decode_header, property_header};
 
-/// Most messages of one unit.
+/// The maximum number of messages in one unit of work.
 const MAX_UNIT_MESSAGES: usize = 500;
 
-/// Bytes of bodies after which a unit is full.
+/// The total body size, in bytes, at which a unit of work is sent.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
-/// Fields past which the properties share a header: a host reads 100 headers.
+/// The number of fields above which all properties are packed into one header, because a host
+/// accepts at most 100 headers.
 const MAX_HEADERS: usize = 80;
 
-/// The header of the key that makes a repeat harmless.
+/// The name of the HTTP header that carries the idempotency key.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// Before the name of a property in a header.
+/// The prefix of HTTP headers that carry message properties.
 const PROPERTY_PREFIX: &str = "oncue-property-";
 
 pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
@@ -60,7 +61,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     putter.finish()
 }
 
-/// Whether the first two lines are a JSON object or list each.
+/// Returns whether each of the first two non-empty lines looks like a JSON object or array.
 fn looks_like_json_lines(body: &[u8]) -> bool {
     let lines = body[utf8_start(body).unwrap_or(0)..].split(|byte| *byte == b'\n');
     let mut lines = lines
@@ -70,7 +71,7 @@ fn looks_like_json_lines(body: &[u8]) -> bool {
     lines.next().is_some_and(is_json) && lines.next().is_some_and(is_json)
 }
 
-/// The fields of a single message in JSON.
+/// Converts the message field options to JSON for a single message.
 pub(super) fn fields_json(args: &FieldArgs) -> Result<Map<String, Value>, Failure> {
     let fields = Fields::new(args);
     let mut json = fields.json(1)?;
@@ -82,7 +83,7 @@ pub(super) fn fields_json(args: &FieldArgs) -> Result<Map<String, Value>, Failur
     Ok(json)
 }
 
-/// A message's fields as headers, from the options of their own and from `-H` alike.
+/// A message's fields as HTTP headers, collected from the dedicated options and from `-H`.
 struct Fields(Vec<(String, String)>);
 
 impl Fields {
@@ -121,8 +122,9 @@ impl Fields {
         )
     }
 
-    /// The fields of the message of that number in a unit's JSON. Each message needs a key of its
-    /// own, or all but the first would be repeats.
+    /// Returns the JSON fields for message `number` of a batch. The number is appended to the
+    /// idempotency key, because otherwise all messages after the first would be dropped as
+    /// duplicates.
     fn json(&self, number: u64) -> Result<Map<String, Value>, Failure> {
         let mut json = Map::new();
         let mut properties: Map<String, Value> = Map::new();
@@ -148,8 +150,8 @@ impl Fields {
 }
 
 impl Fields {
-    /// What to say when it is not known whether so many messages were put: with a key the same
-    /// command is harmless, without one it may put them twice.
+    /// Returns the error text for a put of `count` messages whose outcome is unknown. Retrying is
+    /// safe with an idempotency key, and may create duplicates without one.
     fn when_unknown(&self, queue: &str, count: u64) -> String {
         let (what, them) = match count {
             1 => ("the message was".to_owned(), "it"),
@@ -176,7 +178,7 @@ impl Fields {
     }
 }
 
-/// Adds a property; a name that stands for several values has a list of them.
+/// Adds a property to `properties`. The values of a repeated name are collected into an array.
 fn add_property(properties: &mut Map<String, Value>, name: &str, text: &str) {
     match properties.get_mut(name) {
         None => {
@@ -196,7 +198,7 @@ struct Putter<'a> {
 }
 
 impl Putter<'_> {
-    /// Puts one message, whatever its size.
+    /// Puts a single message as a raw request body, so that it may have any allowed size.
     fn one(&mut self, body: Vec<u8>) -> Result<(), Failure> {
         let mut request = Request::post(&["queues", self.queue, "messages"])
             .body(body)
@@ -259,7 +261,7 @@ impl Putter<'_> {
         } else {
             self.print_ids(&decode::<UnitAnswerJson>(&answer)?.puts)?;
         }
-        // Whoever reads the ids knows at once what is durable.
+        // Flush so that a reader of the ids learns immediately which messages are durable.
         self.context.screen.flush()?;
         let (put, queue) = (self.put, self.queue);
         self.context
@@ -280,7 +282,7 @@ impl Putter<'_> {
         Ok(())
     }
 
-    /// Says how far a long put had come.
+    /// Prefixes `failure` with the number of messages that were put before it occurred.
     fn after(&self, failure: Failure) -> Failure {
         if self.put == 0 {
             return failure;
@@ -340,7 +342,7 @@ fn open(path: &Path) -> Result<File, Failure> {
     File::open(path).map_err(|error| unreadable(&path.display().to_string(), &error))
 }
 
-/// The whole body: the argument, a file, or stdin.
+/// Reads the message body from the argument, a file or stdin.
 fn read_body(args: &PutArgs) -> Result<Vec<u8>, Failure> {
     match (&args.body, &args.file) {
         (Some(body), _) if body != "-" => Ok(body.clone().into_bytes()),
@@ -383,7 +385,7 @@ fn open_lines(args: &PutArgs) -> Result<Box<dyn BufRead>, Failure> {
     }
 }
 
-/// The mark belongs to the file, not to its first message.
+/// Skips a UTF-8 byte order mark, which belongs to the file and not to its first message.
 fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
     let start = reader
         .fill_buf()
@@ -397,11 +399,11 @@ fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The next line that is not empty, without its end.
+/// Reads the next non-empty line, without its line ending.
 fn next_line(mut reader: &mut dyn BufRead) -> Result<Option<Vec<u8>>, Failure> {
     loop {
         let mut line = Vec::new();
-        // One more than the longest body and a line end, so that a longer line is noticed.
+        // Read past the maximum body length, so that an overlong line is detected.
         let read = (&mut reader)
             .take(MAX_MESSAGE_LENGTH + 2)
             .read_until(b'\n', &mut line);

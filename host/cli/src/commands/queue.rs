@@ -1,4 +1,4 @@
-//! `queue`: list, show, define, alter, delete, clear.
+//! The `queue` commands.
 
 use oncue_api_types::client::{Cleared, QueueView, QueuesPage, Retried};
 use oncue_terminal::cells;
@@ -16,7 +16,7 @@ use crate::args::definitions::{
 };
 use crate::client::{Request, decode};
 
-/// Runs a command about queues.
+/// Runs a `queue` subcommand.
 pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failure> {
     match command {
         QueueCommand::List(args) => list(context, args),
@@ -89,7 +89,7 @@ fn table(queues: &[QueueView]) -> Table {
     table
 }
 
-/// The trigger's type, and its control when it is not on.
+/// Returns a cell with the queue's trigger type, plus its trigger control unless that is `on`.
 fn trigger(queue: &QueueView) -> Cell {
     let kind = plain(&queue.attributes["trigger"]);
     match queue.control.as_str() {
@@ -98,7 +98,7 @@ fn trigger(queue: &QueueView) -> Cell {
     }
 }
 
-/// The verdict in a word or a reason.
+/// Returns a cell that says whether the queue's trigger fires, or the reason why it does not.
 fn state(queue: &QueueView) -> Cell {
     let is_failing = failures::is_failing(&queue.failures);
     match (queue.verdict.as_str(), queue.reason.as_deref()) {
@@ -136,7 +136,7 @@ fn headline(view: &QueueView) -> String {
     }
 }
 
-/// The numbers of a queue; states that no message is in are left out.
+/// Builds a table of a queue's statistics, omitting message states whose count is zero.
 fn counts(view: &QueueView) -> Table {
     let mut table = Table::new(&["", ""]);
     table.row(cells!["depth", view.depth]);

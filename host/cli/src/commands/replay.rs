@@ -1,4 +1,5 @@
-//! `replay`: gets a recording from the host or from a file, and saves it or has it run here.
+//! The `replay` command, which loads a task's recording from the host or a file, and then saves it
+//! or runs it locally.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
@@ -19,10 +20,10 @@ use serde_json::json;
 use super::Context;
 use crate::client::Request;
 
-/// The recording's file in the folder of an exported case.
+/// The name of the recording file in the directory of an exported test case.
 pub(super) const IN_CASE: &str = "recording.json";
 
-/// The longest file, in bytes.
+/// The maximum size of a recording file, in bytes.
 const MAX_FILE: u64 = 256 << 20;
 
 pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
@@ -56,14 +57,14 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
             component.digest
         )
         .into(),
-        // Where `oncue dev` keeps it.
+        // The location that `oncue dev` uses.
         format!(".oncue/data/plugins-kept/{}.wasm", component.digest).into(),
         format!("{}/{}.wasm", config.text("plugins-dir"), component.plugin).into(),
     ];
     replay::run(&context.screen, args, &recording, &on_host)
 }
 
-/// The recording of a task, as the text of a file.
+/// Fetches a task's recording from the host as pretty-printed JSON.
 pub(super) fn fetch(
     context: &Context,
     task: &str,
@@ -73,7 +74,7 @@ pub(super) fn fetch(
     Ok(format!("{:#}\n", context.client.ask(request)?))
 }
 
-/// The task that made a message a dead letter.
+/// Returns the id of the task whose failure dead-lettered message `id`.
 fn last_task(context: &Context, queue: &QueueName, id: MessageId) -> Result<String, Failure> {
     let request = Request::get(&["queues", queue.as_str(), "messages", &id.to_string()]);
     let letter: MessageJson = context

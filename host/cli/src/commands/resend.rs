@@ -1,4 +1,4 @@
-//! `message resend`: an edited copy of a message.
+//! The `message resend` command, which puts a copy of a message, optionally with changes.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
             Some(path) => Some(read_body(path, args.max_size)?),
             None => args.body.clone().map(String::into_bytes),
         };
-        // A command that fails earlier in a pipe leaves nothing to read.
+        // Empty input usually means that an earlier command in the pipeline failed.
         if args.file.is_some() && body.as_ref().is_some_and(Vec::is_empty) {
             let message = "nothing was sent: the input is empty; --body '' sends an empty body";
             return Err(Failure::new(Exit::Refused, message));
@@ -54,14 +54,14 @@ fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// The body as the user's editor leaves it.
+/// Opens `original` in the user's editor and returns the edited body.
 fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
     fs::write(file, original).context("write the body for the editor")?;
     let named = |name| std::env::var(name).ok().filter(|editor| !editor.is_empty());
     let editor = named("VISUAL")
         .or_else(|| named("EDITOR"))
         .unwrap_or_else(|| "vi".to_owned());
-    // By the shell, because the variable may hold arguments too.
+    // Run through the shell, because the variable may include arguments.
     let ended = Command::new("sh")
         .args(["-c", &format!("{editor} \"$1\""), "sh"])
         .arg(file)
@@ -71,7 +71,7 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
         return Err(Failure::new(Exit::Failed, message));
     }
     let mut body = input::read(file, MAX_MESSAGE_LENGTH)?;
-    // Editors end the last line unasked.
+    // Remove the trailing newline that many editors add.
     body.pop_if(|last| *last == b'\n' && !original.ends_with(b"\n"));
     if body == original || body.is_empty() {
         let message = "nothing was sent: the body is unchanged or empty; leave --edit out to send \

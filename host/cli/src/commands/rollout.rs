@@ -1,4 +1,4 @@
-//! Rollouts: `plugin promote`, and both versions in what the other plugin commands print.
+//! The `plugin promote` command, and the rollout status that the other plugin commands print.
 
 use oncue_api_types::client::{PluginView, Promoted, RegressionView, RolloutView, VersionView};
 use oncue_terminal::cells;
@@ -21,7 +21,7 @@ pub(super) fn promote(context: &Context, args: &PromoteArgs) -> Result<(), Failu
     done(context, &answer, &sentence)
 }
 
-/// A plugin's rollout in one line, if it has one.
+/// Returns a one-line summary of a plugin's rollout, or `None` if no rollout is in progress.
 pub(super) fn summary(plugin: &PluginView) -> Option<String> {
     let RolloutView {
         next, waits_for, ..

@@ -1,4 +1,4 @@
-//! `schedule`: when the host itself puts messages, and running a schedule by hand.
+//! The `schedule` commands, which list queue schedules and run a schedule on demand.
 
 use oncue_api_types::client::{ManualRun, SchedulesPage};
 use oncue_core::schedule::{on_clocks_of, zone};
@@ -12,7 +12,7 @@ use super::{Context, done};
 use crate::args::definitions::ScheduleCommand;
 use crate::client::{Request, decode};
 
-/// Runs a command about schedules.
+/// Runs a `schedule` subcommand.
 pub(super) fn run(context: &Context, command: &ScheduleCommand) -> Result<(), Failure> {
     match command {
         ScheduleCommand::List => list(context),
@@ -37,7 +37,7 @@ fn list(context: &Context) -> Result<(), Failure> {
     context.present(&answer, |page| context.screen.table(&table(&page), none))
 }
 
-/// The name of the reader's time zone, unless it is UTC.
+/// Returns the name of the user's local time zone, or `None` if it is UTC or unknown.
 fn own_zone() -> Option<String> {
     let of_system = || {
         Some(
@@ -72,7 +72,8 @@ fn table(page: &SchedulesPage) -> Table {
     table
 }
 
-/// What stands beside the next run in UTC: the same in the schedule's zone, if that is another.
+/// Returns the suffix that follows a UTC time to show it in the schedule's time zone. The suffix is
+/// empty if that zone is UTC.
 pub(super) fn beside_utc(local: Option<&str>) -> String {
     let local = local.filter(|local| !local.ends_with(" UTC"));
     local.map(|local| format!(", {local}")).unwrap_or_default()

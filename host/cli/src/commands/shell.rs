@@ -1,4 +1,4 @@
-//! `completions` and `man`: made from the same definitions as the help.
+//! The `completions` and `man` commands, whose output is generated from the clap definitions.
 
 use std::fs;
 use std::path::Path;
@@ -16,12 +16,12 @@ use crate::complete;
 /// The program's name.
 const NAME: &str = "oncue";
 
-/// Prints completions.
+/// Prints the completion script for a shell.
 pub(super) fn completions(context: &Context, args: &CompletionsArgs) -> Result<(), Failure> {
     context.screen.raw(complete::script(args.shell).as_bytes())
 }
 
-/// Writes a page for each command.
+/// Writes a man page for each command.
 pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
     let directory = &args.directory;
     fs::create_dir_all(directory)
@@ -84,7 +84,7 @@ mod tests {
             );
         }
         let page = fs::read_to_string(place.path().join("oncue-dlq-redrive.1")).expect("a page");
-        assert!(page.contains("Cure the cause first"), "{page}");
+        assert!(page.contains("Fix the cause first"), "{page}");
         assert!(pages.len() > 50, "{}", pages.len());
     }
 

@@ -1,4 +1,4 @@
-//! `status` and `ledger`: the host in numbers.
+//! The `status` and `ledger` commands.
 
 use oncue_api_types::client::{LedgerView, QueuesPage, ResourcesView, StatusView};
 use oncue_terminal::cells;
@@ -10,7 +10,7 @@ use oncue_terminal::render::values::{fields, join};
 use super::{Context, channel, failures, workers};
 use crate::client::{Request, decode};
 
-/// Queues with failures that are named; `queue list` has the rest.
+/// The maximum number of failing queues that `status` lists. `queue list` shows all of them.
 const NAMED_QUEUES: usize = 10;
 
 /// Shows the state of the host.
@@ -19,7 +19,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let json = client.ask(Request::get(&["status"]))?;
     context.present(&json, |status| {
         screen.headline(&headline(&status, client.base()))?;
-        // An older host does not know that order, and its status is shown all the same.
+        // Ignore errors, because an older host does not support this sort order.
         let worst = client.list("queues", &[("sort", Some("failures"))], Some(NAMED_QUEUES));
         for queue in decode::<QueuesPage>(&worst.unwrap_or_default())?.queues {
             if let Some(line) = queue.failures.as_ref().map(failures::line) {
@@ -46,7 +46,7 @@ fn headline(status: &StatusView, base: &str) -> String {
     format!("{name} {version} at {base}: {phase}{paused}, up {up}")
 }
 
-/// Shows what is reserved for tasks.
+/// Prints the host's capacity and the resources that are reserved for tasks.
 pub(super) fn ledger(context: &Context) -> Result<(), Failure> {
     let screen = &context.screen;
     context.show(Request::get(&["ledger"]), |ledger: LedgerView| {

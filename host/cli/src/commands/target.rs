@@ -1,4 +1,4 @@
-//! `target`: shared limits and circuit breakers.
+//! The `target` commands, which show shared limits and control circuit breakers.
 
 use oncue_api_types::client::{TargetView, TargetsView};
 use oncue_terminal::cells;

@@ -1,4 +1,4 @@
-//! `tasks` and `task show`: what ran, how it ended, what it cost.
+//! The `tasks` and `task show` commands, which print task outcomes and resource usage.
 
 use oncue_api_types::client::{PutCount, Refusal, TaskRecord};
 use oncue_core::cause::words_first;
@@ -13,7 +13,7 @@ use super::{Context, short_digest};
 use crate::args::operations::{TaskCommand, TasksArgs};
 use crate::client::Request;
 
-/// Longest detail in a list, in characters.
+/// The maximum width of an error detail in the task list, in characters.
 const DETAIL_LENGTH: usize = 60;
 
 pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
@@ -94,7 +94,7 @@ pub(super) fn run(context: &Context, command: &TaskCommand) -> Result<(), Failur
     })
 }
 
-/// Text of several lines under a title of its own; nothing if there is none.
+/// Prints multi-line text under a heading. Prints nothing if the text is absent or empty.
 pub(super) fn section(context: &Context, title: &str, text: Option<String>) -> Result<(), Failure> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Ok(());
@@ -119,8 +119,8 @@ fn facts(task: &TaskRecord) -> Table {
             table.row(cells![name, text]);
         }
     };
-    // A task that ran has used memory. Of one that failed before a restart only the failure was
-    // kept: what is not known of it is left out.
+    // Every task that ran has used memory. Zero means that only its failure record survived a
+    // restart, so the unknown figures are omitted.
     let is_whole = task.cost.peak_memory != 0;
     let (plugin, digest) = (&task.plugin, short_digest(&task.digest));
     fact("queue", task.queue.clone());

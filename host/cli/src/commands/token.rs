@@ -1,4 +1,4 @@
-//! `token create`, `list`, `revoke`: on the data directory, with or without a running host.
+//! The `token` commands, which work on the data directory whether or not a host is running.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use super::Context;
 use crate::args::Cli;
 use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
 
-/// Runs one of the commands.
+/// Runs a `token` subcommand.
 pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Result<(), Failure> {
     let path = |data: &DataArgs| -> Result<PathBuf, Failure> {
         let mut flags = cli.globals.flags();
@@ -112,7 +112,7 @@ fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
     ));
 }
 
-/// Says what the first token does to all who have none.
+/// Warns that creating the first token makes the host reject all requests without a token.
 fn warn(context: &Context, role: Role) {
     let screen = &context.screen;
     screen.say(&format!(
@@ -171,7 +171,7 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
     context.screen.table(&table, &none)
 }
 
-/// The grants that are given, by right.
+/// Returns each right that a token is granted, with its patterns.
 fn granted(grants: &Grants) -> Vec<(&'static str, Vec<&str>)> {
     let sends_as = grants.sends_as.iter();
     grants

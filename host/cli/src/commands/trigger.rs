@@ -27,7 +27,7 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
     )
 }
 
-/// Pauses or resumes the host, a queue or a process; `verb` is the path's last step.
+/// Pauses or resumes the host, a queue or a process. `verb` is `pause` or `resume`.
 pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(), Failure> {
     let (request, what) = match (&args.queue, &args.process) {
         (Some(queue), _) => {
@@ -51,7 +51,8 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     done(context, &answer, &format!("{what} {state}{note}"))
 }
 
-/// For a queue whose tasks run at another manager, where nothing has changed.
+/// Returns a note that the change is only local if the queue's home is another queue manager, and
+/// an empty string otherwise.
 fn only_here(answer: &Value) -> Result<String, Failure> {
     let queue: QueueView = decode(answer)?;
     if queue.reason.as_deref() != Some("home-elsewhere") {

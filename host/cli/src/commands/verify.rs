@@ -37,7 +37,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
         ..EmbeddedOptions::default()
     };
     let opened = EmbeddedStore::open(&store, options).map_err(refused)?;
-    // After a crash the next host must still look for the messages that were in flight.
+    // Leave a crashed store marked as unclean, so that the next host recovers in-flight messages.
     if !opened.recovered().unclean {
         opened.close();
     }

@@ -1,4 +1,4 @@
-//! `workers`: the machines that run tasks, their room, and what they run.
+//! The `workers` command, which lists the machines that run tasks, with their capacity and load.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use oncue_terminal::render::time::{format_bytes, format_duration};
 use super::Context;
 use crate::client::Request;
 
-/// The time between two looks at the machines.
+/// The interval between polls of the workers' state.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
@@ -32,7 +32,8 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     })
 }
 
-/// Machines that run less than they could: what is the matter, and what to do.
+/// Returns a problem description and a suggested fix for each machine that is lost, drained or
+/// reporting trouble.
 pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
     let drained = |name: &String| {
         let cure = format!("\"oncue drain {name} --undo\" takes it back in");
@@ -44,7 +45,7 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
                 "is lost".to_owned(),
                 "start it again, or drain it if it is gone for good",
             ),
-            // To drain is how one that is gone is given up.
+            // A disconnected, drained worker was retired on purpose, so it is not reported.
             "drained" if it.connected => return Some(drained(&it.name)),
             "ready" => (
                 format!("has trouble: {}", it.troubles.first()?),
@@ -59,8 +60,8 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
     workers.chain(hosts).collect()
 }
 
-/// Waits until the workers have compiled a plugin, or all, and says which refuse it. Whoever may
-/// not see them does not wait.
+/// Waits until all ready workers have loaded `plugin` (or every plugin, if `None`), and reports
+/// workers that rejected it. Returns immediately if the caller is not allowed to list workers.
 pub(super) fn await_loading(
     context: &Context,
     plugin: Option<&str>,
@@ -136,7 +137,7 @@ fn table(workers: &[WorkerView]) -> Table {
     table
 }
 
-/// Its processes, each with the number of its tasks.
+/// Formats the processes that a worker is running, each with its number of tasks.
 pub(super) fn tasks(worker: &WorkerView) -> String {
     let processes = worker.processes.iter();
     Vec::from_iter(processes.map(|(name, tasks)| format!("{name} ({tasks})"))).join(", ")

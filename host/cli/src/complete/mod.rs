@@ -1,5 +1,5 @@
-//! Completion in the shell. Commands and options are in a script that clap writes; for names of
-//! queues, processes and plugins the script asks this program, which asks the host.
+//! Shell completion. clap generates a script that completes commands and options. To complete
+//! queue, process and plugin names, the script calls this program, which queries the host.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -14,19 +14,19 @@ use oncue_terminal::render::values::{at, items, plain};
 use crate::args::{Cli, Globals};
 use crate::client::Client;
 
-/// The first argument by which the scripts ask.
+/// The hidden first argument with which the completion scripts request names.
 pub(crate) const REQUEST: &str = "__names";
 
-/// Stands in for the unfinished word, so that the parser says which argument that is.
+/// A placeholder for the word being completed, used to find which argument clap assigns it to.
 const MARKER: &str = "oncue.completing";
 
-/// Somebody waits at a keyboard.
+/// The request timeout for completion, kept short because the user is waiting at the prompt.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Names that are asked for.
+/// The maximum number of names requested from the host.
 const MAX_NAMES: usize = 1_000;
 
-/// The script for a shell.
+/// Returns the completion script for `shell`.
 pub(crate) fn script(shell: Shell) -> String {
     let mut written = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "oncue", &mut written);
@@ -40,7 +40,8 @@ pub(crate) fn script(shell: Shell) -> String {
     }
 }
 
-/// Prints what the last word of a command line may become. Fails, silently, when it has no name.
+/// Prints the names that complete the last word of a command line. Exits with a failure code and no
+/// output if there are none.
 pub(crate) fn run(words: &[String]) -> ExitCode {
     match names(words).filter(|names| !names.is_empty()) {
         Some(names) if writeln!(io::stdout(), "{}", names.join("\n")).is_ok() => ExitCode::SUCCESS,
@@ -68,12 +69,13 @@ fn names(words: &[String]) -> Option<Vec<String>> {
         .list(list, &[("search", search)], Some(MAX_NAMES))
         .ok()?;
     let names = items(&answer).iter().map(|entry| plain(at(entry, "name")));
-    // What a host answers goes into a command line, so it must be a name and nothing else.
+    // These strings end up in a shell command line, so accept only valid names.
     let fitting = names.filter(|name| name.starts_with(typed) && QueueName::new(name).is_ok());
     Some(fitting.map(|name| format!("{option}{name}")).collect())
 }
 
-/// The list below `/v1` from which the marked argument takes its value.
+/// Returns the `/v1` collection, such as `queues`, whose names complete the argument that holds
+/// `MARKER`.
 fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
     if let Some((name, inner)) = matches.subcommand() {
         return list_of(command.find_subcommand(name)?, inner);

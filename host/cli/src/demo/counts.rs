@@ -1,4 +1,5 @@
-//! What happened, counted from the outside: answers and browses, never the host's own counters.
+//! Counts the demo's results from API responses and browsed messages, independently of the host's
+//! own counters.
 
 use std::collections::BTreeMap;
 
@@ -8,36 +9,36 @@ use oncue_terminal::render::values::{at, plain};
 
 use crate::client::{Client, Request};
 
-/// Messages or tasks of one page.
+/// The number of messages or tasks requested per page.
 const PAGE: u64 = 1_000;
 
-/// Most pages of one count: a bound where the host would page in a circle.
+/// The maximum number of pages fetched per count, in case the host's pagination loops.
 const MAX_PAGES: u64 = 10_000;
 
-/// How many of the last messages are read to find the last total of each kind.
+/// The number of most recent messages that are read to find the final total for each order kind.
 const MAX_TOTALS: usize = 200;
 
-/// The summary's numbers.
+/// The totals in the demo's summary line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sums {
-    /// Messages accepted: ids in answers.
+    /// The number of messages for which the host returned an id.
     pub(super) put: u64,
-    /// Tasks that triggers started.
+    /// The number of tasks that triggers started.
     pub(super) triggered: u64,
-    /// Effects on the output queues.
+    /// The number of messages on the output queues.
     pub(super) committed: u64,
-    /// Failed attempts, each undone.
+    /// The number of failed attempts that were rolled back.
     pub(super) backed_out: u64,
-    /// Messages on the dead-letter queue.
+    /// The number of messages on the dead-letter queue.
     pub(super) dead_lettered: u64,
-    /// Messages still on the input queues.
+    /// The number of messages still on the input queues.
     pub(super) remaining: u64,
-    /// Whether the handlers' own totals are those of the orders put.
+    /// Whether the totals that the handler computed match the orders that were put.
     pub(super) has_right_totals: bool,
 }
 
 impl Sums {
-    /// Whether every message put is accounted for, and none is left.
+    /// Returns whether every message that was put is accounted for and none is left unprocessed.
     pub(super) fn agree(&self) -> bool {
         self.remaining == 0
             && self.put == self.committed + self.dead_lettered + self.remaining
@@ -46,7 +47,7 @@ impl Sums {
             && self.has_right_totals
     }
 
-    /// The demo's last line.
+    /// Formats the summary line that the demo prints last. Scripts parse this line.
     pub(super) fn line(&self) -> String {
         let Self {
             put,
@@ -69,7 +70,7 @@ impl Sums {
     }
 }
 
-/// All messages of a queue, browsed page by page, without their bodies.
+/// Browses all messages on a queue, without their bodies.
 pub(super) fn browse(client: &Client, queue: &str) -> Result<Vec<MessageJson>, Failure> {
     let (mut messages, mut cursor) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
@@ -84,7 +85,7 @@ pub(super) fn browse(client: &Client, queue: &str) -> Result<Vec<MessageJson>, F
     Ok(messages)
 }
 
-/// All tasks of a queue, the newest first.
+/// Fetches all task records of a queue, newest first.
 pub(super) fn tasks(client: &Client, queue: &str) -> Result<Vec<TaskRecord>, Failure> {
     let (mut tasks, mut before) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
@@ -100,7 +101,7 @@ pub(super) fn tasks(client: &Client, queue: &str) -> Result<Vec<TaskRecord>, Fai
     Ok(tasks)
 }
 
-/// The last total of each kind, as `running-total` put it.
+/// Returns the latest total that the `running-total` plugin put for each order kind.
 pub(super) fn totals(client: &Client) -> Result<BTreeMap<String, u64>, Failure> {
     let mut totals = BTreeMap::new();
     for message in browse(client, "totals")?.iter().rev().take(MAX_TOTALS) {

@@ -1,4 +1,4 @@
-//! The demo's host: the real `oncue serve` as a child process in a directory of its own.
+//! Runs the demo's host as a real `oncue serve` child process in its own directory.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -12,43 +12,46 @@ use oncue_terminal::exit::{Exit, Failure};
 
 use crate::client::Client;
 
-/// How long the host may take until it is ready.
+/// The maximum time to wait for the host to become ready.
 const START_TIME: Duration = Duration::from_secs(60);
 
-/// How long it may take to end: its own deadline and a little more.
+/// The maximum time to wait for the host to exit, which is a little more than its shutdown
+/// deadline.
 const STOP_TIME: Duration = Duration::from_secs(45);
 
-/// How long a host may take to end by itself after a signal that may have reached it too.
+/// How long to wait for the host to exit by itself after a signal that it may also have received.
 const SIGNALLED_TIME: Duration = Duration::from_secs(2);
 
-/// How often a child is looked at that should end.
+/// The interval at which the child process is polled while waiting for it to exit.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Longest ready line, in bytes.
+/// The maximum length of the host's `ready on` line, in bytes.
 const MAX_LINE: u64 = 8 << 10;
 
-/// What is shown of the log of a host that did not start, in lines.
+/// The number of log lines shown when the host fails to start.
 const LOG_LINES: usize = 10;
 
-/// Before the address in the ready line.
+/// The text that precedes the URL in the host's `ready on` line.
 const READY: &str = "oncue: ready on ";
 
-/// A running host. Dropping it ends the process.
+/// A running host process, which is stopped when this value is dropped.
 pub(super) struct HostProcess {
     child: Child,
     url: String,
     log: PathBuf,
-    /// Kept open: a host that prints into a closed pipe would see an error.
+    /// The thread that drains the host's stdout, so that the host never writes to a closed pipe.
     _out: ChildStdoutThread,
 }
 
 type ChildStdoutThread = std::thread::JoinHandle<()>;
 
 impl HostProcess {
-    /// Starts a host in `home`, with `data` and `plugins` below it, and waits until it is ready.
+    /// Starts a host with its `data` and `plugins` directories in `home`, and waits until it is
+    /// ready.
     ///
     /// # Errors
-    /// It could not be started, or ended, or was not ready in time; with the end of its log.
+    /// Fails if the host cannot be spawned, exits, or is not ready in time. The error includes the
+    /// end of the host's log.
     pub(super) fn start(home: &Path, listen: &str) -> Result<Self, Failure> {
         let program = std::env::current_exe().context("find this program")?;
         let log = home.join("host.log");
@@ -63,7 +66,7 @@ impl HostProcess {
                 "--listen",
                 listen,
             ])
-            // No oncue.toml and no ONCUE_* of whoever runs the demo belong to it.
+            // Ignore the user's oncue.toml and ONCUE_* variables.
             .args(["--config", "/dev/null"])
             .current_dir(home)
             .stdin(Stdio::null())
@@ -97,12 +100,12 @@ impl HostProcess {
         }
     }
 
-    /// Where it listens.
+    /// Returns the URL that the host listens on.
     pub(super) fn url(&self) -> &str {
         &self.url
     }
 
-    /// A client of it.
+    /// Returns a client for this host.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         Client::new(&self.url, Duration::from_secs(60))
     }
@@ -120,24 +123,25 @@ impl HostProcess {
         Failure::new(Exit::Failed, message).with_faults(last)
     }
 
-    /// Whether it has ended by itself, and how.
+    /// Returns whether the host process has exited.
     pub(super) fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Ends it as an operator would, and waits for that.
+    /// Sends SIGTERM to the host and waits for it to exit.
     ///
     /// # Errors
-    /// It did not end cleanly.
+    /// Fails if the host does not exit cleanly.
     pub(super) fn stop(mut self) -> Result<(), Failure> {
         self.end()
     }
 
-    /// After a signal that ended the demo: from a terminal it went to the host as well, which ends
-    /// by itself then, and would take another signal as the demand to end at once.
+    /// Stops the host after the demo received a signal. A terminal sends the signal to the host
+    /// too, and a second one would force an immediate exit, so this first waits for the host to
+    /// exit by itself.
     ///
     /// # Errors
-    /// It did not end cleanly.
+    /// Fails if the host does not exit cleanly.
     pub(super) fn stop_signalled(mut self) -> Result<(), Failure> {
         let begun = Instant::now();
         while begun.elapsed() < SIGNALLED_TIME && !self.has_ended() {
@@ -149,7 +153,7 @@ impl HostProcess {
     fn end(&mut self) -> Result<(), Failure> {
         let pid = rustix::process::Pid::from_child(&self.child);
         if !self.has_ended() {
-            // It may end between the look and the signal; the wait below tells.
+            // The host may exit before the signal is sent; the wait below handles that.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
         let begun = Instant::now();
@@ -177,17 +181,19 @@ impl HostProcess {
 
 impl Drop for HostProcess {
     fn drop(&mut self) {
-        // Only after a failure is it still running here; that failure is what the user hears of.
+        // The host is still running here only after a failure, and that failure is the one to
+        // report.
         let _ = self.end();
     }
 }
 
-/// Hands the first line over, then reads on so that the pipe stays open.
+/// Sends the first line of the host's stdout to `first`, then discards the rest to keep the pipe
+/// open.
 fn read_out(out: ChildStdout, first: &mpsc::SyncSender<String>) {
     let mut reader = BufReader::new(out);
     let mut line = String::new();
     if reader.by_ref().take(MAX_LINE).read_line(&mut line).is_ok() {
-        // Whoever waited may have given up.
+        // The receiver may have timed out already.
         let _ = first.send(line);
     }
     let _ = std::io::copy(&mut reader, &mut std::io::sink());

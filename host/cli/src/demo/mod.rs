@@ -1,7 +1,7 @@
-//! `demo`: the samples on a host of their own, told step by step.
+//! The `demo` command, which runs the sample plugins on a temporary host and narrates each step.
 //!
-//! It is a client like any other: it starts the real `oncue serve`, drops files into the plugins
-//! directory, and talks HTTP. It believes nothing that it has not seen from the outside.
+//! The demo is an ordinary client. It starts a real `oncue serve`, copies files into the plugins
+//! directory and uses the HTTP API. It reports only what it can observe from outside the host.
 
 mod counts;
 mod host;
@@ -28,22 +28,23 @@ use crate::client::{Client, Request, decode};
 use crate::{Sample, Samples};
 use host::HostProcess;
 
-/// Orders of one unit of work.
+/// The number of orders per unit of work.
 const UNIT: u64 = 10;
 
-/// Pauses of the stream of orders, all together: so that queues run empty and triggers fire again.
+/// The total time spent pausing between orders, so that the queues empty and the triggers fire
+/// again.
 const PAUSES: Duration = Duration::from_secs(4);
 
-/// Longest pause between two units.
+/// The maximum pause between two units of work.
 const MAX_PAUSE: Duration = Duration::from_millis(80);
 
-/// How long a plugin may take to be compiled and live.
+/// The maximum time to wait for a plugin to compile and go live.
 const PLUGIN_TIME: Duration = Duration::from_secs(180);
 
-/// How long the orders may take to be handled.
+/// The maximum time to wait for all orders to be handled.
 const DRAIN_TIME: Duration = Duration::from_secs(300);
 
-/// How often the host is asked whether it has got so far.
+/// The interval at which the demo polls the host for progress.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The input queues, each with the plugin that serves it.
@@ -52,7 +53,7 @@ const INPUTS: [(&str, &str); 2] = [
     ("running-total", "running-total"),
 ];
 
-/// Where dead letters go.
+/// The name of the dead-letter queue.
 const DEAD_LETTERS: &str = "oncue.dead-letter";
 
 /// Runs the demo.
@@ -89,7 +90,7 @@ pub(crate) fn run(
     if agrees {
         return Ok(());
     }
-    // Kept for whoever looks into it.
+    // Keep the directory for debugging.
     let kept = home.keep();
     let message = format!(
         "the sums do not agree; see {}",
@@ -98,7 +99,7 @@ pub(crate) fn run(
     Err(Failure::new(Exit::Failed, message))
 }
 
-/// The demo as far as it has come.
+/// The state of a running demo.
 struct Demo {
     screen: Screen,
     host: HostProcess,
@@ -141,13 +142,13 @@ impl Demo {
         Ok(demo)
     }
 
-    /// One line of the story, seen at once.
+    /// Prints one step of the demo and flushes it immediately.
     fn step(&self, what: &str, text: &str) -> Result<(), Failure> {
         self.screen.text(&format!("{what:<9} {text}"))?;
         self.screen.flush()
     }
 
-    /// The handlers put to these queues. Nobody handles them, so that they can be counted.
+    /// Defines the handlers' output queues without triggers, so that their messages can be counted.
     fn define_outputs(&self) -> Result<(), Failure> {
         let outputs = orders::KINDS.map(|(_, queue)| queue);
         let attributes = json!({ "trigger": "none" });
@@ -180,7 +181,8 @@ impl Demo {
         Ok(())
     }
 
-    /// Waits until a plugin is live in the wanted version; answers its digest.
+    /// Waits until a plugin is ready with a digest that `is_wanted` accepts, and returns that
+    /// digest.
     fn wait_for_plugin(
         &self,
         name: &str,
@@ -219,7 +221,7 @@ impl Demo {
         let old = self.wait_for_plugin("route-orders", |digest| !digest.is_empty())?;
         let begun = Instant::now();
         swap(&samples.route_orders, &self.plugins)?;
-        // These come while the new version is compiled: the old one handles them.
+        // The old version handles these orders while the new one compiles.
         self.put_range(first, second)?;
         let new = self.wait_for_plugin("route-orders", |digest| digest != old)?;
         let (old, new) = (short(&old), short(&new));
@@ -256,7 +258,7 @@ impl Demo {
         Ok(())
     }
 
-    /// The first order, from the put to the handler's end.
+    /// Waits for the first order to be handled, and prints the trigger steps that it caused.
     fn show_first_trigger(&self) -> Result<(), Failure> {
         self.step("put", "one order; nothing was running:")?;
         self.drain()?;
@@ -273,7 +275,7 @@ impl Demo {
         Ok(view.depth)
     }
 
-    /// Waits until both input queues are empty and nothing runs on them.
+    /// Waits until both input queues are empty and have no running tasks.
     fn drain(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         loop {
@@ -292,7 +294,7 @@ impl Demo {
         }
     }
 
-    /// Serves on until the host or this process is told to end.
+    /// Keeps the host running until it exits or this process receives a signal.
     fn serve_on(&mut self) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -316,7 +318,7 @@ fn short(digest: &str) -> &str {
     digest.get(..12).unwrap_or(digest)
 }
 
-/// Copies a plugin as an operator would: the manifest first, each file whole at once.
+/// Installs a sample plugin as an operator would: manifest first, and each file atomically.
 fn copy_sample(sample: &Sample, plugins: &Path, name: &str) -> Result<(), Failure> {
     if let Some(manifest) = &sample.manifest {
         let text = read(manifest)?;
@@ -332,7 +334,8 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(fs::read(path).with_context(|| format!("read sample \"{}\"", path.display()))?)
 }
 
-/// Writes a file beside the plugins directory and moves it in.
+/// Writes a file atomically, by creating it outside the plugins directory and renaming it to
+/// `path`.
 fn place(bytes: &[u8], path: &Path) -> Result<(), Failure> {
     let outside = path
         .parent()
@@ -347,14 +350,15 @@ fn place(bytes: &[u8], path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Puts another version over `route-orders`: the same code with a note in it, so another digest.
+/// Replaces `route-orders` with a new version that has the same code but a different digest.
 fn swap(sample: &Sample, plugins: &Path) -> Result<(), Failure> {
     let mut component = read(&sample.component)?;
     component.extend_from_slice(&custom_section("oncue-demo", b"version 2"));
     place(&component, &plugins.join("route-orders.wasm"))
 }
 
-/// A custom section: it means nothing to anybody, and is allowed at the end of every component.
+/// Encodes a WebAssembly custom section, which can be appended to a component without changing its
+/// behaviour.
 fn custom_section(name: &str, content: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u8::try_from(bytes).expect("short enough for one byte of LEB128");
     assert!(

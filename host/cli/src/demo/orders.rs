@@ -1,25 +1,25 @@
-//! The demo's orders: the same ones every time, some of them broken in ways that orders are broken.
+//! Generates the demo's orders. They are deterministic, and some are deliberately malformed.
 
 use serde_json::{Value, json};
 
-/// What can be ordered, and the queue to which `route-orders` sends it.
+/// The kinds of order, each with the queue that `route-orders` sends it to.
 pub(super) const KINDS: [(&str, &str); 3] = [
     ("invoice", "invoices"),
     ("refund", "audit.refund"),
     ("quote", "audit.quote"),
 ];
 
-/// Every so many orders, one is broken.
+/// One in this many orders is malformed.
 const BROKEN_EVERY: u64 = 25;
 
 pub(super) struct Order {
-    /// What is put.
+    /// The message body.
     pub(super) body: String,
-    /// Its kind and amount; `None` for a broken one.
+    /// The order's kind and amount, or `None` if the order is malformed.
     pub(super) valid: Option<(&'static str, u64)>,
 }
 
-/// The order of that number.
+/// Generates the order with the given sequence number.
 pub(super) fn order(number: u64) -> Order {
     let name = format!("o-{number}");
     let kinds = KINDS.len() as u64;
@@ -40,7 +40,7 @@ pub(super) fn order(number: u64) -> Order {
     }
 }
 
-/// The unit of work that puts an order to both handlers' queues: both get it, or none.
+/// Returns the two puts that send an order to both input queues in the same unit of work.
 pub(super) fn puts(order: &Order) -> [Value; 2] {
     ["orders", "running-total"].map(
         |queue| json!({ "queue": queue, "body": order.body, "content-type": "application/json" }),

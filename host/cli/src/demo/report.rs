@@ -1,4 +1,4 @@
-//! What the demo saw: triggers with their steps and latencies, dead letters, totals, and the sums.
+//! Prints the demo's final report of triggers, latencies, dead letters and totals.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use oncue_terminal::render::values::join;
 use super::counts::{Sums, browse, tasks, totals};
 use super::{DEAD_LETTERS, Demo, INPUTS, orders};
 
-/// Dead letters that are shown.
+/// The maximum number of dead letters shown.
 const SHOWN_DEAD: usize = 3;
 
 impl Demo {
-    /// Prints the report; answers whether the sums agree.
+    /// Prints the report and returns whether the totals are consistent.
     pub(super) fn report(&self, took: Duration, is_once: bool) -> Result<bool, Failure> {
         let mut sums = Sums {
             put: self.put,
@@ -87,7 +87,7 @@ impl Demo {
         Ok(())
     }
 
-    /// The handler's own state, against the sum of what was put.
+    /// Prints the handler's running totals and returns whether they match the orders that were put.
     fn show_totals(&self) -> Result<bool, Failure> {
         let found = totals(&self.client)?;
         let text: Vec<String> = found
@@ -143,7 +143,7 @@ fn pace(put: u64, took: Duration) -> String {
     )
 }
 
-/// One trigger in a line: the steps it took, and how long they took.
+/// Formats one trigger firing as a line with its steps and timings.
 pub(super) fn first_trigger(queue: &str, task: &TaskRecord) -> String {
     let (steps, latency) = (join(&task.steps), format_duration(task.start_latency));
     let took = format_duration(task.ended.unwrap_or(0).saturating_sub(task.started));
@@ -151,7 +151,7 @@ pub(super) fn first_trigger(queue: &str, task: &TaskRecord) -> String {
     format!("{queue} fired: steps {steps}; started after {latency}, {outcome} in {took}")
 }
 
-/// One queue's tasks in numbers. They come newest first.
+/// Builds a table row of statistics for a queue's tasks, which must be ordered newest first.
 fn trigger_row(queue: &str, tasks: &[TaskRecord]) -> Vec<Cell> {
     let sum = |of: fn(&TaskRecord) -> u64| tasks.iter().map(of).sum::<u64>();
     let mut latencies: Vec<u64> = tasks.iter().map(|task| task.start_latency).collect();

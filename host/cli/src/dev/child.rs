@@ -1,5 +1,5 @@
-//! A command of the project's: a build, or a run of its cases. It has a process group of its own,
-//! so that all of it ends with `oncue dev`; what it prints goes to stderr as it comes.
+//! Runs a project's build or test command in its own process group, so that all of its processes
+//! stop with `oncue dev`. The command's output is streamed to stderr.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,23 +11,23 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Between two looks whether it has ended.
+/// The interval at which a child process is polled for exit.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// How long it may take to end after it was asked to.
+/// The time that a child process gets to exit after SIGTERM before it is killed.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// A running command. Dropping it ends it, with all that it started.
+/// A running command. Dropping it terminates the command's whole process group.
 pub(super) struct RunningCommand {
-    /// `None` once it has ended: its number may be another's by then.
+    /// The child process, or `None` once it has been reaped and its pid may have been reused.
     child: Arc<Mutex<Option<Child>>>,
 }
 
-/// How a command ended.
+/// The exit status of a command, or the error that occurred while waiting for it.
 pub(super) type Ended = Result<ExitStatus, String>;
 
 impl RunningCommand {
-    /// Runs a shell command in a folder.
+    /// Starts a shell command in `folder`. See [`start`](Self::start).
     pub(super) fn shell(
         command: &str,
         folder: &Path,
@@ -38,7 +38,8 @@ impl RunningCommand {
         Self::start(shell, folder, tell)
     }
 
-    /// Runs a command in a folder. How it ended is told on a thread of its own.
+    /// Starts a command in `folder`. When it exits, a background thread calls `tell` with the
+    /// result and the elapsed time.
     pub(super) fn start(
         mut command: Command,
         folder: &Path,
@@ -68,7 +69,7 @@ impl RunningCommand {
     }
 }
 
-/// Waits for the end; `None` when somebody else has ended it.
+/// Waits for the child to exit. Returns `None` if its `RunningCommand` was dropped first.
 fn wait(child: &Mutex<Option<Child>>) -> Option<Ended> {
     loop {
         {
@@ -81,7 +82,8 @@ fn wait(child: &Mutex<Option<Child>>) -> Option<Ended> {
                 Err(error) => Some(Err(error.to_string())),
             };
             if ended.is_some() {
-                // What it left in the background would pile up, build after build.
+                // Kill leftover background processes, which would otherwise accumulate with each
+                // build.
                 let _ = kill_process_group(group, Signal::KILL);
                 *child = None;
                 return ended;
@@ -100,25 +102,25 @@ impl Drop for RunningCommand {
             .take();
         let Some(mut child) = child else { return };
         let group = Pid::from_child(&child);
-        // It may end between the look and the signal.
+        // The process group may already be gone.
         let _ = kill_process_group(group, Signal::TERM);
         let begun = Instant::now();
         while begun.elapsed() < GRACE && matches!(child.try_wait(), Ok(None)) {
             std::thread::sleep(LOOK);
         }
-        // Also what outlives the shell itself.
+        // Also kill any processes that outlived the shell.
         let _ = kill_process_group(group, Signal::KILL);
         let _ = child.wait();
     }
 }
 
-/// The environment's `PATH` with this program's folder before it.
+/// Returns `PATH` with the directory of this executable prepended.
 fn path() -> OsString {
     let own = std::env::current_exe();
     let folder = own.ok().and_then(|own| own.parent().map(Path::to_path_buf));
     let known = std::env::var_os("PATH").unwrap_or_default();
     let all = folder.into_iter().chain(std::env::split_paths(&known));
-    // A folder whose name has a colon cannot stand there.
+    // Joining fails if the directory's name contains a colon.
     std::env::join_paths(all).unwrap_or(known)
 }
 

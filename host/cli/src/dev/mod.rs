@@ -1,9 +1,9 @@
-//! `dev`: a handler's project, built and served as its author writes it.
+//! The `dev` command, which builds and serves a handler project and rebuilds it on every change.
 //!
-//! One host in this process, with a place of its own in the project's folder (`place`); a thread
-//! that waits for changes (`watcher`, `tree`); builds as children with a process group of their own
-//! (`child`); and what is said of all that (`news`). One build at a time; a change while it runs
-//! leads to one more. A build that fails leaves the version before serving.
+//! The host runs in this process and keeps its files in the project directory (`place`). A thread
+//! watches for changes (`watcher`, `tree`), builds run as child processes (`child`), and `news`
+//! prints what happens. One build runs at a time, and a change during a build causes another build.
+//! If a build fails, the previous version keeps serving.
 
 mod child;
 mod news;
@@ -41,38 +41,39 @@ use place::{DevDir, Dropped};
 use tree::Tree;
 use watcher::Watcher;
 
-/// Events that wait for the loop.
+/// The capacity of the channel that delivers events to the main loop.
 const WAITING_EVENTS: usize = 64;
 
-/// Builds in a row that nobody's hand has asked for: changes while a build runs. Then it is the
-/// build that changes files.
+/// The maximum number of consecutive builds during which files change. Beyond that, the build
+/// itself is assumed to be changing them.
 const MAX_CHAIN: u32 = 3;
 
-/// Changed files that are named.
+/// The maximum number of changed files named in a message.
 const SHOWN_FILES: usize = 3;
 
-/// Settings of the host that are `dev`'s own.
+/// The host settings that `dev` overrides.
 const OWN_SETTINGS: &[(&str, &str)] = &[
-    // Files come whole, by a rename.
+    // Plugin files are renamed into place, so they are never seen half-written.
     ("plugin-settle", "20ms"),
     ("store-ballast", "1 MiB"),
     ("shutdown-deadline", "5s"),
 ];
 
-/// What reaches the loop.
+/// An event that the main loop of `dev` handles.
 enum Event {
-    /// These files changed.
+    /// The listed project files changed.
     Changed(Vec<PathBuf>),
-    /// The build has ended, after so long.
+    /// The build finished with this result after this duration.
     Built(Ended, Duration),
-    /// The golden cases have been run.
+    /// The golden test cases finished with this result.
     Tested(Ended),
 }
 
-/// Builds and serves a project until it is told to end.
+/// Builds and serves a project until the process receives a signal.
 ///
 /// # Errors
-/// The project or a setting is wrong, something cannot be opened, or the host failed.
+/// Fails if the project or a setting is invalid, a file or port cannot be opened, or the host
+/// fails.
 pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let project = Project::read(&args.directory)?;
     let place = DevDir::take(&project.folder, args.fresh)?;
@@ -103,7 +104,7 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     done
 }
 
-/// Works at the desk until a signal or a failure, then ends all parts.
+/// Runs the HTTP server and the main loop until a signal or a failure, then shuts everything down.
 async fn serve_project(
     config: &Config,
     host: Host,
@@ -125,7 +126,7 @@ async fn serve_project(
         _ = signals.next(|| {}) => Ok(()),
     };
     let end_all = async {
-        // Ends the build, with all that it started.
+        // Dropping this terminates any running build and its child processes.
         drop(desk);
         drop(stop);
         if !has_ended {
@@ -143,7 +144,7 @@ async fn serve_project(
     }
 }
 
-/// The settings of the host: those of `dev` itself, what the command line says, and the usual ones.
+/// Loads the host's settings from the command line, the overrides of `dev`, and the usual sources.
 fn settings(globals: &Globals, args: &DevArgs, place: &DevDir) -> Result<Config, Failure> {
     let mut flags = globals.flags();
     flags.extend(args.flags());
@@ -156,21 +157,21 @@ fn settings(globals: &Globals, args: &DevArgs, place: &DevDir) -> Result<Config,
     Config::load_local(flags, globals.config.as_deref())
 }
 
-/// What the loop has at hand.
+/// The state of the main loop of `dev`.
 struct Desk<'a> {
     project: Project,
     place: &'a DevDir,
     news: News<'a>,
     host_events: broadcast::Receiver<HostEvent>,
     events: mpsc::Sender<Event>,
-    /// Golden cases are run after each build.
+    /// Whether the golden test cases are run after each build.
     with_cases: bool,
     watcher: Option<Watcher>,
     build: Option<RunningCommand>,
     test: Option<RunningCommand>,
-    /// Something changed while the build ran.
+    /// Whether files changed during the current build.
     dirty: bool,
-    /// Builds in a row that such a change asked for.
+    /// The number of consecutive builds during which files changed.
     chain: u32,
 }
 
@@ -190,16 +191,16 @@ impl Desk<'_> {
                     Some(Event::Changed(files)) => self.changed(&files).await?,
                     Some(Event::Built(ended, took)) => self.built(ended, took).await?,
                     Some(Event::Tested(ended)) => self.tested(&ended)?,
-                    // The desk itself has a sender.
+                    // Unreachable in practice, because `self` holds a sender.
                     None => return Ok(()),
                 },
             }
         }
     }
 
-    /// Watches the project as it is now.
+    /// Starts or restarts the file watcher with the current project configuration.
     fn watch(&mut self) -> Result<(), Failure> {
-        // The one before ends first: two would tell everything twice.
+        // Stop the old watcher first, or every change would be reported twice.
         self.watcher = None;
         let tree = Tree::of(&self.project, self.with_cases);
         self.watcher = Some(Watcher::start(tree, self.events.clone())?);
@@ -246,7 +247,7 @@ impl Desk<'_> {
         self.build().await
     }
 
-    /// Reads the project's file again; false when it has faults, which are said.
+    /// Reloads the project file. If it is invalid, prints the errors and returns `false`.
     fn reread(&mut self) -> Result<bool, Failure> {
         match Project::read(&self.project.folder) {
             Ok(project) => {
@@ -268,7 +269,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Starts a build; without a command, what is there is dropped.
+    /// Starts a build. If the project has no build command, deploys the existing component instead.
     async fn build(&mut self) -> Result<(), Failure> {
         self.dirty = false;
         let Some(command) = self.project.build.clone() else {
@@ -279,7 +280,7 @@ impl Desk<'_> {
             .say("building", &format!("building: {command}"), fields)?;
         let events = self.events.clone();
         let running = RunningCommand::shell(&command, &self.project.folder, move |ended, took| {
-            // Nobody listens any more at the end.
+            // The receiver is gone during shutdown.
             let _ = events.blocking_send(Event::Built(ended, took));
         });
         self.build = Some(running.context("start the build")?);
@@ -328,7 +329,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Runs the golden cases, as `oncue test` does; a run of an earlier build ends.
+    /// Starts `oncue test` on the golden cases, cancelling any run from an earlier build.
     fn run_cases(&mut self) -> Result<(), Failure> {
         self.test = None;
         let cases = self.project.cases.as_ref();
@@ -337,7 +338,7 @@ impl Desk<'_> {
         }
         let program = std::env::current_exe().context("find this program, to test with")?;
         let mut command = Command::new(program);
-        // Faults are for before a commit, not for each save.
+        // Fault injection is meant for before a commit, not for every save.
         command.args(["test", ".", "--faults", "none"]);
         let events = self.events.clone();
         let running = RunningCommand::start(command, &self.project.folder, move |ended, _| {
@@ -368,7 +369,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The first changed files, below the project's folder.
+/// Formats the first few changed files as paths relative to the project directory.
 fn names(folder: &Path, files: &[PathBuf]) -> String {
     let shown = files.iter().take(SHOWN_FILES);
     let shown: Vec<String> = shown.map(|file| watcher::below(folder, file)).collect();

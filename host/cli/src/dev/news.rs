@@ -1,7 +1,7 @@
-//! What `oncue dev` says: builds, the plugin's states, and each task with what came of it. For
-//! people as lines, for programs as one JSON object a line.
+//! Prints the output of `oncue dev`: builds, plugin state changes and task results, as text or as
+//! JSON lines.
 //!
-//! It asks the manager for what an event only names, and decides nothing.
+//! Host events carry only ids, so this module fetches the details from the queue manager.
 
 use oncue_core::message::Message;
 use oncue_core::names::PluginName;
@@ -18,25 +18,25 @@ use serde_json::{Value, json};
 
 use crate::commands::short_digest;
 
-/// Puts of a task to one queue that are shown with their bodies.
+/// The maximum number of a task's puts per queue whose bodies are shown.
 const MAX_SHOWN_PUTS: usize = 3;
 
-/// Messages of a queue that are looked through for a task's puts.
+/// The maximum number of messages on a queue that are searched for a task's puts.
 const MAX_BROWSED: usize = 1_000;
 
-/// Characters of a body that are shown.
+/// The maximum number of characters shown of a message body.
 const BODY_LENGTH: usize = 160;
 
-/// Bytes of a body that are read to be shown.
+/// The maximum number of bytes read from a message body for display.
 const BODY_BYTES: u64 = 1_024;
 
-/// Last lines of a task's log that are shown.
+/// The number of lines shown from the end of a task's log.
 const LOG_LINES: usize = 20;
 
-/// Failed messages of one task that are shown.
+/// The maximum number of failed messages shown per task.
 const MAX_SHOWN_FAILURES: usize = 5;
 
-/// Says news, and remembers what it said last of the plugin.
+/// Prints the events of `oncue dev`, and remembers the last plugin state to avoid repeating it.
 pub(super) struct News<'a> {
     screen: &'a Screen,
     handle: Handle,
@@ -45,7 +45,7 @@ pub(super) struct News<'a> {
 }
 
 impl<'a> News<'a> {
-    /// News of a host, its plugin above all.
+    /// Creates a reporter for the host behind `handle` and the project's `plugin`.
     pub(super) fn new(screen: &'a Screen, handle: Handle, plugin: PluginName) -> Self {
         Self {
             screen,
@@ -55,7 +55,7 @@ impl<'a> News<'a> {
         }
     }
 
-    /// Another plugin is the project's from now on.
+    /// Switches to reporting on a different plugin, after the project file has changed.
     pub(super) fn follow(&mut self, plugin: PluginName) {
         if self.plugin != plugin {
             self.plugin = plugin;
@@ -63,7 +63,7 @@ impl<'a> News<'a> {
         }
     }
 
-    /// Says a line; `kind` and `fields` are the same for programs.
+    /// Prints `line`, or with `-o json` an object made of `kind` and `fields`.
     pub(super) fn say(&self, kind: &str, line: &str, fields: Value) -> Result<(), Failure> {
         if self.screen.is_json() {
             let mut object = json!({ "kind": kind });
@@ -77,7 +77,7 @@ impl<'a> News<'a> {
         self.screen.flush()
     }
 
-    /// Says what an event tells, if it is news for an author. Answers true when the plugin or
+    /// Prints a host event if it is relevant to a handler's author. Returns whether the plugin or
     /// its manifest may have changed.
     pub(super) async fn event(&mut self, event: HostEvent) -> Result<bool, Failure> {
         match event {
@@ -100,7 +100,7 @@ impl<'a> News<'a> {
         Ok(false)
     }
 
-    /// Says the plugin's state, if it is another one.
+    /// Prints the plugin's state if it has changed since it was last printed.
     pub(super) async fn plugin_state(&mut self) -> Result<(), Failure> {
         let Ok(view) = self.handle.plugins().get(self.plugin.clone()).await else {
             return Ok(());
@@ -133,7 +133,7 @@ impl<'a> News<'a> {
     }
 
     async fn task(&self, id: TaskId) -> Result<(), Failure> {
-        // One that is no longer known has been told of by its end.
+        // The task's record may already have been evicted.
         let Ok(record) = self.handle.tasks().get(id).await else {
             return Ok(());
         };
@@ -163,7 +163,7 @@ impl<'a> News<'a> {
                 escape_line(last_words(detail))
             ));
         }
-        // The task failed as a whole.
+        // No individual message failed, so show the task's own error.
         if let ([_headline], Some(detail)) = (lines.as_slice(), &record.detail) {
             lines.push(format!("  {}", escape_line(last_words(detail))));
         }
@@ -195,7 +195,8 @@ impl<'a> News<'a> {
         lines
     }
 
-    /// Where a task's puts went; the bodies of those that are still there.
+    /// Returns lines that describe a task's puts to one queue, with the bodies of messages still on
+    /// it.
     fn puts(&self, record: &TaskRecord, put: &PutCount) -> Vec<String> {
         let by = format!("process/{}", record.process);
         let page = self
@@ -211,7 +212,8 @@ impl<'a> News<'a> {
                 header.put_by.as_deref() == Some(by.as_str()) && header.put_time >= record.started
             });
         let own: Vec<&Message> = own.collect();
-        // The last ones are this task's, if an earlier one began in the same moment.
+        // Take the last messages, because an earlier task may have put some in the same
+        // millisecond.
         let count = usize::try_from(put.messages).unwrap_or(usize::MAX);
         let shown = own.len().min(count).min(MAX_SHOWN_PUTS);
         let mut lines: Vec<String> = own[own.len() - shown..]
@@ -238,8 +240,8 @@ impl<'a> News<'a> {
         }
     }
 
-    /// Makes the queues that the handler may put to, so that a first message can be handled; says
-    /// which.
+    /// Creates and reports any missing queues that the handler may put to, so that it can handle
+    /// its first message.
     pub(super) async fn make_queues(&self) -> Result<(), Failure> {
         for queue in super::outputs::make(&self.handle, &self.plugin).await {
             let line = format!("queue \"{queue}\" was made: the handler may put to it");
@@ -249,7 +251,7 @@ impl<'a> News<'a> {
     }
 }
 
-/// What a person does about a parked message.
+/// The explanation that is printed for a parked message.
 const PARKED: &str = "neither its backout queue nor the dead-letter queue takes it";
 
 fn headline(record: &TaskRecord) -> String {

@@ -1,11 +1,11 @@
-//! The queues that a handler may put to. `dev` makes them, so that a first message can be handled,
-//! and without a trigger, so that no alarm says that nothing serves them.
+//! Creates the queues that a handler may put to, so that it can handle its first message. They have
+//! no trigger, which avoids an alarm about a queue without a handler.
 
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_manager::Handle;
 
-/// The description by which `dev` knows its own queues, across restarts.
+/// The description that marks a queue as created by `dev`. It is stored, so it survives restarts.
 const MADE_HERE: &str = "Made by oncue dev for the handler's puts";
 
 fn patch(trigger: Raw, description: Raw) -> QueuePatch {
@@ -14,8 +14,8 @@ fn patch(trigger: Raw, description: Raw) -> QueuePatch {
     QueuePatch::parse(&table).expect("attributes that there are")
 }
 
-/// Makes those that are missing, and answers their names. One that the manifest has come to serve
-/// gets the manifest's trigger.
+/// Creates the missing output queues and returns their names. If the manifest now binds the handler
+/// to a queue that was created here, resets that queue to the manifest's trigger.
 pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName> {
     let served = handle
         .plugins()
@@ -25,7 +25,7 @@ pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName>
     for queue in served.unwrap_or_default() {
         let view = handle.queues().get(queue.clone()).await;
         if view.is_ok_and(|view| view.attributes.description == MADE_HERE) {
-            // If it is refused, `explain` says why the queue does not trigger.
+            // If this fails, `explain` shows why the queue does not trigger.
             let _ = handle
                 .queues()
                 .alter(queue, patch(Raw::Null, Raw::Null))

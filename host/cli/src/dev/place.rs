@@ -1,5 +1,5 @@
-//! Where `oncue dev` keeps its host: `.oncue` in the project's folder, with a plugins directory of
-//! its own into which what was built is dropped.
+//! Manages the project's `.oncue` directory, which holds the data and plugins directories of the
+//! `oncue dev` host.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -12,33 +12,33 @@ use oncue_core::definition::Raw;
 use oncue_store::lock_file;
 use oncue_terminal::exit::{Exit, Failure};
 
-/// The folder in the project's.
+/// The name of the directory that `oncue dev` creates inside the project.
 const FOLDER: &str = ".oncue";
 
-/// What `--fresh` leaves: compiled components and a measurement, which only cost time to make.
+/// The cache entries that `--fresh` keeps, because they are slow to recreate and hold no user data.
 const KEPT: &[&str] = &["plugins-cache", "fuel-rate"];
 
-/// The place of one `oncue dev`.
+/// The locked `.oncue` directory of a running `oncue dev`.
 pub(super) struct DevDir {
     folder: PathBuf,
-    /// Held for as long as it runs.
+    /// The lock file that keeps a second `oncue dev` out of this directory.
     _lock: File,
 }
 
-/// What a drop has changed.
+/// The result of installing a plugin into the plugins directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dropped {
-    /// A file is another one now.
+    /// At least one file was added or replaced.
     Changed,
-    /// The same bytes as before.
+    /// The files were identical to those already installed.
     Same,
 }
 
 impl DevDir {
-    /// Takes the place, for one `oncue dev` at a time; `fresh` empties it first.
+    /// Creates and locks the project's `.oncue` directory. If `fresh` is set, also empties it.
     ///
     /// # Errors
-    /// Refused when another one has it.
+    /// Fails if another `oncue dev` holds the lock.
     pub(super) fn take(project: &Path, fresh: bool) -> Result<Self, Failure> {
         let folder = project.join(FOLDER);
         let shown = folder.display().to_string();
@@ -61,7 +61,7 @@ impl DevDir {
             folder,
             _lock: lock,
         };
-        // Nothing of it belongs to the project's history.
+        // Keep this directory out of the project's version control.
         fs::write(place.folder.join(".gitignore"), "*\n")
             .with_context(|| format!("\"{shown}\" cannot be written to"))?;
         if fresh {
@@ -72,12 +72,12 @@ impl DevDir {
         Ok(place)
     }
 
-    /// The host's data directory.
+    /// Returns the host's data directory.
     pub(super) fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
-    /// The host's plugins directory.
+    /// Returns the host's plugins directory.
     pub(super) fn plugins(&self) -> PathBuf {
         self.folder.join("plugins")
     }
@@ -104,11 +104,11 @@ impl DevDir {
         Ok(())
     }
 
-    /// Drops what the project has made into the plugins directory, each file whole at once, and
-    /// removes what is not the project's.
+    /// Copies the project's component and manifest into the plugins directory, each atomically, and
+    /// removes all other files from it.
     ///
     /// # Errors
-    /// What is missing or cannot be copied, in a sentence.
+    /// Fails if a file is missing or cannot be copied.
     pub(super) fn drop_plugin(&self, project: &Project) -> Result<Dropped, Failure> {
         let plugins = self.plugins();
         let component = read(&project.component, "component")?;
@@ -122,7 +122,7 @@ impl DevDir {
         let mut files = vec![(named.unwrap_or_else(|| format!("{plugin}.wasm")), component)];
         files.extend(manifest.map(|bytes| (format!("{plugin}.toml"), bytes)));
         let mut dropped = Dropped::Same;
-        // The component last: with it the plugin is whole.
+        // Write the component last, because its arrival completes the plugin.
         for (name, bytes) in files.iter().rev() {
             let path = plugins.join(name);
             if fs::read(&path).is_ok_and(|old| old == *bytes) {
@@ -139,7 +139,7 @@ impl DevDir {
             let name = entry.file_name();
             let ours = files.iter().any(|(file, _)| name == file.as_str());
             if !ours && entry.file_type().is_ok_and(|kind| kind.is_file()) {
-                // What stays is a plugin too many, no more.
+                // A failed removal only leaves an extra plugin loaded.
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -162,12 +162,12 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// The file that a manifest names as its component.
+/// Returns the component file name that a manifest specifies, if any.
 fn component_of(manifest: &[u8]) -> Option<String> {
     let text = oncue_core::text::decode(manifest).ok()?;
     let raw = toml::from_str::<Raw>(&text).ok()?;
     match raw.get("process")?.get("component")? {
-        // What is no plain file name is refused by the host, at its place.
+        // Leave anything but a plain file name for the host to reject with a precise error.
         Raw::Text(name) if !name.is_empty() && !name.contains('/') => Some(name.clone()),
         _ => None,
     }

@@ -1,8 +1,8 @@
-//! What a project's files look like: two looks say which of them changed.
+//! Takes snapshots of a project's files and compares them to find changes.
 //!
-//! A file that was written again with the same bytes has not changed: a build that writes into the
-//! project makes no build after itself. Bounded in files and folders; what is past the bound is
-//! not seen. It neither waits nor watches; that is `watcher`'s.
+//! A file that is rewritten with the same content counts as unchanged, so a build that writes into
+//! the project does not trigger another build. Files and directories beyond the limits are ignored.
+//! Waiting for changes is left to `watcher`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -15,21 +15,22 @@ use std::time::SystemTime;
 use oncue_authors::project::{PROJECT_FILE, Project};
 use oncue_authors::sources::is_code;
 
-/// Files of one look.
+/// The maximum number of files in a snapshot.
 const MAX_FILES: usize = 20_000;
 
-/// Folders of one look.
+/// The maximum number of directories in a snapshot.
 const MAX_FOLDERS: usize = 2_000;
 
-/// Longest file that is compared by its bytes; longer ones by size and time.
+/// The maximum size of a file that is compared by content. Larger files are compared by size and
+/// modification time.
 const MAX_COMPARED: u64 = 1 << 20;
 
-/// A file as it looked.
+/// The size, modification time and content hash of a file, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Print {
     size: u64,
     modified: Option<SystemTime>,
-    /// Of its bytes; `None` for a long one.
+    /// The hash of the file's content, or `None` if the file is too large or unreadable.
     digest: Option<u64>,
 }
 
@@ -45,12 +46,12 @@ impl Print {
 #[derive(Clone, Debug, Default)]
 pub(super) struct TreeSnapshot {
     files: BTreeMap<PathBuf, Print>,
-    /// Folders that hold what is watched.
+    /// The directories that contain watched files.
     pub(super) folders: Vec<PathBuf>,
 }
 
 impl TreeSnapshot {
-    /// Files that are not as they were at an earlier look, or not there any more.
+    /// Returns the files that were added, modified or removed since the snapshot `before`.
     pub(super) fn changed_since(&self, before: &Self) -> Vec<PathBuf> {
         let same = |path: &PathBuf, print: &Print| {
             before
@@ -67,19 +68,20 @@ impl TreeSnapshot {
     }
 }
 
-/// What to look at.
+/// The set of project files to watch.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     project: Project,
-    /// Files and folders that are watched whole.
+    /// The files to watch, and the directories to watch recursively.
     roots: Vec<PathBuf>,
-    /// What the build makes.
+    /// The component that the build produces, which is excluded from watching.
     made: Option<PathBuf>,
-    /// Where this process prints: a file in the project, perhaps, that is no part of it.
+    /// The files that stdout and stderr are redirected to. They are excluded in case they are
+    /// inside the project.
     own: Vec<Identity>,
 }
 
-/// Device and inode.
+/// The device and inode numbers that identify a file.
 type Identity = (u64, u64);
 
 fn printed_to() -> Vec<Identity> {
@@ -92,8 +94,9 @@ fn printed_to() -> Vec<Identity> {
 }
 
 impl Tree {
-    /// What a project wants watched: what it names, or all of its folder; its source code, its
-    /// manifest and its own file always, its cases when they are run.
+    /// Returns the files to watch for a project: its `watch` list, or its whole directory if the
+    /// list is empty. Source code, the manifest and the project file are always included, and the
+    /// test cases are included if `with_cases` is set.
     pub(super) fn of(project: &Project, with_cases: bool) -> Self {
         let mut roots = if project.watch.is_empty() {
             vec![project.folder.clone()]
@@ -117,7 +120,7 @@ impl Tree {
         }
     }
 
-    /// Looks. What looks as at the look before is not read again.
+    /// Takes a new snapshot. Files whose size and modification time match `before` are not reread.
     pub(super) fn look(&self, before: &TreeSnapshot) -> TreeSnapshot {
         let mut look = TreeSnapshot::default();
         for root in &self.roots {
@@ -125,7 +128,7 @@ impl Tree {
                 self.look_into(root, |_| true, before, &mut look);
             } else {
                 self.add(root, before, &mut look);
-                // An editor puts another file in its place: that shows in its folder.
+                // Watch the parent too, because editors often save by replacing the file.
                 look.folders.extend(root.parent().map(Path::to_path_buf));
             }
         }
@@ -146,7 +149,7 @@ impl Tree {
     ) {
         let mut waiting = vec![root.to_path_buf()];
         while let Some(folder) = waiting.pop() {
-            // One that cannot be read is seen once it can be.
+            // Skip an unreadable directory; a later scan picks it up once it is readable.
             let Ok(entries) = fs::read_dir(&folder) else {
                 continue;
             };
@@ -156,7 +159,7 @@ impl Tree {
             look.folders.push(folder);
             for entry in entries.flatten() {
                 let path = entry.path();
-                // Links to folders are not followed: they may lead in circles.
+                // Do not follow symlinks to directories, because they may form cycles.
                 match entry.file_type().map(|kind| kind.is_dir()) {
                     Ok(is_folder) if self.project.ignores(&path, is_folder) => {}
                     Ok(true) => waiting.push(path),

@@ -1,5 +1,5 @@
-//! The thread that waits for changes of a project's files: hints of the system, and a look of its
-//! own now and then. A change is told once the files have come to rest.
+//! Watches a project's files on a background thread, using file system notifications and periodic
+//! scans. A change is reported once the files have stopped changing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use tokio::sync::mpsc::Sender;
 use super::Event;
 use super::tree::{Tree, TreeSnapshot};
 
-/// Between two looks when the system gives hints, in case it lost one.
+/// The scan interval when file system notifications work, in case one is lost.
 const SLOW_LOOK: Duration = Duration::from_secs(5);
 
-/// Between two looks when it gives none.
+/// The scan interval when file system notifications are unavailable.
 const QUICK_LOOK: Duration = Duration::from_millis(500);
 
-/// How long files must stay the same before a change is told.
+/// The debounce period: how long files must stay unchanged before a change is reported.
 const QUIET: Duration = Duration::from_millis(120);
 
-/// Looks at files that do not come to rest before the change is told all the same.
+/// The maximum number of debounce periods to wait before reporting files that keep changing.
 const MAX_RESTLESS: usize = 20;
 
-/// Watches a project. Dropping it ends the thread.
+/// Watches a project's files for changes. Dropping it stops the watcher thread.
 pub(super) struct Watcher {
     stop: Arc<AtomicBool>,
     wake: SyncSender<()>,
@@ -36,12 +36,12 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Begins to watch; changes from now on are told to `events`.
+    /// Starts watching `tree` and sends subsequent changes to `events`.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// Fails if the thread cannot be spawned.
     pub(super) fn start(tree: Tree, events: Sender<Event>) -> Result<Self, Failure> {
-        // One hint that waits stands for all.
+        // A capacity of one coalesces all pending notifications.
         let (wake, hints) = sync_channel(1);
         let stop = Arc::new(AtomicBool::new(false));
         let hint = {
@@ -73,7 +73,7 @@ impl Drop for Watcher {
         self.stop.store(true, Ordering::SeqCst);
         let _ = self.wake.try_send(());
         if let Some(thread) = self.thread.take() {
-            // A panic there was printed there.
+            // If the thread panicked, the panic has already been printed.
             let _ = thread.join();
         }
     }
@@ -107,14 +107,14 @@ fn run(
         if stop.load(Ordering::SeqCst) {
             return;
         }
-        // Whoever listens reads without end; a full channel holds changes enough.
+        // If the channel is full, it already holds enough changes to cause a rebuild.
         if !changed.is_empty() {
             let _ = events.try_send(Event::Changed(changed));
         }
     }
 }
 
-/// Looks until two looks are the same.
+/// Rescans until two consecutive snapshots are equal, and returns the last snapshot.
 fn at_rest(
     tree: &Tree,
     mut now: TreeSnapshot,
@@ -122,7 +122,7 @@ fn at_rest(
     stop: &AtomicBool,
 ) -> TreeSnapshot {
     for _ in 0..MAX_RESTLESS {
-        // A hint alone is no reason to look earlier: the time in between is the point.
+        // Sleep for the full period even if notifications arrive, since the aim is to debounce.
         std::thread::sleep(QUIET);
         while hints.try_recv().is_ok() {}
         let next = tree.look(&now);
@@ -135,7 +135,7 @@ fn at_rest(
     now
 }
 
-/// A path as people know it: below the project's folder.
+/// Formats `path` relative to the project directory.
 pub(super) fn below(folder: &Path, path: &Path) -> String {
     path.strip_prefix(folder)
         .unwrap_or(path)

@@ -1,10 +1,10 @@
-//! Output kept in memory, for tests of what commands print.
+//! Captures output in memory, for tests of what commands print.
 
 use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
 
-/// A buffer that can be read after the screen has it.
+/// A shared output buffer. A test gives one clone to a `Screen` and reads the output from another.
 #[derive(Clone, Default)]
 pub struct Captured(Rc<RefCell<Vec<u8>>>);
 

@@ -1,8 +1,7 @@
-//! Everything the command line prints: data on stdout, talk on stderr.
+//! Prints the output of commands: data on stdout, and status messages on stderr.
 //!
-//! A [`Screen`] knows whether people read (a terminal) or programs (a pipe), whether colours are
-//! wanted (`NO_COLOR`), and whether talk is (`--quiet`). Commands build tables and values and know
-//! none of that. Errors are not printed here but in `exit`.
+//! A [`Screen`] knows whether stdout is a terminal or a pipe, and honours `NO_COLOR` and `--quiet`,
+//! so that commands only have to build tables and values. Errors are printed by `exit` instead.
 
 pub mod captured;
 pub mod table;
@@ -23,36 +22,37 @@ use crate::exit::{Exit, Failure};
 use table::Table;
 use text::escape_text;
 
-/// The least time between two updates of a progress line.
+/// The minimum interval between updates of a progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longest line read as an answer to a question, in bytes.
+/// The maximum length of the user's reply to a confirmation prompt, in bytes.
 const MAX_ANSWER: u64 = 1_024;
 
-/// Set once the process's own stdout is known to be no terminal.
+/// Whether this process's stdout is not a terminal. Set by [`Screen::standard`].
 static IS_PIPED: AtomicBool = AtomicBool::new(false);
 
-/// Whether programs read: then a number or a time is one word, and texts are whole.
+/// Returns whether stdout is a pipe or file. In that case, numbers and times contain no spaces and
+/// text is not truncated.
 fn is_piped() -> bool {
     IS_PIPED.load(Ordering::Relaxed)
 }
 
-/// What stdout carries.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// Tables and texts for people.
+    /// Human-readable tables and text.
     #[default]
     Table,
-    /// The same JSON as over HTTP, for programs.
+    /// The JSON of the HTTP API, for scripts.
     Json,
 }
 
-/// Where output goes, and in which form.
+/// The destination and format of a command's output.
 pub struct Screen {
     out: RefCell<Box<dyn Write>>,
     format: Format,
     quiet: bool,
-    /// The terminal's width when people read stdout.
+    /// The width of the terminal in columns, or `None` if stdout is not a terminal.
     width: Option<u16>,
     colour: bool,
     talk_to_terminal: bool,
@@ -60,7 +60,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// The process's own stdout and stderr.
+    /// Creates a screen that writes to this process's stdout and stderr.
     pub fn standard(format: Format, quiet: bool) -> Self {
         let is_terminal = io::stdout().is_terminal();
         IS_PIPED.store(!is_terminal, Ordering::Relaxed);
@@ -72,7 +72,7 @@ impl Screen {
             width: is_terminal
                 .then(|| comfy_table::Table::new().width())
                 .flatten()
-                // A terminal that does not know its size says 0.
+                // A terminal of unknown size reports a width of 0.
                 .filter(|width| *width > 0),
             colour: is_terminal && !no_colour,
             talk_to_terminal: io::stderr().is_terminal(),
@@ -80,7 +80,7 @@ impl Screen {
         }
     }
 
-    /// Prints into a buffer, as to a pipe.
+    /// Creates a screen that writes to `out` without colours, wrapping or status messages.
     pub fn buffer(format: Format, out: Box<dyn Write>) -> Self {
         Self {
             out: RefCell::new(out),
@@ -93,12 +93,12 @@ impl Screen {
         }
     }
 
-    /// Whether programs read.
+    /// Returns whether the output format is JSON.
     pub fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Prints JSON: indented for people, on one line for programs.
+    /// Prints JSON, indented on a terminal and on a single line otherwise.
     pub fn json(&self, value: &Value) -> Result<(), Failure> {
         let text = if self.width.is_some() {
             serde_json::to_string_pretty(value)
@@ -108,7 +108,7 @@ impl Screen {
         self.line(&escape_json(&text.expect("a JSON value can be written")))
     }
 
-    /// Prints a table, or the sentence when it has no rows.
+    /// Prints a table, or prints `when_empty` on stderr if the table has no rows.
     pub fn table(&self, table: &Table, when_empty: &str) -> Result<(), Failure> {
         if table.is_empty() {
             self.say(when_empty);
@@ -117,18 +117,18 @@ impl Screen {
         self.raw(table.render(self.width, self.colour).as_bytes())
     }
 
-    /// Prints one line as it is: the caller has escaped what is untrusted.
+    /// Prints one line unchanged. The caller must have escaped any untrusted text.
     pub fn line(&self, text: &str) -> Result<(), Failure> {
         self.raw(text.as_bytes())?;
         self.raw(b"\n")
     }
 
-    /// Prints lines of untrusted text.
+    /// Prints untrusted text, escaping control characters other than newlines and tabs.
     pub fn text(&self, text: &str) -> Result<(), Failure> {
         self.line(escape_text(text).trim_end_matches('\n'))
     }
 
-    /// Prints a line in bold where colours are wanted.
+    /// Prints a line of untrusted text, in bold if colours are enabled.
     pub fn headline(&self, text: &str) -> Result<(), Failure> {
         let text = escape_text(text);
         if self.colour {
@@ -138,9 +138,10 @@ impl Screen {
         }
     }
 
-    /// Prints bytes.
+    /// Writes bytes to stdout unchanged.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
-        // On a terminal both streams meet, also by way of a pipe.
+        // Clear the progress line first, because stdout may reach the same terminal, even via a
+        // pipe.
         self.end_progress();
         self.out
             .borrow_mut()
@@ -148,8 +149,7 @@ impl Screen {
             .map_err(|error| Failure::output(&error))
     }
 
-    /// Hands everything printed to the reader. Called before a message is acknowledged, and at
-    /// the end.
+    /// Flushes stdout. Called before a message is acknowledged and when a command ends.
     pub fn flush(&self) -> Result<(), Failure> {
         self.out
             .borrow_mut()
@@ -157,18 +157,18 @@ impl Screen {
             .map_err(|error| Failure::output(&error))
     }
 
-    /// Says something about the work on stderr, unless it shall be quiet.
+    /// Prints a status message on stderr, unless `--quiet` is set or `text` is empty.
     pub fn say(&self, text: &str) {
         if !self.quiet && !text.is_empty() {
             self.end_progress();
-            // On a terminal both streams meet: what was printed before comes before. A failure
-            // shows again at the next print.
+            // Flush stdout first to keep the two streams in order on a terminal. A flush error
+            // recurs at the next write.
             let _ = self.flush();
             let _ = writeln!(io::stderr(), "{}", escape_text(text));
         }
     }
 
-    /// Shows how far a long work has come, on a terminal only and not at every step.
+    /// Updates the progress line on stderr. Updates are rate-limited and shown only on a terminal.
     pub fn progress(&self, text: impl FnOnce() -> String) {
         let mut last = self.last_progress.borrow_mut();
         let is_due = last.is_none_or(|last| last.elapsed() >= PROGRESS_INTERVAL);
@@ -188,10 +188,11 @@ impl Screen {
         }
     }
 
-    /// Makes sure of something that cannot be undone: `--yes`, or the typed name on a terminal.
+    /// Confirms an irreversible action by asking the user to type `name`, unless `yes` is set.
     ///
     /// # Errors
-    /// Refused when the name was not typed; usage when there is no terminal to ask at.
+    /// Returns `Exit::Refused` if the user types anything else, and `Exit::Usage` if there is no
+    /// terminal to prompt on.
     pub fn confirm(&self, what: &str, name: &str, yes: bool) -> Result<(), Failure> {
         if yes {
             return Ok(());

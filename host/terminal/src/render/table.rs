@@ -1,4 +1,4 @@
-//! Tables for people: columns, no borders, colours only where they are wanted.
+//! Renders borderless text tables, with optional colours.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{Attribute, CellAlignment, Color, ColumnConstraint, ContentArrangement};
@@ -6,25 +6,25 @@ use comfy_table::{Attribute, CellAlignment, Color, ColumnConstraint, ContentArra
 use super::text::escape_line;
 use super::time::format_number;
 
-/// Spaces between two columns.
+/// The number of spaces between two columns.
 const GAP: u16 = 2;
 
-/// What a cell's colour says.
+/// The emphasis of a table cell, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    /// Nothing in particular.
+    /// Normal text.
     Plain,
-    /// All is well.
+    /// A healthy state, shown in green.
     Good,
-    /// Look here.
+    /// A warning, shown in yellow.
     Warn,
-    /// This is wrong.
+    /// An error, shown in red.
     Bad,
-    /// This is the one.
+    /// Emphasized text, shown in bold.
     Strong,
 }
 
-/// One cell: text for one line, and its tone.
+/// A table cell with a single line of text and a colour.
 #[derive(Clone, Debug)]
 pub struct Cell {
     text: String,
@@ -32,7 +32,7 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// A cell; control characters in the text are written out.
+    /// Creates a cell, escaping any control characters in `text`.
     pub fn new(text: impl AsRef<str>) -> Self {
         Self {
             text: escape_line(text.as_ref()),
@@ -44,7 +44,7 @@ impl Cell {
         self.text.is_empty()
     }
 
-    /// The same cell in a tone.
+    /// Sets the cell's colour or emphasis.
     pub fn tone(mut self, tone: Tone) -> Self {
         self.tone = tone;
         self
@@ -94,10 +94,11 @@ macro_rules! cells {
     };
 }
 
-/// Columns of a terminal that has room for minor columns.
+/// The minimum terminal width at which minor (optional) columns are shown.
 const WIDE: u16 = 160;
 
-/// Titles of columns that hold sentences or bodies, where they end a table.
+/// The titles of free-text columns. On a narrow terminal, these columns move below their row if
+/// they come last in the table.
 const PROSE: [&str; 8] = [
     "BODY",
     "CURE",
@@ -109,10 +110,10 @@ const PROSE: [&str; 8] = [
     "WHAT",
 ];
 
-/// Fewest characters of a line in which wrapped prose can be read.
+/// The minimum width, in characters, at which a wrapped free-text column is still readable.
 const MIN_PROSE: usize = 36;
 
-/// A table under construction.
+/// A text table with a header and rows of cells.
 #[derive(Clone, Debug)]
 pub struct Table {
     header: Vec<&'static str>,
@@ -122,8 +123,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table with these column titles. A title that starts with `>` has its column at the
-    /// right: numbers.
+    /// Creates a table with the given column titles. A title that starts with `>` makes its column
+    /// right-aligned, as for numbers.
     pub fn new(titles: &[&'static str]) -> Self {
         let right = titles
             .iter()
@@ -140,7 +141,7 @@ impl Table {
         }
     }
 
-    /// Names columns that a narrow terminal leaves out. A pipe gets all.
+    /// Marks columns that are hidden on a narrow terminal. Piped output always has all columns.
     pub fn set_minor(&mut self, titles: &'static [&'static str]) {
         self.minor = titles;
     }
@@ -150,20 +151,22 @@ impl Table {
         self.rows.push(cells);
     }
 
-    /// Whether there is no row.
+    /// Returns whether the table has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The table as text, with a line end after each line. `width`: wrap to so many columns;
-    /// `None`: never wrap, as programs read lines. Prose without room goes below its row.
+    /// Renders the table as newline-terminated lines, wrapped to `width` columns. With `None`,
+    /// lines are never wrapped, so that scripts can parse them. Free text that does not fit goes
+    /// below its row.
     pub fn render(&self, width: Option<u16>, colour: bool) -> String {
         width
             .and_then(|width| self.stacked(width, colour))
             .unwrap_or_else(|| self.grid(width, true, colour))
     }
 
-    /// Each row in one line with its prose below, unless the prose has room beside it.
+    /// Renders each row on one line with its free-text columns below it. Returns `None` if those
+    /// columns fit beside the others, or if the table has none.
     fn stacked(&self, width: u16, colour: bool) -> Option<String> {
         let kept = self
             .header
@@ -199,7 +202,8 @@ impl Table {
         Some(text)
     }
 
-    /// Characters that the columns shown at this width take when nothing wraps.
+    /// Returns the unwrapped width of the columns that are visible on a terminal `width` columns
+    /// wide.
     fn longest_line(&self, width: u16) -> usize {
         let grid = self.grid(Some(width), false, false);
         let longest = grid.lines().map(|line| line.chars().count()).max();
@@ -225,7 +229,7 @@ impl Table {
         if self.header.iter().any(|title| !title.is_empty()) {
             table.set_header(self.header.clone());
         }
-        // In a pipe an empty cell would move the later ones into other fields.
+        // In a pipe, an empty cell would shift the later fields for tools that split on whitespace.
         let fills = super::is_piped() && self.header.iter().all(|title| !title.is_empty());
         let dash = Cell::new("-");
         for row in &self.rows {
@@ -245,7 +249,7 @@ impl Table {
             }
             let title = self.header.get(index).copied().unwrap_or_default();
             if title == "MESSAGE" {
-                // An id that is wrapped cannot be copied.
+                // Never wrap a message id, so that it can be copied.
                 column.set_constraint(ColumnConstraint::ContentWidth);
             } else if self.minor.contains(&title) && width.is_some_and(|width| width < WIDE) {
                 column.set_constraint(ColumnConstraint::Hidden);

@@ -1,7 +1,8 @@
-//! Untrusted text on a terminal: shown, never obeyed.
+//! Escapes untrusted text so that a terminal displays it instead of interpreting it.
 //!
-//! Bodies, properties, log tails and the sentences of guests may hold control characters that
-//! move the cursor, retitle the window or hide what follows. They are written out as `\u{1b}`.
+//! Bodies, properties, log tails and handlers' error messages may contain control characters that
+//! move the cursor, retitle the window or hide later output. These are printed as escapes such as
+//! `\u{1b}`.
 
 use std::fmt::Write as _;
 
@@ -10,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use oncue_core::cause::LAST_WORDS;
 use oncue_core::printable::is_active;
 
-/// Between the name of a thread, and where and why it panicked.
+/// The text between the thread name and the location in a Rust panic message.
 const PANICKED: &str = " panicked at ";
 
 fn escape(text: &str, keep: &[char]) -> String {
@@ -32,17 +33,17 @@ fn escape(text: &str, keep: &[char]) -> String {
     escaped
 }
 
-/// A text of several lines: line ends and tabs stay.
+/// Escapes the control characters in `text`, except for newlines and tabs.
 pub fn escape_text(text: &str) -> String {
     escape(text, &['\n', '\t'])
 }
 
-/// A text for one line or one cell: nothing breaks the line.
+/// Escapes all control characters in `text`, so that it stays on one line.
 pub fn escape_line(text: &str) -> String {
     escape(text, &[])
 }
 
-/// A text for one cell, cut to a number of characters.
+/// Escapes `text` for one line and truncates it to `length` characters with an ellipsis.
 pub fn cut_line(text: &str, length: usize) -> String {
     let escaped = escape_line(
         &text
@@ -58,7 +59,7 @@ pub fn cut_line(text: &str, length: usize) -> String {
     cut
 }
 
-/// A text for one cell: cut on a terminal, whole in a pipe.
+/// Escapes `text` for one line. On a terminal, also truncates it to `length` characters.
 pub fn fit_line(text: &str, length: usize) -> String {
     if super::is_piped() {
         return escape_line(text);
@@ -66,10 +67,11 @@ pub fn fit_line(text: &str, length: usize) -> String {
     cut_line(text, length)
 }
 
-/// What a guest said last before it trapped, if the detail of its failure tells; else all of it.
+/// Extracts the handler's final output, such as a panic message, from the error detail of a trap.
+/// Returns the whole detail if it contains none.
 ///
-/// A list has room for the start of a detail only, and that every trap has in common; the
-/// outcome beside it says the same.
+/// A list shows only the start of a detail, which is the same for every trap and repeats the
+/// outcome column.
 pub fn last_words(detail: &str) -> &str {
     let Some((_, words)) = detail.split_once(LAST_WORDS) else {
         return detail;
@@ -80,16 +82,16 @@ pub fn last_words(detail: &str) -> &str {
     }
 }
 
-/// A body as it is printed: text as text, anything else in base64.
+/// A message body in printable form.
 pub enum BodyText {
-    /// UTF-8, with control characters written out.
+    /// A UTF-8 body, with control characters escaped.
     Text(String),
-    /// Not UTF-8.
+    /// A binary body, encoded as base64.
     Base64(String),
 }
 
 impl BodyText {
-    /// The form in which these bytes are shown.
+    /// Converts a body to escaped text if it is valid UTF-8, and to base64 otherwise.
     pub fn of(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self::Text(escape_text(text)),
@@ -98,12 +100,12 @@ impl BodyText {
     }
 }
 
-/// Bytes in base64, with padding.
+/// Encodes bytes as padded base64.
 pub fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Bytes from base64, if it is any.
+/// Decodes base64, or returns `None` if `text` is invalid.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }

@@ -1,4 +1,4 @@
-//! Points in time and durations as people read them.
+//! Formats timestamps, durations, sizes and numbers for display.
 
 use chrono::DateTime;
 
@@ -6,7 +6,8 @@ use super::is_piped;
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
-/// A point in time in UTC: `2026-02-03 04:05:06.789Z`; in a pipe with a `T` for the space.
+/// Formats Unix milliseconds as UTC, such as `2026-02-03 04:05:06.789Z`. In a pipe, a `T` replaces
+/// the space.
 pub fn format_timestamp(millis: u64) -> String {
     match i64::try_from(millis)
         .ok()
@@ -14,12 +15,12 @@ pub fn format_timestamp(millis: u64) -> String {
     {
         Some(time) if is_piped() => time.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
         Some(time) => time.format("%Y-%m-%d %H:%M:%S%.3fZ").to_string(),
-        // Past the end of the calendar, where sums of times saturate.
+        // Only a saturated sum of times is beyond the calendar's range.
         None => "never".to_owned(),
     }
 }
 
-/// A duration to about two digits: `850ms`, `4.2s`, `3m 10s`, `5h 2m`, `12d 3h`.
+/// Formats a duration approximately, such as `850ms`, `4.2s`, `3m 10s`, `5h 2m` or `12d 3h`.
 pub fn format_duration(millis: u64) -> String {
     match millis {
         0..1_000 => format!("{millis}ms"),
@@ -30,7 +31,8 @@ pub fn format_duration(millis: u64) -> String {
     }
 }
 
-/// A duration in a column. In a pipe it is always in seconds, so that it can be sorted.
+/// Formats a duration for a table cell. In a pipe it is always in seconds, so that it can be
+/// sorted.
 pub fn duration_cell(millis: u64) -> String {
     if is_piped() {
         return format!("{}.{:03}s", millis / 1_000, millis % 1_000);
@@ -38,7 +40,7 @@ pub fn duration_cell(millis: u64) -> String {
     format_duration(millis)
 }
 
-/// Bytes in a column. In a pipe they are a plain number.
+/// Formats a size for a table cell. In a pipe it is a plain number of bytes.
 pub fn bytes_cell(bytes: u64) -> String {
     if is_piped() {
         return bytes.to_string();
@@ -46,7 +48,7 @@ pub fn bytes_cell(bytes: u64) -> String {
     format_bytes(bytes)
 }
 
-/// Bytes to about three digits: `12 B`, `1.5 KiB`, `64.0 MiB`.
+/// Formats a size in binary units, such as `12 B`, `1.5 KiB` or `64.0 MiB`.
 pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     if bytes < 1_024 {
@@ -61,7 +63,8 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// A number with spaces between thousands: `1 234 567`; in a pipe without them.
+/// Formats a number with spaces as thousands separators, such as `1 234 567`. In a pipe there are
+/// no separators.
 pub fn format_number(number: u64) -> String {
     let digits = number.to_string();
     if is_piped() {
@@ -77,7 +80,7 @@ pub fn format_number(number: u64) -> String {
     written
 }
 
-/// So many things, in words: `1 message`, `1 200 messages`.
+/// Formats a count with a singular or plural noun, such as `1 message` or `1 200 messages`.
 pub fn number_of(count: u64, thing: &str) -> String {
     let ending = if count == 1 { "" } else { "s" };
     format!("{} {thing}{ending}", format_number(count))

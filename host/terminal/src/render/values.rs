@@ -1,12 +1,12 @@
-//! JSON of answers as cells: the command line shows what it got, field by field, and survives
-//! fields that it does not know.
+//! Formats JSON responses as table cells. It works on untyped JSON, so that fields from a newer
+//! host are shown too.
 
 use serde_json::Value;
 
 use super::table::{Cell, Table};
 use super::time::{bytes_cell, duration_cell, format_number, format_timestamp};
 
-/// Fields whose numbers are points in time.
+/// The names of JSON fields whose numbers are timestamps.
 const TIMESTAMPS: &[&str] = &[
     "put-time",
     "expires",
@@ -24,7 +24,7 @@ const TIMESTAMPS: &[&str] = &[
     "start-time",
 ];
 
-/// Fields whose numbers are durations in milliseconds.
+/// The names of JSON fields whose numbers are durations in milliseconds.
 const DURATIONS: &[&str] = &[
     "oldest-age",
     "start-latency",
@@ -35,7 +35,7 @@ const DURATIONS: &[&str] = &[
     "age",
 ];
 
-/// Fields whose numbers are bytes.
+/// The names of JSON fields whose numbers are sizes in bytes.
 const SIZES: &[&str] = &[
     "size",
     "memory",
@@ -45,13 +45,13 @@ const SIZES: &[&str] = &[
     "disk-used",
 ];
 
-/// The value at a path of names between dots; `null` when a name is missing.
+/// Returns the value at a dotted path such as `a.b`, or `null` if the path does not exist.
 pub fn at<'a>(value: &'a Value, path: &str) -> &'a Value {
     path.split('.')
         .fold(value, |value, name| value.get(name).unwrap_or(&Value::Null))
 }
 
-/// The value at the first of several paths that is there.
+/// Returns the value at the first of `paths` that is not `null`.
 pub fn first<'a>(value: &'a Value, paths: &[&str]) -> &'a Value {
     paths
         .iter()
@@ -60,7 +60,7 @@ pub fn first<'a>(value: &'a Value, paths: &[&str]) -> &'a Value {
         .unwrap_or(&Value::Null)
 }
 
-/// A value as the text of a cell: nothing for `null`, lists between commas.
+/// Formats a JSON value as plain text. `null` is empty, and array items are joined with commas.
 pub fn plain(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -81,7 +81,7 @@ pub fn join(values: &[impl ToString]) -> String {
     Vec::from_iter(values.iter().map(ToString::to_string)).join(", ")
 }
 
-/// A field as the text of a cell: its name says what its number means.
+/// Formats a JSON field for display, using its name to recognize timestamps, durations and sizes.
 pub fn shown(name: &str, value: &Value) -> String {
     let Some(number) = value.as_u64() else {
         return plain(value);
@@ -98,7 +98,7 @@ pub fn shown(name: &str, value: &Value) -> String {
     }
 }
 
-/// The items of a list: the value itself, or the first list inside it.
+/// Returns the items of `value` if it is an array, or of its first array field if it is an object.
 pub fn items(value: &Value) -> &[Value] {
     let list = match value {
         Value::Array(list) => Some(list),
@@ -108,7 +108,8 @@ pub fn items(value: &Value) -> &[Value] {
     list.map_or(&[], Vec::as_slice)
 }
 
-/// All fields of a value as rows of name and value; tables inside become names with dots.
+/// Builds a name-value table of all fields except `skipped`, flattening nested objects into dotted
+/// names.
 pub fn fields(value: &Value, skipped: &[&str]) -> Table {
     let mut table = Table::new(&["NAME", "VALUE"]);
     add_fields(&mut table, "", value, skipped);

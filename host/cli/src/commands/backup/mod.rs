@@ -1,4 +1,4 @@
-//! `backup` and `restore`, and what both say about a file.
+//! The `backup` and `restore` commands, and their shared progress and error reporting.
 
 mod partial;
 mod restore;
@@ -22,7 +22,7 @@ use super::Context;
 pub(super) use restore::run as restore;
 pub(super) use save::run as save;
 
-/// A backup that was read to its end.
+/// The summary and size of a backup that has been read to its end.
 struct Whole {
     summary: Summary,
     size: u64,
@@ -74,7 +74,7 @@ fn is_standard_stream(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// A store that serves nobody sets no room aside.
+/// Returns store options that reserve no disk space, because this store serves no clients.
 fn store_options() -> EmbeddedOptions {
     EmbeddedOptions {
         reserve_bytes: 0,
@@ -105,7 +105,7 @@ fn unwritable(path: &Path, error: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, message)
 }
 
-/// Renames so that a power cut does not undo it.
+/// Renames a file and syncs its directory, so that the rename survives a power failure.
 fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     std::fs::File::open(to.with_file_name("."))?.sync_all()

@@ -1,4 +1,4 @@
-//! `FILE.partial`: a backup until it is whole.
+//! Manages `FILE.partial`, which holds a backup until it is complete.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader, Seek as _};
@@ -12,7 +12,7 @@ use rustix::fs::OFlags;
 
 use super::{rename_durably, show_progress, unwritable};
 
-/// The file, locked against a second command.
+/// An incomplete backup file, locked so that a second `backup` command cannot write to it.
 pub(super) struct Partial {
     pub(super) path: PathBuf,
     pub(super) file: File,
@@ -29,7 +29,7 @@ impl Partial {
             .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
             .open(&path)
             .map_err(|error| unwritable(&path, error))?;
-        // A share that knows no locks is still a good place for a backup.
+        // Ignore other errors, so that a network share without lock support still works.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             let path = path.display();
             let message = format!("another backup is writing \"{path}\"; wait for it");
@@ -38,7 +38,7 @@ impl Partial {
         Ok(Self { path, file })
     }
 
-    /// The id of the backup that was begun here, and how many of its bytes are intact.
+    /// Returns the id of the interrupted backup in this file and the length of its intact prefix.
     pub(super) fn begun(&self, screen: &Screen) -> Option<(String, u64)> {
         let mut reader = Reader::open(BufReader::new(&self.file)).ok()?;
         while let Ok(Some(_)) = reader.read() {
@@ -47,7 +47,7 @@ impl Partial {
         Some((reader.summary().id.clone(), reader.offset()))
     }
 
-    /// Keeps so many bytes. Reading begins at the first, and writing after the last.
+    /// Truncates the file to `length` bytes and rewinds it for reading. Writes always append.
     pub(super) fn keep(&self, length: u64) -> io::Result<()> {
         self.file.set_len(length)?;
         (&self.file).rewind()
@@ -55,7 +55,7 @@ impl Partial {
 
     pub(super) fn finish(&self, target: &Path) -> io::Result<()> {
         if let Err(error) = self.file.sync_all() {
-            // What is read back after a failed sync may be in memory only.
+            // After a failed fsync, the data may exist only in the page cache, so do not resume it.
             let _ = fs::remove_file(&self.path);
             return Err(error);
         }

@@ -1,5 +1,5 @@
-//! `restore`: the store is built beside its place and renamed when it is whole. Until then no host
-//! starts on the directory.
+//! The `restore` command. The store is built in a staging directory and renamed into place when it
+//! is complete. No host can start on the data directory until then.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader};
@@ -23,7 +23,7 @@ use super::{
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
 
-/// The new store within the staging folder, under a name that no host opens.
+/// The name of the new store inside the staging directory. Hosts never open a store by this name.
 const PARTIAL: &str = "partial";
 
 pub(in crate::commands) fn run(
@@ -54,12 +54,13 @@ pub(in crate::commands) fn run(
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
     build(context, &built, file, &mut reader).inspect_err(|_| {
-        // What cannot be removed keeps hosts away, and goes at the next try.
+        // If removal fails, the leftover blocks hosts from starting until the next restore removes
+        // it.
         let _ = fs::remove_dir_all(&staging);
     })?;
     rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
     record_store(data);
-    // Beside a store it means nothing.
+    // A leftover staging directory is ignored once the store exists.
     let _ = fs::remove_dir(&staging);
     Whole::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
@@ -73,7 +74,7 @@ pub(in crate::commands) fn run(
 fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> Result<(), Failure> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("oncue-check-");
-    // The keys, properties and state in it are as confidential as the backup.
+    // The keys, properties and state in this directory are as confidential as the backup.
     builder.permissions(Permissions::from_mode(0o700));
     let scratch = builder
         .tempdir()
@@ -96,7 +97,7 @@ fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> R
     })
 }
 
-/// Accepts a store that was built from `file` only if a host can start on it.
+/// Checks that the store was built from `file` without errors and that a host can start on it.
 fn accept(built: Result<(), RestoreError>, place: &Path, file: &Path) -> Result<(), Failure> {
     built.map_err(|error| match error {
         RestoreError::File(error) => bad_file(file, &error),
@@ -117,7 +118,7 @@ fn accept(built: Result<(), RestoreError>, place: &Path, file: &Path) -> Result<
     })
 }
 
-/// Makes a store of the backup.
+/// Builds a store at `place` from the backup.
 pub(super) fn build(
     context: &Context,
     place: &Path,
@@ -159,13 +160,13 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     Ok(folder)
 }
 
-/// Locks a data directory that has no host and no store, and empties its staging folder.
+/// Locks a data directory that has no running host and no store, and empties its staging directory.
 fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     let folder = lock(data)?;
     let hosts = HostLock::for_restore(data)?;
     let disk = |error: io::Error| unwritable(data, error);
     let store = data.join(STORE);
-    // Only an empty folder can be removed so.
+    // `remove_dir` succeeds only if the store directory is empty.
     if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {
         let message = format!(
             "\"{}\" exists, and a restore replaces nothing; stop its host and move it aside, or \

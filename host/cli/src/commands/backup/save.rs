@@ -1,4 +1,5 @@
-//! `backup`: bytes from a source to a file, checked on their way as a restore would check them.
+//! The `backup` command, which copies a backup to a file and validates it along the way as a
+//! restore would.
 
 mod held;
 
@@ -83,7 +84,8 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
     whole.report(context, &format!("backed up to \"{shown}\""))
 }
 
-/// The source, and how many of its bytes are in the file already.
+/// Resumes an interrupted backup or starts a new one. Returns the source and the number of bytes
+/// that are already in the file.
 fn resume_or_begin<'a>(
     context: &'a Context,
     args: &BackupArgs,
@@ -102,14 +104,14 @@ fn resume_or_begin<'a>(
     Ok((begin(context, args)?, 0))
 }
 
-/// Reads a source, and writes each piece out before it hands it on.
+/// A reader over a backup source that also writes every chunk it reads to `out`.
 struct Transfer<'a, 's, W> {
     source: &'a mut Source<'s>,
     offset: u64,
     out: W,
     name: &'a Path,
     piece: Cursor<Vec<u8>>,
-    /// What `Read` cannot carry.
+    /// The error that stopped the transfer, kept here because `Read` can only return `io::Error`.
     failure: Option<Failure>,
 }
 
@@ -125,7 +127,8 @@ impl<'a, 's, W: Write> Transfer<'a, 's, W> {
         }
     }
 
-    /// `earlier` are the bytes before the offset.
+    /// Copies the rest of the backup and validates all of it. `earlier` supplies the bytes that
+    /// were copied before the transfer was resumed.
     fn run(mut self, earlier: impl Read, screen: &Screen) -> Result<Whole, Failure> {
         let checked = Whole::check(BufReader::new(earlier.chain(&mut self)), screen);
         checked.map_err(|error| self.failure.unwrap_or_else(|| bad_file(self.name, &error)))

@@ -1,4 +1,4 @@
-//! Where the bytes of a backup come from: a running host, or the directory of a stopped one.
+//! Reads a backup from a running host or from the data directory of a stopped host.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -16,7 +16,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::store_options;
 use crate::client::{Client, Request, decode};
 
-/// Seconds between the tries for one piece.
+/// The delays between retries of a chunk, in seconds.
 const PAUSES: [u64; 3] = [1, 2, 4];
 
 pub(super) enum Source<'a> {
@@ -27,21 +27,23 @@ pub(super) enum Source<'a> {
     Directory {
         backup: Box<Backup>,
         _store: Box<Opened>,
-        /// What was opened in place of an older format, which the older version must still open.
+        /// A temporary copy of a store in an older format. The copy is opened instead of the
+        /// original, which must stay readable by the older version.
         _copy: Option<Box<OlderCopy>>,
     },
-    /// A stopped host's copy of a shared store.
+    /// A stopped host's local copy of a shared store.
     Copy {
         backup: Box<Backup>,
         _copy: Box<SalvagedCopy>,
     },
 }
 
-/// A stopped host's store.
+/// A stopped host's store, opened for a backup.
 pub(super) struct Opened(EmbeddedStore);
 
 impl Drop for Opened {
-    /// After a crash it is left unclean, so that the next start still knows of it.
+    /// Closes the store, unless the host had crashed. A crashed store stays marked as unclean, so
+    /// that the next startup still runs crash recovery.
     fn drop(&mut self) {
         if !self.0.take_recovered().unclean {
             self.0.close();
@@ -63,7 +65,7 @@ impl<'a> Source<'a> {
         Ok(Self::Host { client, id })
     }
 
-    /// An earlier backup, if the host can go on with it at `offset`.
+    /// Resumes backup `id` at `offset`. Returns `None` if the host can no longer continue it.
     pub(super) fn resume(
         client: &'a Client,
         id: String,
@@ -110,7 +112,8 @@ impl<'a> Source<'a> {
         let copy = OlderCopy::of(&path, &store_options()).map_err(refused)?;
         let place = copy.as_ref().map_or(path.as_path(), OlderCopy::path);
         let opened = EmbeddedStore::open(place, store_options()).map_err(|error| {
-            // The copy is gone by the time that somebody reads this.
+            // Name the original path, because the temporary copy is deleted before the user sees
+            // this.
             let mut failure = refused(error);
             failure.message = failure
                 .message
@@ -140,7 +143,7 @@ impl<'a> Source<'a> {
             other => failed(other),
         })?;
         for warning in copy.warnings() {
-            // Even with --quiet, because this backup must not pass for a complete one.
+            // Print even with --quiet, so that this backup is not mistaken for a complete one.
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
         Ok(Self::Copy {
@@ -149,7 +152,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The next bytes; none at the end.
+    /// Returns the chunk of the backup at `offset`, or an empty vector at the end.
     pub(super) fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, Failure> {
         match self {
             Self::Host { client, id } => fetch(client, id, offset),
@@ -163,7 +166,7 @@ impl<'a> Source<'a> {
 
     pub(super) fn end(self) {
         if let Self::Host { client, id } = self {
-            // A host that does not hear this gives the backup up by itself.
+            // If this request is lost, the host expires the backup by itself.
             let _ = client.send(Request::delete(&["backups", &id]));
         }
     }

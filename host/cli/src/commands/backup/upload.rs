@@ -1,4 +1,4 @@
-//! `restore --store`: a local store is built, and then becomes the shared one in a single step.
+//! `restore --store`, which builds a local store and then uploads it atomically to a shared store.
 
 use std::fs;
 use std::io::{self, BufRead};
@@ -16,10 +16,10 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::restore::{build, lock};
 use super::{Context, Whole, store_options, unwritable};
 
-/// The local store in the data directory, under a name that no host opens.
+/// The name of the temporary store in the data directory. Hosts never open a store by this name.
 const UPLOADING: &str = "uploading";
 
-/// In place of a lease: no host waits for these statements.
+/// The database timeout. Hosts derive theirs from the lease, but no host waits on a restore.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) fn run(
@@ -39,7 +39,7 @@ pub(super) fn run(
         context.screen.progress(|| format!("writing to {database}"));
         upload(&built, &database)
     });
-    // What cannot be removed goes at the next try.
+    // If removal fails, the next restore removes the directory.
     let _ = fs::remove_dir_all(&built);
     done?;
     Whole::of(reader).report(context, &format!("restored to {database}"))?;
@@ -50,7 +50,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Refuses before the backup is read. The upload checks again.
+/// Connects to the database and fails early if it already has a store. The upload checks again.
 fn unused(url: &str) -> Result<Postgres, Failure> {
     let database = Postgres::new(url, PATIENCE).map_err(failed)?;
     database.prepare().map_err(failed)?;

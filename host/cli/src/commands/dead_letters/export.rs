@@ -18,7 +18,8 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let exported = match &args.out {
         None => write_all(context, args, |line| context.screen.line(line))?,
         Some(path) => {
-            // Another export may be the only copy of what was discarded since.
+            // Never overwrite, because an earlier export may be the only copy of discarded
+            // messages.
             let exists = || {
                 let message = format!("file \"{}\" exists; name another", path.display());
                 Failure::new(Exit::Usage, message)
@@ -57,7 +58,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A file that takes the place of `path` when it is whole.
+/// Creates a temporary file in the directory of `path`, to be renamed to `path` when complete.
 fn beside(path: &Path) -> Result<tempfile::NamedTempFile, Failure> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -97,7 +98,7 @@ fn write_all(
     Ok(exported)
 }
 
-/// The message with its body; none when it went meanwhile.
+/// Fetches a message with its full body. Returns `None` if it has been removed in the meantime.
 fn whole(context: &Context, queue: &str, id: &str) -> Result<Option<Value>, Failure> {
     let path = ["queues", queue, "messages", id];
     let asked = Request::get(&path).header("accept", "application/json");

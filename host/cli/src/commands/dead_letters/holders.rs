@@ -39,8 +39,8 @@ pub(super) fn find(
     Ok(holders)
 }
 
-/// Calls `act` for each holder. A holder on which the caller lacks the right is skipped with a
-/// note, unless that is true of all of them.
+/// Calls `act` for each queue in `holders`. A queue that the caller has no permission for is
+/// skipped with a note. If that applies to every queue, the first permission error is returned.
 pub(super) fn each(
     context: &Context,
     holders: &[String],
@@ -66,7 +66,7 @@ fn is_forbidden(failure: &Failure) -> bool {
     failure.code == Some(Code::NotPermitted)
 }
 
-/// Adds the counts and lists of one holder's answer to `total`.
+/// Merges one queue's response into `total` by adding counts and concatenating lists.
 pub(super) fn add(total: &mut Value, answer: Value) {
     match (total, answer) {
         (Value::Object(total), Value::Object(answer)) => {

@@ -1,6 +1,6 @@
-//! `apply`: a file of definitions laid over a host, all of it or nothing, shown change by change.
+//! The `apply` command, which applies a definitions file atomically and prints each change.
 //!
-//! The host says what changes, in a dry run as when it is done: it is one rule, and there.
+//! The host computes the changes, so a dry run and a real run follow the same rules.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::{Context, What, document, nested, reading};
 use crate::args::files::ApplyArgs;
 use crate::client::{Request, decode};
 
-/// Lays the file over the host.
+/// Applies a definitions file to the host and prints the changes.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
     let wanted = reading::file(&args.file)?;
     let tables = What::ALL.map(|what| {
@@ -50,7 +50,8 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     Ok(())
 }
 
-/// Says the warnings of the changed queues. The file is applied, whether or not they can be read.
+/// Prints the warnings of the changed queues. Errors are ignored, because the changes have already
+/// been applied.
 pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
     let page = context.client.list("queues", &[], None);
     let page: QueuesPage = page.and_then(|json| decode(&json)).unwrap_or_default();
@@ -61,11 +62,11 @@ pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<
     }
 }
 
-/// A failure that says what has become of the host's definitions.
+/// Adds a note to `failure` that says whether the host's definitions were changed.
 fn told(mut failure: Failure, dry_run: bool) -> Failure {
     let told = match failure.exit {
         _ if dry_run => return failure,
-        // A connection that broke off, or a disk that failed, says nothing of what was done.
+        // After a lost connection or a disk error, the outcome is unknown.
         Exit::Unreachable | Exit::Failed => {
             "whether it was done is not known: the same command with --dry-run tells what is left"
         }
@@ -91,7 +92,7 @@ fn summary(wanted: usize, changed: usize, dry_run: bool) -> String {
     }
 }
 
-/// A change on a line, in the words of the file.
+/// Formats one change as a line, with values in TOML syntax.
 fn line(change: &DefinitionChange) -> String {
     let head = format!("{} {} {}", change.change, change.what, change.name);
     let Some(attribute) = &change.attribute else {

@@ -1,4 +1,4 @@
-//! `export`: definitions on stdout.
+//! The `export` command.
 
 use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
@@ -7,7 +7,7 @@ use super::written::{HEAD, HEAD_ALL, table};
 use super::{AttributeEntry, Context, Defined, What, defined, document, nested};
 use crate::args::files::ExportArgs;
 
-/// Writes definitions.
+/// Writes the host's definitions to stdout as TOML or JSON.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let all = defined(context)?;
     let chosen: Vec<(&Defined, Vec<AttributeEntry>)> = all

@@ -1,9 +1,9 @@
-//! Reader and writer of definitions without a host between them, for `tests/fuzz`.
+//! Exposes the definitions parser and writer to `tests/fuzz`, without needing a host.
 
 use super::reading::{self, FileDefinition};
 use super::{Defined, written};
 
-/// Reads as `apply` does, and writes as `export` does.
+/// Parses a definitions file as `apply` does, and writes it back as `export` does.
 pub fn rewrite_definitions(text: &str) -> Result<String, String> {
     let definitions = reading::definitions(text).map_err(|faults| faults.join("\n"))?;
     let table = |FileDefinition {

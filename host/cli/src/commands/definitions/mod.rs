@@ -1,7 +1,7 @@
-//! `export` and `apply`: what operators have set, as a file, and a file laid over a host.
+//! The `export` and `apply` commands, which write and read files of operator-set definitions.
 //!
-//! A definition's layer is a list of attributes in the order of core's list, named with dots, their
-//! values in the one form that core writes. So two layers are equal when their lists are.
+//! A definition is represented as a list of attributes with dotted names, in the order and the
+//! canonical format of `oncue_core`. Two definitions are therefore equal when their lists are.
 
 mod apply;
 mod export;
@@ -21,7 +21,7 @@ use super::Context;
 pub(super) use apply::{run as apply, warn_of_queues};
 pub(super) use export::run as export;
 
-/// What is defined.
+/// The kind of object that a definition describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum What {
     Process,
@@ -30,10 +30,10 @@ pub(super) enum What {
 }
 
 impl What {
-    /// In the order in which they are written and applied: queues name processes.
+    /// All kinds, in export and apply order. Processes come first because queues refer to them.
     const ALL: [Self; 3] = [Self::Process, Self::Queue, Self::Channel];
 
-    /// The name of its table.
+    /// Returns the name of the TOML table for this kind.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Process => "process",
@@ -42,7 +42,7 @@ impl What {
         }
     }
 
-    /// Its place below `/v1`.
+    /// Returns the path of this kind's collection under `/v1`.
     pub(super) fn path(self) -> &'static str {
         match self {
             Self::Process => "processes",
@@ -60,22 +60,23 @@ impl What {
     }
 }
 
-/// An attribute's name, with dots, and its value.
+/// An attribute's dotted name and its value.
 pub(super) type AttributeEntry = (&'static str, Value);
 
-/// One definition: its attributes and where each comes from.
+/// A queue, process or channel definition as reported by the host.
 #[derive(Clone, Debug)]
 pub(super) struct Defined {
     pub(super) what: What,
     pub(super) name: String,
-    /// Every attribute that holds, with its origin.
+    /// The effective value of every attribute, with its origin, such as `operator` or `manifest`.
     pub(super) holds: Vec<(AttributeEntry, String)>,
-    /// A process whose plugin is there, even if no manifest says anything of it.
+    /// Whether this is a process whose plugin file exists, even if no manifest mentions the
+    /// process.
     has_plugin: bool,
 }
 
 impl Defined {
-    /// The definition in a view of the host.
+    /// Parses a definition from the host's JSON for a queue, process or channel.
     pub(super) fn of(what: What, view: &Value) -> Self {
         let holds = what.attributes().iter().map(|info| {
             let value = at(view, &format!("attributes.{}", info.name)).clone();
@@ -95,20 +96,20 @@ impl Defined {
         self.holds.iter().any(|(_, from)| from == origin)
     }
 
-    /// What the operator has set.
+    /// Returns the attributes that an operator has set.
     pub(super) fn overlay(&self) -> Vec<AttributeEntry> {
         let set = self.holds.iter().filter(|(_, from)| from == "operator");
         set.map(|(entry, _)| entry.clone()).collect()
     }
 
-    /// Whether an operator had a hand in it: made it, or set something of it.
+    /// Returns whether an operator created this definition or set any of its attributes.
     fn is_the_operators(&self) -> bool {
         self.has("operator")
             || !(self.has("manifest") || self.has_plugin || self.name.starts_with("oncue."))
     }
 }
 
-/// All definitions of the host, by name.
+/// Fetches all definitions from the host, sorted by kind and then by name.
 fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
     let mut all = Vec::new();
     for what in What::ALL {
@@ -126,20 +127,22 @@ fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
     Ok(all)
 }
 
-/// What an older host answers an administrator, or anybody else, for a route that it lacks.
-/// Only released hosts lack the route, so the text that is matched here cannot change.
+/// Returns whether `failure` is an older host's response to an endpoint that it lacks: not found
+/// for an administrator, or a denial for other callers. Only released hosts lack the endpoint, so
+/// the text that is matched here cannot change.
 fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }
 
-/// A whole file as JSON. An older host refuses even an empty table of channels.
+/// Builds the JSON form of a definitions file. An empty channel table is omitted, because older
+/// hosts reject it.
 fn document(mut tables: Map<String, Value>) -> Value {
     tables
         .retain(|word, table| word != What::Channel.word() || *table != Value::Object(Map::new()));
     Value::Object(tables)
 }
 
-/// Entries as JSON: a name with a dot is a table inside.
+/// Converts attributes to a JSON object, turning dotted names into nested objects.
 pub(super) fn nested<'a>(entries: impl Iterator<Item = &'a AttributeEntry>) -> Value {
     let mut outer = Map::new();
     for (name, value) in entries {

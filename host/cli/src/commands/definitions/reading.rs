@@ -1,4 +1,4 @@
-//! A file of definitions: read whole, or refused with every fault.
+//! Parses and validates a definitions file, reporting all errors together.
 
 use std::path::Path;
 
@@ -14,19 +14,19 @@ use oncue_terminal::render::values::at;
 
 use super::{AttributeEntry, What};
 
-/// Longest file, in bytes.
+/// The maximum size of a definitions file, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
-/// One definition of the file.
+/// One queue, process or channel definition from a definitions file.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FileDefinition {
     pub(super) what: What,
     pub(super) name: String,
-    /// What the operator's layer shall have.
+    /// The attributes that the file sets.
     pub(super) entries: Vec<AttributeEntry>,
 }
 
-/// Reads the file that is named; `-` is stdin.
+/// Reads and parses the definitions file at `path`, or stdin if `path` is `-`.
 pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
     let bytes = input::read(path, MAX_FILE)?;
     let text = decode(&bytes).map_err(|error| input::unreadable(path, error))?;
@@ -37,7 +37,7 @@ pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
     })
 }
 
-/// Reads definitions, processes first, each by name.
+/// Parses TOML or JSON definitions and returns them sorted by kind (processes first) and name.
 pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
         serde_json::from_str::<Raw>(text).map_err(|error| format!("it is no JSON: {error}"))
@@ -59,7 +59,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
         }
     }
     wanted.sort_by(|one, other| (one.what, &one.name).cmp(&(other.what, &other.name)));
-    // TOML refuses that by itself, and JSON does not.
+    // The TOML parser rejects duplicate names, but the JSON parser does not.
     for same in wanted.chunk_by(|one, other| (one.what, &one.name) == (other.what, &other.name)) {
         if let [first, _, ..] = same {
             let fault = Fault::new(&first.name, "is given twice; remove one");
@@ -105,7 +105,7 @@ fn read_tables(what: What, table: &Raw, wanted: &mut Vec<FileDefinition>, faults
             return;
         }
         let under = |fault: Fault| fault.under(&[word, name]);
-        // A manifest's own table of the process has attributes where names are expected.
+        // Catches a manifest's `[process]` table, which has attributes where names are expected.
         if !matches!(raw, Raw::Table(_)) {
             let message = format!("is no table; write [{word}.NAME], and attributes below it");
             faults.push(under(Fault {
@@ -137,7 +137,7 @@ fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Ve
             let queue = QueueName::new(name).map_err(|error| bad_name(error.to_string()))?;
             let patch = without_resets(QueuePatch::parse(raw)?, QueuePatch::merge);
             let faults = QueueDefinition::from_operator(&patch).check_for(&queue);
-            // Rules that a manifest's values may mend are for the host to judge.
+            // Leave other rules to the host, because a manifest's values may satisfy them.
             let own = |fault: &Fault| {
                 fault
                     .path
@@ -167,7 +167,8 @@ fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Ve
     Ok(entries.collect())
 }
 
-/// JSON's `null` says nothing here: what a file leaves out is taken away all the same.
+/// Drops the resets (JSON `null`) from a patch. They are redundant, because `apply` resets every
+/// attribute that the file omits.
 fn without_resets<P: Default>(patch: P, merge: fn(&mut P, &P)) -> P {
     let mut merged = P::default();
     merge(&mut merged, &patch);

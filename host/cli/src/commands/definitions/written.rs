@@ -1,23 +1,23 @@
-//! Definitions as TOML, always in the same order and form.
+//! Formats definitions as TOML in a stable order and format.
 
 use oncue_core::printable::escape_json;
 use serde_json::{Map, Value};
 
 use super::{AttributeEntry, Defined};
 
-/// Before everything.
+/// The comment at the top of an exported file.
 pub(super) const HEAD: &str = "\
 # Definitions of an oncue host: what operators have set over manifests and defaults.
 # \"oncue apply -f FILE\" lays them over a host.
 ";
 
-/// Before everything, when all values are written.
+/// The comment at the top of a file exported with `--all`.
 pub(super) const HEAD_ALL: &str = "\
 # Definitions of an oncue host: every value that holds, and where it comes from.
 # Applied as it is, all of it becomes the operator's: no manifest changes it any more.
 ";
 
-/// The table of one definition, with the origins of its values if they are to be told.
+/// Formats one definition as a TOML table, optionally with each value's origin as a comment.
 pub(super) fn table(defined: &Defined, entries: &[AttributeEntry], with_origins: bool) -> String {
     let mut text = format!("\n[{}.{}]\n", defined.what.word(), key(&defined.name));
     for (name, value) in entries {
@@ -32,7 +32,7 @@ pub(super) fn table(defined: &Defined, entries: &[AttributeEntry], with_origins:
     text
 }
 
-/// A name as a key: bare, or in quotes where a dot would else divide it.
+/// Formats a name as a TOML key, quoting it if it contains a dot or another special character.
 fn key(name: &str) -> String {
     let is_bare = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
     if !name.is_empty() && name.chars().all(is_bare) {
@@ -42,7 +42,7 @@ fn key(name: &str) -> String {
     }
 }
 
-/// A value on one line.
+/// Formats a JSON value as single-line TOML.
 pub(super) fn toml_of(value: &Value) -> String {
     match value {
         Value::Object(entries) => inline(entries),
@@ -51,12 +51,12 @@ pub(super) fn toml_of(value: &Value) -> String {
             format!("[{}]", values.join(", "))
         }
         Value::String(written) => text(written),
-        // Attributes have whole numbers and texts; null never comes from a host.
+        // Only integers and booleans get here; a host never sends null.
         other => other.to_string(),
     }
 }
 
-/// A text on one line. What JSON escapes TOML reads the same way.
+/// Formats text as a single-line TOML string. JSON's escape sequences are also valid in TOML.
 fn text(text: &str) -> String {
     escape_json(&Value::from(text).to_string()).into_owned()
 }

@@ -1,4 +1,5 @@
-//! The host, if one runs: what of it needs a person. If none runs: whether its address is free.
+//! Checks a running host for problems that need an operator. If no host is running, checks whether
+//! the listen address is free.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -14,22 +15,23 @@ use oncue_terminal::render::time::{format_duration, format_number};
 use crate::client::{Request, decode};
 use crate::commands::{Context, workers};
 
-/// How long an answer is waited for: whether a host runs is one question of many.
+/// The timeout for contacting the host. It is short because `doctor` has other checks to run.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Plugins, queues and machines whose names are said.
+/// The maximum number of plugins, queues or machines named in one finding.
 const NAMED: usize = 5;
 
 const NO_OWNER: &str =
     "Check the database and \"oncue hosts\"; work goes on once a host reaches it.";
 
-/// A host of a shared store that knows no owner. It would hold every other question.
+/// Returns a failed check if the host belongs to a shared store that has no owner. Such a host
+/// would block on every other request.
 fn without_owner(view: &HostsView) -> Option<Line> {
     let is_ownerless = view.shared && view.owner.is_none();
     is_ownerless.then(|| of_host(Line::fail("host", view.summary.as_str(), NO_OWNER)))
 }
 
-/// Looks at the host, and says whether one runs.
+/// Checks the host. Returns the findings and whether a host is running.
 pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
     let client = context.client.waiting(WAIT_MAX);
     let view = client.read::<HostsView>(Request::get(&["hosts"])).ok();
@@ -83,7 +85,7 @@ fn refused(failure: &Failure) -> Line {
     Line::fail("host", failure.message.clone(), cure)
 }
 
-/// Whether the address can be listened on.
+/// Checks whether the listen address can be bound.
 fn address(listen: &str) -> Line {
     const NAME: &str = "address";
     match TcpListener::bind(listen) {
@@ -164,7 +166,8 @@ fn judge_plugins(plugins: &[PluginView]) -> Line {
     )
 }
 
-/// Queues that a person must look at: with a message set aside, or a start that fails.
+/// Reports queues that need an operator, because of a parked message or a handler that cannot
+/// start.
 fn judge_queues(queues: &[QueueView]) -> Line {
     const NAME: &str = "queues";
     const BAD: &[&str] = &[

@@ -1,7 +1,9 @@
-//! `doctor`: what of a host, its machine and its directories would make trouble, and what to do
-//! about it. A host that runs is asked and looks at itself, for its limits are not those of this
-//! shell. If none runs, this process looks at what a start here would meet.
-//! The checks of a machine are in [`oncue_daemon::doctor`].
+//! The `doctor` command, which finds problems with a host, its machine and its directories, and
+//! suggests fixes.
+//!
+//! A running host checks itself, because its resource limits may differ from this shell's. If no
+//! host is running, this process checks whether one could start here. The machine checks are in
+//! [`oncue_daemon::doctor`].
 
 mod host;
 
@@ -38,7 +40,7 @@ fn told(finding: &Value) -> Option<Line> {
     })
 }
 
-/// Looks at everything.
+/// Runs all checks and prints the findings with their fixes.
 pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
     let mut flags = cli.globals.flags();
     let settings = args.settings.flags();

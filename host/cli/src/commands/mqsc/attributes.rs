@@ -1,5 +1,5 @@
-//! What each MQSC attribute means here: an attribute of ours, nothing (and why), or a refusal (and
-//! why). One table for queues, one for processes; an attribute that is in neither is refused.
+//! Maps each MQSC attribute to an oncue attribute, or to the reason why it is ignored or refused.
+//! Queues and processes each have a table, and an attribute that is not listed is refused.
 
 use oncue_core::definition::limits::MAX_BACKOUT_THRESHOLD;
 use oncue_core::quantity::parse_millis;
@@ -9,58 +9,59 @@ use super::events::{self, Switch};
 use super::ignored::{PROCESS_IGNORED, QUEUE_EMPTY_ONLY, QUEUE_IGNORED, READ_ONLY};
 use super::parse::{Object, Parameter};
 
-/// What becomes of one attribute.
+/// How one MQSC attribute is translated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// Attribute of ours, and value as it is written on the command line.
+    /// Sets the named oncue attribute to a value in command-line syntax.
     Sets(&'static str, String),
-    /// The same for a value that MQ allows and a host does not: what comes nearest, and why.
+    /// Sets the named oncue attribute to the closest supported value, because MQ's value is out of
+    /// range. The last field explains the substitution.
     Nearest(&'static str, String, &'static str),
-    /// Accepted, and without effect: why.
+    /// The attribute is accepted but has no effect, for the given reason.
     Ignored(String),
-    /// Not accepted: why, and what to do.
+    /// The attribute is refused, with the reason and a suggested fix.
     Refused(String),
-    /// No attribute of this kind of object: what to do.
+    /// The keyword is not an attribute of this object type. The text suggests a fix.
     Unknown(String),
-    /// Turns an alarm on or off, whatever else is said of its level.
+    /// Enables or disables an alarm, regardless of any threshold that the command sets.
     Switches(&'static Switch, bool),
-    /// Says how the command is to be done.
+    /// The keyword is a command option, such as `REPLACE`, rather than an attribute.
     Option(Choice),
 }
 
-/// How a command is to be done.
+/// An MQSC keyword that controls how a command is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// A definition that is there is replaced.
+    /// `REPLACE`: overwrite an existing definition.
     Replace,
-    /// A definition that is there is left alone.
+    /// `NOREPLACE`: leave an existing definition unchanged.
     NoReplace,
-    /// Start from the operator's values of another.
+    /// `LIKE(NAME)`: copy the operator-set attributes of the named object.
     Like(String),
-    /// Delete with all messages.
+    /// `PURGE`: delete the queue together with its messages.
     Purge,
-    /// Delete only if empty.
+    /// `NOPURGE`: delete the queue only if it is empty.
     NoPurge,
 }
 
-/// How a value becomes one of ours.
+/// How the value of an MQSC attribute is parsed and converted to an oncue value.
 #[derive(Clone, Copy)]
 enum Reading {
-    /// A keyword without a value.
+    /// The keyword takes no value and stands for the given oncue value.
     Flag(&'static str),
-    /// A whole number within these bounds.
+    /// An integer within the inclusive bounds.
     Number(u64, u64),
-    /// So many milliseconds, within these bounds.
+    /// A number of milliseconds within the inclusive bounds.
     Millis(u64, u64),
-    /// One of these words; each has its counterpart.
+    /// One of a fixed set of MQSC words, each paired with its oncue value.
     Words(&'static [(&'static str, &'static str)]),
-    /// A name, or nothing.
+    /// An object name, which may be empty.
     Name,
-    /// Text as it is, up to so many characters.
+    /// Free text, which is used unchanged.
     Text,
 }
 
-/// A line of the table of attributes that have a counterpart.
+/// An MQSC keyword, the oncue attribute that it sets, and how its value is parsed.
 type Known = (&'static str, &'static str, Reading);
 
 const YES_NO: &[(&str, &str)] = &[("YES", "persistent"), ("NO", "non-persistent")];
@@ -74,7 +75,7 @@ const TYPES: &[(&str, &str)] = &[
 const ORDERS: &[(&str, &str)] = &[("PRIORITY", "priority"), ("FIFO", "fifo")];
 const USAGES: &[(&str, &str)] = &[("NORMAL", "normal"), ("XMITQ", "transmission")];
 
-/// Attributes of a queue that are set.
+/// The MQSC queue attributes that map to oncue attributes.
 const QUEUE: &[Known] = &[
     ("TRIGGER", "trigger-control", Reading::Flag("on")),
     ("NOTRIGGER", "trigger-control", Reading::Flag("off")),
@@ -111,14 +112,14 @@ const QUEUE: &[Known] = &[
     ),
 ];
 
-/// Attributes of a process that are set.
+/// The MQSC process attributes that map to oncue attributes.
 const PROCESS: &[Known] = &[
     ("ENVRDATA", "environment-data", Reading::Text),
     ("USERDATA", "user-data", Reading::Text),
     ("DESCR", "description", Reading::Text),
 ];
 
-/// What the attribute means.
+/// Translates one MQSC parameter for the given object type.
 pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     let keyword = parameter.keyword.as_str();
     if let Some(choice) = choice(parameter) {
@@ -173,7 +174,7 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     }
 }
 
-/// Whether a script can set this attribute of ours.
+/// Returns whether the oncue attribute `ours` can be set from MQSC.
 pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
     let known = match object {
         Object::Channel => return channels::SETS.iter().any(|(_, name)| *name == ours),
@@ -183,7 +184,7 @@ pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
     ours == "component" || known.iter().any(|(_, name, _)| *name == ours)
 }
 
-/// The numbers that are within MQ's range and outside a host's.
+/// Returns the closest supported setting for a number that MQ allows but oncue does not.
 fn nearest(keyword: &str, text: Option<&str>) -> Option<Meaning> {
     let (name, value, why) = match (keyword, text?.parse::<u64>().ok()?) {
         ("MAXDEPTH", 0) => (
@@ -245,7 +246,7 @@ fn number(text: &str, min: u64, max: u64) -> Result<String, String> {
     }
 }
 
-/// A component is a file of the plugins directory; a path to a program is not one.
+/// Translates `APPLICID`, which must name a file in the plugins directory and not a program path.
 fn component(text: &str) -> Meaning {
     if text.is_empty() {
         return Meaning::Sets("component", String::new());
@@ -260,10 +261,10 @@ fn component(text: &str) -> Meaning {
     Meaning::Sets("component", text.to_owned())
 }
 
-/// Whether a name of MQ can be one here.
+/// Checks that an MQ object name is also a valid oncue name.
 ///
 /// # Errors
-/// Which characters cannot be, and what to do.
+/// Returns a message that lists the invalid characters and the allowed ones.
 pub(super) fn name(text: &str) -> Result<(), String> {
     let bad: String = text
         .chars()
@@ -281,8 +282,8 @@ pub(super) fn name(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The keywords and forms in which MQSC shows an attribute of ours: none, one, or a level and its
-/// switch.
+/// Formats an oncue attribute as MQSC parameters, each with its keyword. The result is empty if
+/// MQSC has no equivalent, and has two entries for an alarm's threshold and event switch.
 pub(super) fn shown(object: Object, ours: &str, value: &str) -> Vec<(&'static str, String)> {
     let Some(switch) = events::over(ours).filter(|_| object != Object::Process) else {
         return shown_alone(object, ours, value).into_iter().collect();
@@ -327,7 +328,7 @@ fn shown_alone(object: Object, ours: &str, value: &str) -> Option<(&'static str,
     Some((keyword, format!("{keyword}({text})")))
 }
 
-/// A name as a script needs it: in quotes, if it has small letters.
+/// Formats a name for MQSC, quoting it if it contains lower-case letters.
 pub(super) fn quoted_name(name: &str) -> String {
     if name.is_empty() {
         " ".to_owned()

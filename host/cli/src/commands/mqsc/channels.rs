@@ -1,4 +1,5 @@
-//! Sender channels. They reach another oncue, not MQ, and bear its name.
+//! Translates MQSC sender channels. A channel connects to another oncue queue manager, not to IBM
+//! MQ, and is named after that manager.
 
 use oncue_api_types::client::ChannelView;
 use oncue_core::quantity::parse_millis;
@@ -12,7 +13,7 @@ use super::{AttributeReport, Fate, Report};
 use crate::client::Request;
 use crate::commands::{Context, channel};
 
-/// Keywords, and the attributes that they set.
+/// MQSC channel keywords and the oncue attributes that they set.
 pub(super) const SETS: [(&str, &str); 6] = [
     ("CONNAME", "url"),
     ("XMITQ", "transmission-queue"),
@@ -22,7 +23,7 @@ pub(super) const SETS: [(&str, &str); 6] = [
     ("DESCR", "description"),
 ];
 
-/// Keywords without an effect, and why.
+/// Space-separated MQSC channel keywords that have no effect, with the reason.
 const IGNORED: [(&str, &str); 12] = [
     ("CHLTYPE", "every channel sends"),
     ("SHORTRTY LONGRTY", "a channel never gives up"),
@@ -47,7 +48,7 @@ const IGNORED: [(&str, &str); 12] = [
     ),
 ];
 
-/// Keywords of which only one value can be had, and why.
+/// MQSC channel keywords that support only one value, with that value and the reason.
 const FIXED: [(&str, &str, &str); 7] = [
     ("TRPTYPE", "TCP", "channels use TCP"),
     ("CONVERT", "NO", "bodies are never converted"),
@@ -86,7 +87,7 @@ pub(super) fn meaning(parameter: &Parameter) -> Meaning {
     }
 }
 
-/// `a(1),b(2)` as URLs.
+/// Converts a `CONNAME` list such as `a(1),b(2)` into comma-separated HTTPS URLs.
 fn urls(connections: &str) -> Option<String> {
     let url = |connection: &str| {
         let (host, port) = connection.trim().strip_suffix(')')?.split_once('(')?;
@@ -99,14 +100,16 @@ fn urls(connections: &str) -> Option<String> {
     Some(urls?.join(","))
 }
 
-/// The manager that a channel reaches: MQ's are mostly named `FROM.TO.NAME` or `TO.NAME`.
+/// Extracts the remote queue manager's name from an MQ channel name, which is conventionally
+/// `FROM.TO.NAME` or `TO.NAME`.
 pub(super) fn manager_of(name: &str) -> &str {
     let after = name.rsplit_once(".TO.").map(|(_, after)| after);
     let after = after.or_else(|| name.strip_prefix("TO."));
     after.filter(|it| !it.is_empty()).unwrap_or(name)
 }
 
-/// What a script cannot say of a channel that it defines.
+/// Returns a report line explaining that a new channel is named after the remote queue manager, and
+/// that its token must be set outside MQSC.
 pub(super) fn assumed(name: &str) -> AttributeReport {
     AttributeReport {
         fate: Fate::Assumed,
@@ -118,7 +121,7 @@ pub(super) fn assumed(name: &str) -> AttributeReport {
     }
 }
 
-/// Why there is nothing here that a command about a channel could mean.
+/// Returns the reason why a channel command has no oncue equivalent, or `None` if it is supported.
 pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Option<&'static str> {
     let kind = parameters.iter().find(|it| it.keyword == "CHLTYPE");
     let is_sender = match verb {
@@ -133,7 +136,7 @@ pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Optio
         .then_some("MQ's own channels are not needed here")
 }
 
-/// START, STOP or PING.
+/// Runs an MQSC `START`, `STOP` or `PING` command on a channel.
 pub(super) fn operate(
     context: &Context,
     command: &MqscCommand,
@@ -172,7 +175,7 @@ pub(super) fn operate(
     })
 }
 
-/// What DISPLAY shows: keywords, and what stands in their brackets.
+/// Returns the keywords and values that `DISPLAY` shows for a channel.
 pub(super) fn shown(view: &ChannelView) -> Vec<(&'static str, String)> {
     let text = |name: &str| plain(&view.attributes[name]);
     let quoted = |text: String| format!("'{}'", text.replace('\'', "''"));
@@ -206,7 +209,7 @@ pub(super) fn shown(view: &ChannelView) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A URL as `HOST(PORT)`, where that says all of it.
+/// Formats an HTTPS URL with a port as `HOST(PORT)`. Other URLs are returned unchanged.
 fn connection(url: &Value) -> String {
     let url = plain(url);
     match url

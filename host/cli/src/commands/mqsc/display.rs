@@ -1,4 +1,4 @@
-//! DISPLAY: queues, their state, processes and channels in the words of MQSC.
+//! Implements MQSC `DISPLAY` for queues, queue status, processes and channels.
 
 use oncue_api_types::client::{ChannelView, QueueView};
 use oncue_core::definition::AttributeInfo;
@@ -14,14 +14,15 @@ use super::{Report, channels};
 use crate::client::decode;
 use crate::commands::Context;
 
-/// What a display shows of one object: keyword, value as it is compared, and as it is shown.
+/// One attribute in `DISPLAY` output, with its keyword, its value for `WHERE` comparisons, and its
+/// printed text.
 struct Shown {
     keyword: String,
     value: String,
     text: String,
 }
 
-/// Shows what is there.
+/// Runs a `DISPLAY` command and returns the matching objects.
 pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Failure> {
     let what = what(command.object);
     let views = context.client.list(what.path(), &[], None)?;
@@ -64,7 +65,7 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
     if objects.is_empty() {
         let sentence = format!("no {} is {}", what.word(), command.name);
         return Ok(Report {
-            // Nothing behind a filter or a star is an answer; a name that is not there is none.
+            // An empty result is valid for a wildcard or filter, but an error for an exact name.
             refused: !is_generic && command.filter.is_none(),
             sentence,
             ..Report::default()
@@ -82,7 +83,7 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
     })
 }
 
-/// Name and type stand on one line.
+/// Merges the first two entries, the name and the type, so that they print on one line.
 fn join_head(chosen: &mut Vec<(String, String)>) {
     if chosen.len() > 1 {
         let (_, kind) = chosen.remove(1);
@@ -93,7 +94,7 @@ fn join_head(chosen: &mut Vec<(String, String)>) {
     }
 }
 
-/// Whether a name is meant: a star at the end stands for any rest.
+/// Returns whether `name` matches `pattern`, in which a trailing `*` matches any suffix.
 fn fits(name: &str, pattern: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(start) => name.starts_with(start),
@@ -139,7 +140,7 @@ fn of_channel(view: &ChannelView) -> Vec<Shown> {
     channels::shown(view).into_iter().map(shown).collect()
 }
 
-/// The figures of a queue that MQ knows too.
+/// Returns the queue statistics that have MQ equivalents, such as `CURDEPTH`.
 fn state(view: &QueueView) -> Vec<Shown> {
     let uncommitted = view.counts.in_unit + view.counts.leased > 0;
     let age = view.oldest_age.unwrap_or_default() / 1_000;

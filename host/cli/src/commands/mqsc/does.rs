@@ -1,4 +1,4 @@
-//! DEFINE, ALTER and DELETE, done by the host's own requests.
+//! Executes MQSC commands. `DEFINE`, `ALTER` and `DELETE` are translated into `/v1` requests here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +15,18 @@ use crate::client::Request;
 use crate::commands::definitions::{AttributeEntry, Defined, What, nested, warn_of_queues};
 use crate::commands::{Context, bulk};
 
-/// Does commands, one after the other.
+/// Executes the commands of an MQSC script in order.
 pub(super) struct Doer<'a> {
     pub(super) context: &'a Context,
     dry_run: bool,
-    /// In a dry run: what the commands before would have made, and deleted.
+    /// The objects that earlier commands of a dry run would have created (`true`) or deleted
+    /// (`false`).
     made: BTreeMap<(What, String), bool>,
-    /// What was defined or altered: kind and name.
+    /// The kind and name of each object that the script has defined or altered.
     changed: BTreeSet<(String, String)>,
 }
 
-/// A command's attributes, understood.
+/// The parameters of an MQSC command, translated into oncue attributes and options.
 #[derive(Default)]
 struct Understood {
     pairs: Vec<(String, String)>,
@@ -34,7 +35,7 @@ struct Understood {
     like: Option<String>,
     purge: bool,
     told: Vec<AttributeReport>,
-    /// Keywords that are no attributes.
+    /// The number of keywords that were not recognized.
     unknown: usize,
 }
 
@@ -43,7 +44,8 @@ impl Understood {
         self.told.iter().any(|told| told.fate == Fate::Refused)
     }
 
-    /// Lays the switches over the levels. `kept` has the values that hold without the command.
+    /// Applies the command's event switches to its alarm thresholds. `kept` supplies the values
+    /// that are in effect without this command.
     fn settle(&mut self, kept: Option<&Defined>) {
         for (switch, is_on) in &self.switches {
             switch.settle(*is_on, &mut self.pairs, |name| {
@@ -79,17 +81,18 @@ impl<'a> Doer<'a> {
         }
     }
 
-    /// Says the warnings of the changed queues. Called last: a process may follow its queue.
+    /// Prints the warnings of the changed queues. Call this at the end of the script, because a
+    /// queue's process may be defined after the queue.
     pub(super) fn warn(&self) {
         if !self.changed.is_empty() {
             warn_of_queues(self.context, &self.changed);
         }
     }
 
-    /// Does a command.
+    /// Executes one MQSC command and returns its report.
     ///
     /// # Errors
-    /// Only when the host is gone: everything else is told in the report.
+    /// Fails only if the host is unreachable. All other errors are recorded in the report.
     pub(super) fn run(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let done = match command.verb {
             Verb::Display => display::run(self.context, command),
@@ -128,7 +131,7 @@ impl<'a> Doer<'a> {
             Some(like) => self.find(what, like)?,
             None => None,
         };
-        // What holds already: of what is altered, or of what a new one is made like.
+        // The base values come from the altered object, or from the `LIKE` object for a new one.
         let kept = if command.verb == Verb::Alter {
             &there
         } else {
@@ -229,7 +232,8 @@ impl<'a> Doer<'a> {
         Ok(report(format!("{whom} is deleted"), false))
     }
 
-    /// The definition of that name: none if it is not there, `Some(None)` if it would be.
+    /// Looks up a definition. Returns `None` if it does not exist, and `Some(None)` if it would
+    /// exist only because of an earlier command in a dry run.
     fn find(&self, what: What, name: &str) -> Result<Option<Option<Defined>>, Failure> {
         match self.made.get(&(what, name.to_owned())) {
             Some(true) => return Ok(Some(None)),
@@ -244,8 +248,8 @@ impl<'a> Doer<'a> {
     }
 }
 
-/// What REPLACE resets of the definition before, and what it spares: the attributes, such as a
-/// schedule, that no script could set again.
+/// Splits the operator-set attributes of a replaced definition into those that `REPLACE` resets and
+/// those that it keeps. It keeps the attributes that MQSC cannot set, such as a schedule.
 fn resets(object: Object, replaced: Option<&Defined>) -> (Vec<AttributeEntry>, Vec<&'static str>) {
     let set = replaced.into_iter().flat_map(Defined::overlay);
     let (gone, spared): (Vec<_>, Vec<_>) = set
@@ -255,7 +259,8 @@ fn resets(object: Object, replaced: Option<&Defined>) -> (Vec<AttributeEntry>, V
     (resets.collect(), spared)
 }
 
-/// The end of a sentence that names what was spared, and not copied over by LIKE.
+/// Returns a sentence suffix that lists the attributes that `REPLACE` kept and `LIKE` did not
+/// overwrite.
 fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     spared.retain(|name| set.iter().all(|(known, _)| known != name));
     if spared.is_empty() {
@@ -264,7 +269,7 @@ fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     format!("; it keeps what MQSC cannot set: {}", spared.join(", "))
 }
 
-/// What became of a definition, or would.
+/// Returns the phrase that reports what happened to a definition, or would happen in a dry run.
 fn how(verb: Verb, is_there: bool, dry_run: bool) -> &'static str {
     match (verb, is_there, dry_run) {
         (Verb::Alter, _, false) => "is altered",
@@ -284,7 +289,7 @@ pub(super) fn what(object: Object) -> What {
     }
 }
 
-/// Lays entries over others.
+/// Merges `over` into `under`, replacing entries that have the same name.
 fn lay(under: &mut Vec<AttributeEntry>, over: Vec<AttributeEntry>) {
     for (name, value) in over {
         under.retain(|(known, _)| *known != name);
@@ -300,7 +305,8 @@ fn refused(fault: &Fault) -> AttributeReport {
     }
 }
 
-/// Pairs as a layer in the form that the host has it.
+/// Validates name-value pairs and converts them to attribute entries in the host's canonical
+/// format.
 fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let raw = match what {
         What::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
@@ -380,7 +386,7 @@ fn understand(command: &MqscCommand) -> Understood {
     understood
 }
 
-/// Adds what a script counts on and does not say.
+/// Adds the MQ defaults that a script relies on without stating them, such as `NOTRIGGER`.
 fn assume(understood: &mut Understood, command: &MqscCommand) {
     if command.verb == Verb::Define && command.object == Object::Channel {
         understood.told.push(channels::assumed(&command.name));

@@ -1,22 +1,23 @@
-//! Queue events of MQ, which are alarms here. MQ has a level and a switch for each; here an alarm
-//! is on when it has a level, so a switch that is off takes the level away.
+//! Maps MQ queue events to oncue alarms. MQ has a threshold and an on/off switch for each event. An
+//! oncue alarm is enabled whenever it has a threshold, so disabling the switch removes the
+//! threshold.
 //!
-//! What a script does not say has our default, as everywhere: only a switch that is written turns
-//! an alarm off.
+//! Attributes that a script omits get oncue's defaults, so only an explicit switch disables an
+//! alarm.
 
-/// A switch of MQ and the attribute of ours whose alarm it turns on and off.
+/// An MQ event switch, such as `QDPHIEV`, and the oncue alarm attribute that it controls.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Switch {
     pub(super) keyword: &'static str,
-    /// The words that turn it on; the first is the one that is shown.
+    /// The MQSC values that enable the event. `DISPLAY` shows the first.
     pub(super) on: &'static [&'static str],
     pub(super) off: &'static str,
-    /// The attribute of MQ that has the level, which is `attribute` here.
+    /// The MQSC keyword of the event's threshold, which corresponds to `attribute` in oncue.
     pub(super) level: &'static str,
     pub(super) attribute: &'static str,
-    /// Our value of an alarm that is off.
+    /// The value of the oncue attribute that disables the alarm.
     pub(super) none: &'static str,
-    /// The level of an alarm that is turned on without one, as MQ has it.
+    /// MQ's default threshold, used when the event is enabled without a threshold.
     pub(super) usual: &'static str,
 }
 
@@ -41,7 +42,7 @@ pub(super) const SWITCHES: &[Switch] = &[
     },
     Switch {
         keyword: "QSVCIEV",
-        // Our alarm tells both: that the interval has passed, and that it is kept again.
+        // The oncue alarm covers both events: the interval being exceeded and being met again.
         on: &["HIGH", "OK"],
         off: "NONE",
         level: "QSVCINT",
@@ -51,21 +52,21 @@ pub(super) const SWITCHES: &[Switch] = &[
     },
 ];
 
-/// The switch of that keyword of MQ.
+/// Returns the event switch with the given MQSC keyword.
 pub(super) fn switch(keyword: &str) -> Option<&'static Switch> {
     SWITCHES.iter().find(|one| one.keyword == keyword)
 }
 
-/// The switch over an attribute of ours.
+/// Returns the event switch that controls the given oncue attribute.
 pub(super) fn over(attribute: &str) -> Option<&'static Switch> {
     SWITCHES.iter().find(|one| one.attribute == attribute)
 }
 
 impl Switch {
-    /// Whether a word turns it on.
+    /// Parses the switch's MQSC value and returns whether it enables the event.
     ///
     /// # Errors
-    /// Which words there are.
+    /// Returns a message that lists the valid values.
     pub(super) fn read(&self, text: Option<&str>) -> Result<bool, String> {
         match text {
             Some(text) if self.on.contains(&text) => Ok(true),
@@ -74,8 +75,8 @@ impl Switch {
         }
     }
 
-    /// Lays what a script says of switches over the attributes that it sets. `holds` is the value
-    /// that an attribute has without the script, where that is known.
+    /// Updates `pairs` so that the alarm is enabled or disabled as `is_on` says. `holds` returns an
+    /// attribute's current value, if it is known.
     pub(super) fn settle(
         &self,
         is_on: bool,
@@ -87,7 +88,7 @@ impl Switch {
             if pairs.iter().any(is_this) {
                 return;
             }
-            // One that has a level already keeps it.
+            // An alarm that already has a threshold keeps it.
             if holds(self.attribute).is_some_and(|value| value != self.none) {
                 return;
             }
@@ -99,7 +100,8 @@ impl Switch {
         pairs.push((self.attribute.to_owned(), value.to_owned()));
     }
 
-    /// How a value of ours is shown: the switch, and the level, which has no effect when it is off.
+    /// Converts an oncue attribute value into the MQSC switch parameter and threshold to display. A
+    /// disabled alarm shows MQ's default threshold.
     pub(super) fn shown<'a>(&self, value: &'a str) -> (String, &'a str)
     where
         'static: 'a,

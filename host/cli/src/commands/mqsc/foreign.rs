@@ -1,6 +1,6 @@
-//! The objects of MQ that have no counterpart here, and what takes their place.
+//! Lists the MQ object types that oncue does not support, with the alternative to each.
 
-/// Keywords of objects, and why commands about them are refused.
+/// The keywords of unsupported MQ object types, with the message for refusing them.
 const OBJECTS: &[(&[&str], &str)] = &[
     (
         &["QALIAS", "QA", "QREMOTE", "QR", "QMODEL", "QM"],
@@ -23,7 +23,7 @@ const OBJECTS: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Why there is no such object, if the keyword names one of MQ's.
+/// Returns the refusal message if `keyword` is an unsupported MQ object type.
 pub(super) fn why_not(keyword: &str) -> Option<&'static str> {
     let found = OBJECTS.iter().find(|(words, _)| words.contains(&keyword));
     found.map(|(_, why)| *why)

@@ -1,10 +1,11 @@
-//! All of MQSC that needs no host, for `tests/fuzz`.
+//! Exposes the MQSC parser to `tests/fuzz`, without needing a host.
 
 use super::attributes::{self, Meaning};
 use super::parse::{self, Filter, MqscCommand, Parsed, Verb};
 use super::{MAX_COMMANDS, lines};
 
-/// Each command of a script, spelled out with every value in quotes, or why it is refused.
+/// Parses an MQSC script. Returns each command in canonical form with all values quoted, or the
+/// reason why it is refused.
 #[must_use]
 pub fn rewrite_mqsc(script: &str) -> Vec<Result<String, String>> {
     let Some(commands) = lines::commands(script, MAX_COMMANDS) else {

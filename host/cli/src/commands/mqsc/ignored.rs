@@ -1,6 +1,6 @@
-//! The attributes of MQ that have no effect here, each with its reason.
+//! Lists the MQ attributes that have no effect in oncue, each with the reason.
 
-/// Attributes of a queue that have no effect, and why.
+/// The MQ queue attributes that are ignored, with the reason.
 pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     (
         "INITQ",
@@ -58,7 +58,7 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Attributes of a process that have no effect, and why.
+/// The MQ process attributes that are ignored, with the reason.
 pub(super) const PROCESS_IGNORED: &[(&str, &str)] = &[
     ("APPLTYPE", "every application is a WebAssembly component"),
     ("QSGDISP", "it is of z/OS"),
@@ -66,7 +66,7 @@ pub(super) const PROCESS_IGNORED: &[(&str, &str)] = &[
     ("FORCE", "changes hold at once"),
 ];
 
-/// Attributes of a queue that are ignored when empty, and cannot be had else.
+/// The MQ queue attributes that are ignored when empty and refused otherwise, with the reason.
 pub(super) const QUEUE_EMPTY_ONLY: &[(&str, &str)] = &[
     ("CLUSTER", "there are no clusters"),
     ("CLUSNL", "there are no clusters"),
@@ -77,7 +77,7 @@ pub(super) const QUEUE_EMPTY_ONLY: &[(&str, &str)] = &[
     ),
 ];
 
-/// What MQ reports of an object and nobody sets. Scripts made from a DISPLAY have them.
+/// Read-only MQ attributes, which appear in scripts generated from `DISPLAY` output.
 pub(super) const READ_ONLY: &[&str] = &[
     "ALTDATE", "ALTTIME", "CRDATE", "CRTIME", "CURDEPTH", "IPPROCS", "OPPROCS", "PSID", "TPIPE",
 ];

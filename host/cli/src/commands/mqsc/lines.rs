@@ -1,28 +1,28 @@
-//! Lines of a script become commands: comments go, continued lines are joined.
+//! Splits an MQSC script into commands, removing comments and joining continued lines.
 //!
-//! `*` begins a comment, at the start of a line or after `;`.
+//! `*` begins a comment at the start of a line or after `;`.
 //!
-//! A line that ends in `+` goes on at the first character of the next
-//! line that is no blank; one that ends in `-` goes on at the next line's first column. `;` ends a
-//! command, and so does a line that is not continued. Comments and blank lines may stand between
-//! the lines of one command.
+//! A line that ends in `+` continues at the first non-blank character of the next line. A line that
+//! ends in `-` continues at the first column of the next line. A command ends at `;` or at the end
+//! of a line that is not continued. Comments and blank lines may appear between the lines of a
+//! command.
 
-/// Columns of a record of z/OS.
+/// The width of a z/OS fixed-length record, in columns.
 const RECORD: usize = 80;
 
-/// Columns at the end of such a record in which an editor numbers it.
+/// The width of the sequence number field at the end of a z/OS record, in columns.
 const SEQUENCE: usize = 8;
 
-/// One command as text, and the line where it begins, from 1.
+/// The text of one MQSC command and the 1-based number of the line where it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Whole {
     pub(super) line: usize,
     pub(super) text: String,
-    /// The script ends where the command should go on.
+    /// Whether the script ended after a continuation character, leaving this command incomplete.
     pub(super) is_cut_off: bool,
 }
 
-/// Takes a script apart; `None` when it has more than `limit` commands.
+/// Splits a script into commands. Returns `None` if there are more than `limit`.
 pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
     let mut commands = Vec::new();
     let mut end = |open: &mut Whole| {
@@ -36,7 +36,7 @@ pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
     let mut open = Whole::default();
     let (mut quoted, mut keeps_blanks) = (false, false);
     for (index, line) in lines(script).enumerate() {
-        // Within quotes an indented star is text.
+        // Inside quotes, an indented `*` is text and not a comment.
         let start = if quoted { line } else { line.trim_start() };
         if start.is_empty() || start.starts_with('*') {
             continue;
@@ -72,8 +72,8 @@ pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
     Some(commands)
 }
 
-/// The lines without what file transfers leave: any line end, padding, a closing Ctrl-Z, and the
-/// byte order marks of files that were joined.
+/// Splits a script into lines and strips the artifacts of file transfers: any style of line ending,
+/// trailing padding, a final Ctrl-Z, and the byte order marks of concatenated files.
 fn lines(script: &str) -> impl Iterator<Item = &str> {
     let lines = script.trim_end_matches('\u{1a}').lines();
     lines
@@ -81,7 +81,8 @@ fn lines(script: &str) -> impl Iterator<Item = &str> {
         .map(|line| without_sequence_number(line.trim_start_matches('\u{feff}')).trim_end())
 }
 
-/// No line of a command ends in digits, so digits up to column 80 are a record's number.
+/// Strips a z/OS sequence number from the end of a line. No MQSC line ends in digits, so digits
+/// that end in column 80 must be a sequence number.
 fn without_sequence_number(line: &str) -> &str {
     let Some((at, _)) = line.char_indices().nth(RECORD - SEQUENCE) else {
         return line;

@@ -1,8 +1,9 @@
-//! `mqsc`: definitions as scripts of IBM MQ have them, brought over.
+//! The `mqsc` command, which runs IBM MQ MQSC scripts against a host.
 //!
-//! DEFINE, ALTER, DISPLAY and DELETE of QLOCAL, PROCESS and CHANNEL. Each attribute is reported as
-//! accepted, ignored (why) or refused (why); a command with a refused attribute is not done, and
-//! the next one is. Nothing is guessed: what MQ means and this host cannot do is refused.
+//! It supports DEFINE, ALTER, DISPLAY and DELETE for QLOCAL, PROCESS and CHANNEL. Each attribute is
+//! reported as accepted, ignored or refused, with the reason. A command with a refused attribute is
+//! skipped and the script continues. MQ behaviour that oncue cannot provide is refused rather than
+//! guessed at.
 
 mod attributes;
 mod channels;
@@ -31,28 +32,28 @@ use does::Doer;
 use parse::Parsed;
 use tally::Tally;
 
-/// Longest script, in bytes.
+/// The maximum size of an MQSC script, in bytes.
 const MAX_SCRIPT: u64 = 64 << 20;
 
-/// Most commands of one script.
+/// The maximum number of commands in an MQSC script.
 const MAX_COMMANDS: usize = 500_000;
 
-/// How much of a command is repeated in JSON, in bytes: all of one that can be done.
+/// The maximum number of bytes of a command echoed in JSON output. Every valid command fits.
 const JSON_LENGTH: usize = parse::MAX_COMMAND;
 
-/// The blank of EBCDIC.
+/// The space character in EBCDIC.
 const EBCDIC_BLANK: u8 = 0x40;
 
-/// How much of a command is repeated in the report, in characters.
+/// The maximum number of characters of a command echoed in the text report.
 const SHOWN_LENGTH: usize = 90;
 
-/// What became of an attribute.
+/// The outcome for one attribute of an MQSC command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Accepted,
     Ignored,
     Refused,
-    /// Not given; MQ's default, since a script counts on it.
+    /// The script omitted the attribute, and MQ's default was applied because scripts rely on it.
     Assumed,
 }
 
@@ -75,7 +76,7 @@ impl Fate {
     }
 }
 
-/// An attribute of a command: as the script has it, what became of it, and how or why.
+/// The report for one MQSC attribute: its text in the script, its outcome and an explanation.
 #[derive(Clone, Debug)]
 struct AttributeReport {
     fate: Fate,
@@ -83,18 +84,18 @@ struct AttributeReport {
     text: String,
 }
 
-/// What became of one command.
+/// The result of one MQSC command.
 #[derive(Clone, Debug, Default)]
 struct Report {
-    /// In a sentence.
+    /// A one-sentence summary of the result.
     sentence: String,
     refused: bool,
-    /// The kind of its object, if that does not exist here.
+    /// The MQ object type of the command, if oncue does not support that type.
     foreign: Option<String>,
-    /// Words that were not understood.
+    /// The number of keywords that were not recognized.
     unknown: usize,
     attributes: Vec<AttributeReport>,
-    /// What a display found: keyword, and the whole parameter as it is shown.
+    /// The objects that `DISPLAY` found, each as a list of keywords and formatted parameters.
     objects: Vec<Vec<(String, String)>>,
 }
 
@@ -108,7 +109,7 @@ impl Report {
     }
 }
 
-/// Does a script.
+/// Runs an MQSC script and prints a report for each command.
 pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     let path = args.file.as_deref().unwrap_or(Path::new(input::STDIN));
     let commands = lines::commands(&read(context, path)?, MAX_COMMANDS).ok_or_else(|| {
@@ -173,7 +174,8 @@ fn stopped_at(line: usize, mut failure: Failure) -> Failure {
     failure
 }
 
-/// A queue manager writes its dump in its own character set, which is often Latin-1.
+/// Reads a script, falling back to Latin-1 if it is not Unicode. MQ writes dumps in the queue
+/// manager's character set, which is often Latin-1.
 fn read(context: &Context, path: &Path) -> Result<String, Failure> {
     let bytes = input::read(path, MAX_SCRIPT)?;
     let error = match decode(&bytes) {

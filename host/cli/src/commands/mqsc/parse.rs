@@ -1,20 +1,22 @@
-//! A command as text becomes a verb, an object and its parameters; what they mean is not known
-//! here.
+//! Parses the text of an MQSC command into a verb, an object and parameters, without interpreting
+//! the parameters.
 //!
-//! Keywords are read in any case. A value outside quotes is folded to upper case, as MQ does it;
-//! within single quotes it stands as it is, `''` being one quote.
+//! Keywords are case-insensitive. Unquoted values are converted to upper case, as in MQ. Values in
+//! single quotes are kept as written, with `''` standing for one quote.
 
 use std::collections::HashMap;
 
 use super::{channels, foreign};
 
-/// Longest command, in bytes: room for every text that a host takes.
+/// The maximum length of an MQSC command in bytes. It fits every attribute value that a host
+/// accepts.
 pub(super) const MAX_COMMAND: usize = 32 << 10;
 
-/// Most keywords of one command. The queue manager, MQ's largest object, has less than half.
+/// The maximum number of keywords in an MQSC command. MQ's largest object, the queue manager, has
+/// fewer than half as many.
 const MAX_KEYWORDS: usize = 400;
 
-/// A verb of MQSC that is understood.
+/// A supported MQSC verb.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Define,
@@ -40,7 +42,7 @@ impl Verb {
     }
 }
 
-/// A kind of object that is understood.
+/// A supported MQSC object type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Object {
     Queue,
@@ -60,15 +62,15 @@ impl Object {
     }
 }
 
-/// A value between brackets.
+/// The value in parentheses after an MQSC keyword.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Value {
-    /// As it counts: folded, if it stood outside quotes.
+    /// The value without its quotes. Unquoted text is converted to upper case.
     pub(super) text: String,
     pub(super) quoted: bool,
 }
 
-/// A keyword, with its value if it has one.
+/// An MQSC keyword and its optional value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Parameter {
     pub(super) keyword: String,
@@ -76,18 +78,19 @@ pub(super) struct Parameter {
 }
 
 impl Parameter {
-    /// Its value; empty if it has none.
+    /// Returns the parameter's value, or an empty string if it has none.
     pub(super) fn text(&self) -> &str {
         self.value.as_ref().map_or("", |value| &value.text)
     }
 
-    /// Whether it is the type of a local queue, as DISPLAY shows it.
+    /// Returns whether this parameter is `TYPE(QLOCAL)` or `QTYPE(QLOCAL)`, as printed by
+    /// `DISPLAY`.
     pub(super) fn says_local(&self) -> bool {
         matches!(self.keyword.as_str(), "TYPE" | "QTYPE")
             && self.value.as_ref().is_some_and(|it| it.text == "QLOCAL")
     }
 
-    /// As a script has it, short enough for a line.
+    /// Formats the parameter in MQSC syntax.
     pub(super) fn shown(&self) -> String {
         match &self.value {
             None => self.keyword.clone(),
@@ -103,11 +106,11 @@ pub(super) struct MqscCommand {
     pub(super) object: Object,
     pub(super) name: String,
     pub(super) parameters: Vec<Parameter>,
-    /// `WHERE(KEYWORD OPERATOR VALUE)` of a display.
+    /// The `WHERE(KEYWORD OPERATOR VALUE)` clause of a `DISPLAY` command.
     pub(super) filter: Option<Filter>,
 }
 
-/// A condition of a display.
+/// The condition in the `WHERE` clause of a `DISPLAY` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Filter {
     pub(super) keyword: String,
@@ -115,23 +118,23 @@ pub(super) struct Filter {
     pub(super) value: String,
 }
 
-/// What a command is.
+/// The result of parsing one MQSC command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
     Command(MqscCommand),
-    /// Good MQSC about a kind of object that does not exist here.
+    /// Valid MQSC for an object type that oncue does not support.
     Foreign {
         kind: String,
         why: String,
     },
-    /// `END`, `EXIT`, `QUIT`: the rest of the script is not read.
+    /// `END`, `EXIT` or `QUIT`, after which the rest of the script is ignored.
     End,
 }
 
-/// Reads a command.
+/// Parses one MQSC command.
 ///
 /// # Errors
-/// What is wrong and what to do.
+/// Returns a message that describes the syntax error and how to fix it.
 pub(super) fn command(text: &str) -> Result<Parsed, String> {
     if text.len() > MAX_COMMAND {
         let length = text.len();
@@ -203,7 +206,7 @@ fn is_object(word: &Parameter) -> bool {
     foreign::why_not(&word.keyword).is_some() || object(Verb::Display, &word.keyword).is_ok()
 }
 
-/// A keyword stands once, and not beside its opposite, such as PURGE and NOPURGE.
+/// Rejects a keyword that is repeated or combined with its opposite, such as PURGE and NOPURGE.
 fn check_repeats(parameters: &[Parameter]) -> Result<(), String> {
     let mut seen = HashMap::new();
     for Parameter { keyword, .. } in parameters {
@@ -277,7 +280,7 @@ fn filter(parameter: &Parameter) -> Result<Filter, String> {
     })
 }
 
-/// Takes a command apart into keywords and what stands in brackets behind them.
+/// Splits a command into keywords and their parenthesized values.
 fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
     let mut found = Vec::new();
     let mut rest = text.trim_start();
@@ -304,14 +307,14 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
             }
             None => None,
         };
-        // Keywords may stand between commas too.
+        // Commas may also separate keywords.
         rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
         found.push(Parameter { keyword, value });
     }
     Ok(found)
 }
 
-/// What stands up to the closing bracket, and what follows it.
+/// Parses a value up to its closing parenthesis, and returns it with the remaining text.
 fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), String> {
     let mut written = String::new();
     let mut in_quotes = false;

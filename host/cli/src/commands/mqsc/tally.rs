@@ -1,25 +1,25 @@
-//! What became of a whole script. Most of a dump is channels and rights, so the few queues that
-//! did not come over are named apart from those.
+//! Summarizes the results of an MQSC script. An MQ dump consists mostly of unsupported channels and
+//! authority records, so refused queues and processes are listed separately from those.
 
 use std::collections::BTreeMap;
 
 use super::Report;
 
-/// Unknown words and unreadable commands after which a script is given up.
+/// The number of unknown keywords and unparsable commands after which a script is abandoned.
 const MAX_UNKNOWN: usize = 1_000;
 
-/// Refused commands whose lines are listed at the end.
+/// The maximum number of refused commands whose line numbers are listed in the summary.
 const LISTED: usize = 20;
 
-/// The commands so far.
+/// Running totals for the commands of an MQSC script.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) done: usize,
     pub(super) refused: usize,
     unknown: usize,
-    /// Commands about objects that do not exist here, by kind.
+    /// The number of commands refused for each unsupported object type.
     foreign: BTreeMap<String, usize>,
-    /// Where the other refused commands begin.
+    /// The starting line numbers of the commands that were refused for any other reason.
     lines: Vec<usize>,
 }
 
@@ -38,12 +38,12 @@ impl Tally {
         }
     }
 
-    /// Whether so much was not understood that the rest is not worth reading.
+    /// Returns whether so much of the script was unrecognized that the rest should be skipped.
     pub(super) fn gives_up(&self) -> bool {
         self.unknown >= MAX_UNKNOWN
     }
 
-    /// What was refused, in a few sentences.
+    /// Returns sentences that summarize the refused commands.
     pub(super) fn refusals(&self) -> Vec<String> {
         let mut sentences = Vec::new();
         if !self.foreign.is_empty() {

@@ -1,4 +1,5 @@
-//! One look at a host, and how it is shown: a head, alarms, queues, running tasks.
+//! Takes a snapshot of a host and renders it as a `top` frame: a header, alarms, queues and running
+//! tasks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,10 +20,10 @@ use crate::args::top::Sort;
 use crate::client::{Client, Request, decode};
 use crate::commands::failures::is_failing;
 
-/// Running tasks that are shown.
+/// The maximum number of running tasks shown.
 const TASKS: usize = 10;
 
-/// What was seen at one time.
+/// The state of the host at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct TopSnapshot {
     /// The host's responses, for `-o json`.
@@ -35,7 +36,7 @@ pub(super) struct TopSnapshot {
 }
 
 impl TopSnapshot {
-    /// Asks the host.
+    /// Fetches a new snapshot from the host.
     pub(super) fn take(client: &Client) -> Result<Self, Failure> {
         let ask = |path: &str| client.ask(Request::get(&[path]));
         let alarms = match ask("alarms") {
@@ -73,10 +74,10 @@ impl TopSnapshot {
         queues.map(|it| (it.name.as_str(), flow(it))).collect()
     }
 
-    /// What came to each queue and left it since a look before, a second.
+    /// Returns each queue's per-second message rates between the snapshot `before` and this one.
     fn rates(&self, before: &Self) -> BTreeMap<&str, Rates> {
         if self.status.started != before.status.started {
-            // The counts of a host that was started anew begin at nothing.
+            // The host restarted, which reset its counters.
             return BTreeMap::new();
         }
         let seconds = self.age(before.status.now).max(1) as f64 / 1_000.0;
@@ -89,7 +90,7 @@ impl TopSnapshot {
         rates.collect()
     }
 
-    /// All of it, for programs. With a look before, what came and left a second.
+    /// Returns the snapshot as JSON, including per-second rates if an earlier snapshot is given.
     pub(super) fn as_json(&self, before: Option<&Self>) -> Value {
         let mut json = self.json.clone();
         if let (Some(before), Some(fields)) = (before, json.as_object_mut()) {
@@ -104,28 +105,28 @@ impl TopSnapshot {
     }
 }
 
-/// What the host has counted of a queue.
+/// The counters of a queue from which its message rates are computed.
 #[derive(Clone, Copy, Debug)]
 struct Flow {
-    /// Messages put since the host started.
+    /// The number of messages put since the host started.
     puts: u64,
     depth: u64,
 }
 
-/// Messages a second.
+/// The rates at which messages enter and leave a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Rates {
-    /// Put by applications and handlers, or moved here.
+    /// Messages per second that were put on the queue or moved to it.
     put: f64,
-    /// Got and settled, or gone otherwise: moved, removed, expired.
+    /// Messages per second that were consumed, moved away, removed or expired.
     left: f64,
 }
 
 impl Rates {
     fn between(before: &Flow, now: &Flow, seconds: f64) -> Self {
         let put = now.puts.saturating_sub(before.puts);
-        // What was there and came, and is there no more. Dead letters and messages that went back
-        // to their queue are no puts: where more is there than was put, they came.
+        // Dead-lettered and redriven messages arrive without counting as puts, so any growth beyond
+        // the puts is also counted as arrivals.
         let left = (before.depth + put).saturating_sub(now.depth);
         let came = (now.depth + left).saturating_sub(before.depth);
         Self {
@@ -134,31 +135,31 @@ impl Rates {
         }
     }
 
-    /// How fast the depth grows.
+    /// Returns the change in queue depth per second.
     fn growth(self) -> f64 {
         self.put - self.left
     }
 }
 
-/// How it is to be shown.
+/// The display options of `top`, which the user can change with keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct View {
     pub(super) sort: Sort,
     pub(super) all: bool,
-    /// Queues passed over at the top.
+    /// The scroll offset, as the number of queues hidden above the list.
     pub(super) skipped: usize,
 }
 
-/// A frame: lines of text, and how many queues there are to move through.
+/// A rendered screen of `top`, and the total number of queues available for scrolling.
 pub(super) struct Frame {
     pub(super) text: String,
     pub(super) queues: usize,
 }
 
-/// One queue in the list.
+/// One row of the queue table.
 struct TopRow<'a> {
     queue: &'a QueueView,
-    /// None at the first look.
+    /// The queue's message rates, or `None` until there are two snapshots.
     rates: Option<Rates>,
 }
 
@@ -259,7 +260,7 @@ fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> 
             || is_failing(&row.queue.failures)
     };
     let mut rows: Vec<_> = look.queues.iter().map(row).filter(is_shown).collect();
-    // The host lists them by name, and a stable sort keeps that among equals.
+    // The host sorts by name, and the stable sort keeps that order for ties.
     match view.sort {
         Sort::Name => {}
         Sort::Depth => rows.sort_by_key(|row| Reverse(row.queue.depth)),

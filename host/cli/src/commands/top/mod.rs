@@ -1,4 +1,4 @@
-//! `top`: a host live, a frame each second; or one frame as text.
+//! The `top` command, which shows a live view of a host or prints a single frame.
 
 mod frame;
 
@@ -19,17 +19,17 @@ use super::Context;
 use crate::args::top::{Sort, TopArgs};
 use frame::{TopSnapshot, View, draw};
 
-/// The least time between two looks: each asks the host five questions.
+/// The minimum refresh interval in milliseconds. Each refresh sends five requests to the host.
 const SHORTEST: u64 = 200;
 
-/// Lines of a frame that goes into a pipe.
+/// The frame height that is used when the output is not a terminal.
 const UNBOUNDED: usize = 100_000;
 
-/// The last line on a terminal.
+/// The key legend on the last line of the screen.
 const KEYS: &str =
     "q end   d depth  n name  o oldest  p puts  l left  r growth   e empty ones   arrows move";
 
-/// Shows the host.
+/// Runs `top` interactively, or prints one frame with `--once` or when stdout is not a terminal.
 pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     let view = View {
         sort: args.sort,
@@ -37,7 +37,7 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
         skipped: 0,
     };
     if args.once || !io::stdout().is_terminal() {
-        // What comes and leaves a second is seen between two looks.
+        // Rates need two snapshots.
         let before = TopSnapshot::take(&context.client)?;
         std::thread::sleep(interval(args));
         let look = TopSnapshot::take(&context.client)?;
@@ -50,7 +50,7 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     if context.screen.is_json() {
         return lines(context, args);
     }
-    // Before the screen is taken: a host that is not there is told of in the usual way.
+    // Connect before switching screens, so that a connection error is printed normally.
     let first = TopSnapshot::take(&context.client)?;
     let _taken = TerminalGuard::take()?;
     live(context, args, view, first)
@@ -60,7 +60,7 @@ fn interval(args: &TopArgs) -> Duration {
     Duration::from_millis(args.interval.max(SHORTEST))
 }
 
-/// A JSON line for each look.
+/// Prints one line of JSON per snapshot until the process is interrupted.
 fn lines(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     let mut before = None;
     loop {
@@ -101,7 +101,7 @@ fn live(
     }
 }
 
-/// Writes the frame over the one before, so that nothing flickers.
+/// Draws a frame over the previous one without clearing the screen, to avoid flicker.
 fn show(text: &str, height: u16) -> io::Result<()> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     queue!(out, MoveTo(0, 0))?;
@@ -123,7 +123,7 @@ enum Pressed {
     End,
 }
 
-/// Waits for a key, or for the time of the next look.
+/// Waits up to `interval` for a key press.
 fn pressed(interval: Duration) -> Result<Pressed, Failure> {
     const FAILED: &str = "the terminal cannot be read";
     if !poll(interval).context(FAILED)? {
@@ -159,7 +159,7 @@ fn obey(view: &mut View, code: KeyCode, page: usize) {
     }
 }
 
-/// The terminal is ours until this is dropped, whatever happens.
+/// Keeps the terminal in raw mode on the alternate screen, and restores it when dropped.
 struct TerminalGuard;
 
 impl TerminalGuard {
@@ -174,7 +174,7 @@ impl TerminalGuard {
 
 impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // There is nothing left to do about a terminal that is gone.
+        // Ignore errors, because the terminal may already be gone.
         let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
         let _ = disable_raw_mode();
     }

@@ -1,4 +1,4 @@
-//! `backup --list` and `backup --cancel`: the backups that a running host holds.
+//! `backup --list` and `backup --cancel`, which manage the backups in progress on a running host.
 
 use oncue_api_types::client::Backups;
 use oncue_terminal::cells;
