@@ -2,6 +2,7 @@
 //! refused with a reason. The client is given one server at a time, so that an unresponsive server
 //! does not use up the timeout of the next.
 
+mod environment;
 mod syntax;
 
 use std::fs::File;
@@ -25,26 +26,6 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// The maximum size of a password, certificate or key file that the URL names, in bytes.
 pub(crate) const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-
-/// The libpq environment variables that secure a connection, each with its connection parameter.
-/// Variables that select a server or a database are not read, because a stray one would connect a
-/// host to another store.
-const VARIABLES: [(&str, &str); 14] = [
-    ("PGSSLMODE", "sslmode"),
-    ("PGSSLROOTCERT", "sslrootcert"),
-    ("PGSSLCERT", "sslcert"),
-    ("PGSSLKEY", "sslkey"),
-    ("PGSSLCERTMODE", "sslcertmode"),
-    ("PGSSLCRL", "sslcrl"),
-    ("PGSSLCRLDIR", "sslcrldir"),
-    ("PGSSLSNI", "sslsni"),
-    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
-    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
-    ("PGCHANNELBINDING", "channel_binding"),
-    ("PGREQUIREAUTH", "require_auth"),
-    ("PGREQUIREPEER", "requirepeer"),
-    ("PGGSSENCMODE", "gssencmode"),
-];
 
 /// The libpq parameters that are accepted but ignored. They tune features that are never used, or
 /// set limits that are never reached. Text is always sent as UTF-8.
@@ -122,17 +103,21 @@ impl Address {
     fn parse_in(text: &str, variable: impl Fn(&str) -> Option<String>) -> io::Result<Self> {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;
-        for (name, key) in VARIABLES {
-            // The environment may add protection, but only the connection string can turn TLS off.
-            if let Some(value) = variable(name).filter(|it| key != "sslmode" || it != "disable") {
-                parameters.default_to(key, value);
-            }
-        }
-        if variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1')) {
-            parameters.default_to("sslmode", "require".to_owned());
-        }
+        let applied = environment::apply(&mut parameters, &variable);
+        let home = variable("HOME").map(PathBuf::from);
+        let address = Self::of_parameters(text, parameters, home)
+            .map_err(|error| environment::name_in(error, &applied))?;
+        environment::refuse_unsupported(&address, &variable)?;
+        Ok(address)
+    }
+
+    fn of_parameters(
+        text: &str,
+        mut parameters: Parameters,
+        home: Option<PathBuf>,
+    ) -> io::Result<Self> {
         take_unused(&mut parameters)?;
-        let tls = TlsSettings::take(&mut parameters, variable("HOME").map(PathBuf::from))?;
+        let tls = TlsSettings::take(&mut parameters, home)?;
         let common = take_config(&mut parameters)?;
         let schema = parameters.take("schema");
         let mut address = Self {

@@ -114,6 +114,11 @@ impl TlsSettings {
         })
     }
 
+    /// Returns whether a server's certificate is checked against root certificates.
+    pub(crate) fn verifies(&self) -> bool {
+        !matches!(self.roots, Roots::Unchecked)
+    }
+
     /// Sets the client's TLS mode, which determines when it passes a socket to [`Self::connector`].
     pub(crate) fn configure(&self, config: &mut Config, is_socket: bool) -> io::Result<()> {
         let checks_auth = self.required_auth.is_some();

@@ -24,6 +24,12 @@ impl Parameters {
         Ok(parameters)
     }
 
+    /// Returns a parameter's value, even an empty one, without removing it.
+    pub(super) fn get(&self, key: &str) -> Option<String> {
+        let value = self.0.get(key)?;
+        Some(String::from_utf8_lossy(value).into_owned())
+    }
+
     /// Removes a parameter and returns its value. An empty value counts as absent.
     pub(super) fn take_bytes(&mut self, key: &str) -> Option<Vec<u8>> {
         self.0.remove(key).filter(|value| !value.is_empty())

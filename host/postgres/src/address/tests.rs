@@ -118,6 +118,36 @@ fn tls_is_never_weaker_than_the_string_or_the_environment_ask_for() {
 }
 
 #[test]
+fn a_variable_stops_a_host_only_where_libpq_would_enforce_it() {
+    const MISSING: &str = "/nonexistent/file.pem";
+    let (require, verify) = ("host=db sslmode=require", "host=db sslmode=verify-full");
+    for (text, name, value, is_usable) in [
+        ("host=db", "PGSSLCRL", MISSING, true),
+        (require, "PGSSLCRLDIR", MISSING, true),
+        (verify, "PGSSLCRL", MISSING, false),
+        ("host=db", "PGREQUIREPEER", "postgres", true),
+        ("host=/run/pg", "PGREQUIREPEER", "postgres", false),
+        ("host=db", "PGSSLROOTCERT", "/dev/null", true),
+        (require, "PGSSLROOTCERT", MISSING, true),
+        (require, "PGSSLROOTCERT", "/dev/null", false),
+        (verify, "PGSSLROOTCERT", MISSING, false),
+        ("host=db", "PGSSLCERT", MISSING, true),
+        ("host=db", "PGSSLKEY", MISSING, true),
+        ("host=db", "PGGSSENCMODE", "require", false),
+    ] {
+        let variable = |asked: &str| (asked == name).then(|| value.to_owned());
+        let connector = match Address::parse_in(text, variable) {
+            Ok(address) => address.tls.connector().map(drop),
+            Err(error) => {
+                assert!(error.to_string().contains(name), "{error}");
+                Err(error)
+            }
+        };
+        assert_eq!(connector.is_ok(), is_usable, "{text}, {name}={value}");
+    }
+}
+
+#[test]
 fn numbers_have_the_names_and_units_of_libpq() {
     let text = "host=db tcp_user_timeout=1500 keepalives_count=3 connect_timeout=-1";
     let address = parse(text).expect(text);

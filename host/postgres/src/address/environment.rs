@@ -1,0 +1,103 @@
+//! The libpq environment variables that secure a connection.
+//!
+//! A host often inherits variables that were set for another database. A variable therefore stops
+//! a host only where libpq would enforce it on this connection. Variables that choose a server or a
+//! database are not read, because a stray one would lead a host to another store.
+
+use std::io;
+use std::path::Path;
+
+use tokio_postgres::config::Host;
+
+use super::{Address, Parameters};
+
+/// The variables that become a parameter whenever the connection string lacks it.
+const DEFAULTS: [(&str, &str); 8] = [
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLCERTMODE", "sslcertmode"),
+    ("PGSSLSNI", "sslsni"),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
+    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
+    ("PGCHANNELBINDING", "channel_binding"),
+    ("PGREQUIREAUTH", "require_auth"),
+    ("PGGSSENCMODE", "gssencmode"),
+];
+
+/// Adds parameters from the environment, and returns the names of the variables that it used.
+pub(super) fn apply(
+    parameters: &mut Parameters,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> Vec<&'static str> {
+    let mut applied = Vec::new();
+    let mut add = |parameters: &mut Parameters, name, key: &str, value: Option<String>| {
+        if let Some(value) = value.filter(|it| !it.is_empty() && parameters.get(key).is_none()) {
+            parameters.default_to(key, value);
+            applied.push(name);
+        }
+    };
+    for (name, key) in DEFAULTS {
+        // The environment may add protection, but only the string itself turns TLS off.
+        let value = variable(name).filter(|it| key != "sslmode" || it != "disable");
+        add(parameters, name, key, value);
+    }
+    let requires_tls = variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1'));
+    let mode = requires_tls.then(|| "require".to_owned());
+    add(parameters, "PGREQUIRESSL", "sslmode", mode);
+
+    let mode = parameters.get("sslmode").unwrap_or_default();
+    let roots = variable("PGSSLROOTCERT").filter(|roots| is_enforced(roots, &mode));
+    add(parameters, "PGSSLROOTCERT", "sslrootcert", roots);
+
+    // libpq connects without a client certificate if its file is missing, and then reads no key.
+    let certificate = variable("PGSSLCERT").filter(|file| !is_missing(file));
+    add(parameters, "PGSSLCERT", "sslcert", certificate);
+    let has_certificate = parameters.get("sslcert").is_some_and(|it| !it.is_empty());
+    let key = variable("PGSSLKEY").filter(|_| has_certificate);
+    add(parameters, "PGSSLKEY", "sslkey", key);
+    applied
+}
+
+/// Returns whether libpq would refuse a server that these root certificates do not vouch for.
+fn is_enforced(roots: &str, mode: &str) -> bool {
+    match mode {
+        _ if roots == "system" => true,
+        "verify-ca" | "verify-full" => true,
+        "require" => !is_missing(roots),
+        // After a failed check, libpq connects without TLS.
+        _ => false,
+    }
+}
+
+fn is_missing(file: &str) -> bool {
+    matches!(Path::new(file).try_exists(), Ok(false))
+}
+
+/// Adds the applied variables to an error, whose cause may not be in the connection string.
+pub(super) fn name_in(error: io::Error, applied: &[&str]) -> io::Error {
+    if applied.is_empty() {
+        return error;
+    }
+    let text = format!("{error} (the environment adds {})", applied.join(", "));
+    io::Error::new(error.kind(), text)
+}
+
+/// Refuses a variable that asks for a check which libpq would make here and this client cannot.
+pub(super) fn refuse_unsupported(
+    address: &Address,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> io::Result<()> {
+    let hosts = || address.servers.iter().flat_map(|it| it.config.get_hosts());
+    let uses_socket = hosts().any(|host| matches!(host, Host::Unix(_)));
+    let verifies = address.tls.verifies() && hosts().any(|host| matches!(host, Host::Tcp(_)));
+    for (name, applies, what) in [
+        ("PGSSLCRL", verifies, "revocation lists are"),
+        ("PGSSLCRLDIR", verifies, "revocation lists are"),
+        ("PGREQUIREPEER", uses_socket, "the owner of a socket is"),
+    ] {
+        if applies && variable(name).is_some_and(|value| !value.is_empty()) {
+            let text = format!("{name} is set, but {what} not checked; unset it for this host");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+        }
+    }
+    Ok(())
+}
