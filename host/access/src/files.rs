@@ -1,9 +1,9 @@
-//! Files that are read again when they change: tokens, certificates.
+//! Detects changes to files that are reloaded at run time, such as tokens and certificates.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// What tells one state of a file from another, without reading it.
+/// File metadata that reveals whether a file has changed, without reading its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     device: u64,
@@ -14,7 +14,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp of the file, or of the one that a link leads to; `None` when there is none.
+    /// Returns the stamp of a file, following symbolic links, or `None` if the file does not exist.
     pub fn of(path: &Path) -> Option<Self> {
         let meta = std::fs::metadata(path).ok()?;
         Some(Self {

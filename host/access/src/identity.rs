@@ -1,4 +1,4 @@
-//! Who asks, and what that one may do.
+//! Identities, roles, grants and rights.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,44 +8,49 @@ use oncue_core::definition::nearest;
 use oncue_core::names::{ManagerName, QueueName};
 use serde::{Deserialize, Serialize};
 
-/// The name of whoever asks a host that has no tokens.
+/// The identity name of every caller on a host without tokens.
 pub const LOCAL: &str = "local";
 
-/// In the audit log, the host itself.
+/// The identity name in the audit log for actions of the host itself.
 pub const HOST: &str = "host";
 
-/// In the audit log, whoever changed a file of the plugins directory.
+/// The identity name in the audit log for changes made through files in the plugins directory.
 pub const PLUGINS_DIRECTORY: &str = "plugins-directory";
 
-/// Something that an identity may do. All but the last two are given for all queues by a role, or
-/// for some queues by a grant.
+/// A permission. A role gives it on all queues, and a grant gives it on some queues. `Observe` and
+/// `Admin` come only from a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Right {
-    /// Put messages.
+    /// Allows putting messages.
     Put,
-    /// Get messages under leases, and settle them.
+    /// Allows getting messages under leases, and settling those leases.
     Get,
-    /// See messages: fields, bodies, dead-letter records, logs of tasks.
+    /// Allows reading messages: their fields, bodies and dead-letter records, and task logs.
     Browse,
-    /// Define, alter and delete queues.
+    /// Allows defining, altering and deleting queues.
     Define,
-    /// Pause, trigger, clear, remove, release, discard, redrive. On all queues: also pause the host
-    /// and processes, and roll plugins back.
+    /// Allows pausing, triggering and clearing a queue, and removing, releasing, discarding and
+    /// redriving its messages. On all queues, it also allows pausing the host or a process and
+    /// rolling back plugins.
     Operate,
-    /// Say which process serves a queue, and define processes: what runs, and what it may reach.
+    /// Allows binding a process to a queue, and defining processes, which decides what code runs
+    /// and what it may access.
     Bind,
-    /// Run the queue's tasks as a worker: it is sent the messages, the plugin and its state.
+    /// Allows running the queue's tasks as a worker, which receives the messages, the plugin and
+    /// its state.
     Work,
-    /// Deliver messages to the queue over a channel, as another manager.
+    /// Allows another queue manager to deliver messages to the queue over a channel.
     Transfer,
-    /// See the host: status, ledger, definitions, plugins, tasks, metrics; no message.
+    /// Allows reading the host's status, ledger, definitions, plugins, tasks and metrics, but no
+    /// messages.
     Observe,
-    /// Everything else: the audit log, tokens.
+    /// Allows everything that no other right covers, such as reading the audit log and managing
+    /// tokens.
     Admin,
 }
 
 impl Right {
-    /// Every right.
+    /// All rights.
     pub const ALL: [Self; 10] = [
         Self::Put,
         Self::Get,
@@ -59,7 +64,7 @@ impl Right {
         Self::Admin,
     ];
 
-    /// The right as it is written.
+    /// Returns the right's name as it appears in the tokens file and in errors.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -83,22 +88,22 @@ impl fmt::Display for Right {
     }
 }
 
-/// What an identity may do on every queue and on the host, before any grant.
+/// A set of rights that an identity has on the host and on every queue, regardless of its grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Every right. No role gives a secret.
+    /// Has every right. Access to secrets still needs a grant.
     Admin,
-    /// Observe, browse, define, operate.
+    /// Has the rights `observe`, `browse`, `define` and `operate`.
     Operator,
-    /// Nothing but its grants.
+    /// Has no rights beyond the identity's grants.
     Application,
-    /// Observe.
+    /// Has only the right `observe`.
     Observer,
 }
 
 impl Role {
-    /// Every role.
+    /// All roles.
     pub const ALL: [Self; 4] = [
         Self::Admin,
         Self::Operator,
@@ -106,7 +111,7 @@ impl Role {
         Self::Observer,
     ];
 
-    /// The role as it is written.
+    /// Returns the role's name as it appears in the tokens file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -117,7 +122,7 @@ impl Role {
         }
     }
 
-    /// Whether the role gives the right everywhere.
+    /// Returns whether the role gives a right on the host and on all queues.
     #[must_use]
     pub const fn gives(self, right: Right) -> bool {
         match self {
@@ -153,28 +158,28 @@ impl FromStr for Role {
     }
 }
 
-/// Rights on some queues: patterns as in a manifest's grants.
+/// An identity's rights on specific queues, as name patterns like those in a manifest's grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
-    /// Queues it may put to.
+    /// The queues that the identity may put to.
     pub put: Vec<Pattern>,
-    /// Queues it may get from.
+    /// The queues that the identity may get from.
     pub get: Vec<Pattern>,
-    /// Queues it may browse.
+    /// The queues that the identity may browse.
     pub browse: Vec<Pattern>,
-    /// Queues it may define, alter and delete.
+    /// The queues that the identity may define, alter and delete.
     pub define: Vec<Pattern>,
-    /// Queues it may operate.
+    /// The queues on which the identity has the right `operate`.
     pub operate: Vec<Pattern>,
-    /// Queues it may bind a process to.
+    /// The queues that the identity may bind a process to.
     pub bind: Vec<Pattern>,
-    /// Queues whose tasks it may run as a worker.
+    /// The queues whose tasks the identity may run as a worker.
     pub work: Vec<Pattern>,
-    /// Queues it may deliver to over a channel.
+    /// The queues that the identity may deliver to over a channel.
     pub transfer: Vec<Pattern>,
-    /// Secrets whose values it may be sent as a worker.
+    /// The secrets whose values the identity may receive as a worker.
     pub secrets: Vec<Pattern>,
-    /// The only queue manager name under which it may deliver over a channel.
+    /// The only queue manager name under which the identity may deliver over a channel.
     pub sends_as: Option<ManagerName>,
 }
 
@@ -193,33 +198,33 @@ impl Grants {
         }
     }
 
-    /// The lists that are not empty, each with its key in the tokens file.
+    /// Returns the non-empty pattern lists, each with its key in the tokens file.
     pub fn lists(&self) -> impl Iterator<Item = (&'static str, &[Pattern])> {
         let rights = Right::ALL.map(|right| (right.as_str(), self.of(right)));
         let lists = rights.into_iter().chain([("secrets", &*self.secrets)]);
         lists.filter(|(_, patterns)| !patterns.is_empty())
     }
 
-    /// Whether nothing is granted.
+    /// Returns whether all pattern lists are empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.lists().next().is_none()
     }
 }
 
-/// Who asks.
+/// A caller's name and rights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The token's name, or [`LOCAL`].
+    /// The name of the caller's token, or [`LOCAL`] on a host without tokens.
     pub name: String,
-    /// What it may do everywhere.
+    /// The role, which gives rights on the host and on all queues.
     pub role: Role,
-    /// What it may do on some queues.
+    /// Additional rights on specific queues.
     pub grants: Grants,
 }
 
 impl Identity {
-    /// Whoever asks a host that has no tokens.
+    /// Returns the identity of every caller on a host without tokens. It has all rights.
     #[must_use]
     pub fn local() -> Self {
         Self {
@@ -229,27 +234,27 @@ impl Identity {
         }
     }
 
-    /// Whether it has the right everywhere: by its role, or by a grant of `*`.
+    /// Returns whether the identity has a right everywhere, through its role or a grant of `*`.
     #[must_use]
     pub fn may(&self, right: Right) -> bool {
         let all = |pattern: &Pattern| pattern.as_str() == "*";
         self.role.gives(right) || self.grants.of(right).iter().any(all)
     }
 
-    /// Whether it has the right on the queue.
+    /// Returns whether the identity has a right on the given queue.
     #[must_use]
     pub fn may_on(&self, right: Right, queue: &QueueName) -> bool {
         let covers = |pattern: &Pattern| pattern.matches(queue);
         self.role.gives(right) || self.grants.of(right).iter().any(covers)
     }
 
-    /// Whether it has the right on any queue at all.
+    /// Returns whether the identity has a right on at least one queue.
     #[must_use]
     pub fn may_somewhere(&self, right: Right) -> bool {
         self.role.gives(right) || !self.grants.of(right).is_empty()
     }
 
-    /// Patterns that match the queues on which it has the right, for the manager to check.
+    /// Returns patterns that match the queues on which the identity has a right.
     #[must_use]
     pub fn queues(&self, right: Right) -> Vec<Pattern> {
         if !self.role.gives(right) {
@@ -259,7 +264,8 @@ impl Identity {
         all.into_iter().flatten().collect()
     }
 
-    /// Whether it may know that the queue is there, and how it is: with any right on it.
+    /// Returns whether the identity may see the queue's existence and state, which any right on the
+    /// queue allows.
     #[must_use]
     pub fn sees(&self, queue: &QueueName) -> bool {
         Right::ALL.iter().any(|right| self.may_on(*right, queue))

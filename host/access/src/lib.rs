@@ -1,4 +1,4 @@
-//! Who the caller is, what it may do, how much it may hold, and the record of what it did.
+//! Authentication, rights, per-caller quotas and the audit log.
 //!
 //! This crate knows no protocol: no request, path, header or status code. It does not know the
 //! operations either; the service layer decides which right each one needs.

@@ -1,4 +1,5 @@
-//! The user whom a data directory belongs to: files made there must be readable for that user.
+//! Finds the user that owns a data directory, so that files created there stay readable for the
+//! host.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,16 +14,18 @@ pub struct Owner {
     /// The numeric user id.
     pub user: u32,
     group: u32,
-    /// Whether a host has run on the directory. If none has, the user is the directory's own.
+    /// Whether a host has run in the directory. If not, `user` is the owner of the directory
+    /// itself.
     pub has_served: bool,
 }
 
 impl Owner {
-    /// Goes by the audit log's folder, which every host makes itself: the data directory may be a
-    /// volume that belongs to root and is only writable for the host.
+    /// Returns the owner of the audit log's directory, which every host creates itself. The data
+    /// directory is only a fallback, because it may be a volume that root owns and the host can
+    /// write.
     ///
     /// # Errors
-    /// The directory cannot be looked at.
+    /// Fails if the directory's metadata cannot be read.
     pub fn of(data: &Path) -> io::Result<Self> {
         let made_by_host = fs::metadata(data.join(crate::audit::DIRECTORY));
         let has_served = made_by_host.is_ok();
@@ -34,14 +37,15 @@ impl Owner {
         })
     }
 
-    /// Whether private files made by `writer` would be closed to the host. An ordinary user who may
-    /// write to a directory that no host has used is taken to be its future host.
+    /// Returns whether the host could not read a private file that user `writer` creates. An
+    /// ordinary user who writes to a directory that no host has used is assumed to be the future
+    /// host's user.
     #[must_use]
     pub fn is_shut_out_by(&self, writer: u32) -> bool {
         self.user != writer && self.user != ROOT && (self.has_served || writer == ROOT)
     }
 
-    /// Gives a file that was just made to this user, if the host could not read it otherwise.
+    /// Changes the owner of a new file to the host's user, if the host could not read it otherwise.
     pub fn adopt(&self, file: &File) -> io::Result<()> {
         if self.is_shut_out_by(file.metadata()?.uid()) {
             fchown(file, Some(self.user), Some(self.group))?;

@@ -1,8 +1,8 @@
-//! A bounded amount of something that requests hold (places, bytes), shared out among tokens.
+//! Bounded pools of permits or bytes, shared fairly among tokens.
 //!
-//! A token may hold three quarters of what the others leave. So an application that is alone has
-//! most of the pool, and one that takes all it can still leaves room for the next. A host without
-//! tokens cannot tell its clients apart: there only the total holds.
+//! A token may hold three quarters of what the other tokens leave free. A single application can
+//! therefore use most of a pool, but always leaves room for the next. A host without tokens cannot
+//! tell its clients apart, so only the total limit applies there.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -20,15 +20,16 @@ use crate::throttle::Throttle;
 
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// Whose share is charged: a token's, by a keyed hash of its name, or nobody's.
+/// The party whose quota a request counts against. It is a keyed hash of a token's name or a
+/// client's network, or `None` if only the pool's total applies.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Holder(Option<u64>);
 
 impl Holder {
-    /// All clients together that only another host can name.
+    /// The shared holder for all clients that only another host can authenticate.
     pub const UNKNOWN: Self = Self(Some(0));
 
-    /// The holder that stands for an identity.
+    /// Returns the holder for an identity.
     pub fn of(identity: &Identity) -> Self {
         Self::named(&identity.name)
     }
@@ -58,13 +59,13 @@ pub fn share_of(available: usize) -> usize {
     available - available.div_ceil(4)
 }
 
-/// The amount, and who holds how much of it.
+/// A bounded resource, with the amount that each token currently holds.
 #[derive(Debug)]
 pub struct Pool {
     total: usize,
-    /// What is counted, in the plural.
+    /// The name of the pool's unit for error messages, in the plural.
     unit: &'static str,
-    /// The setting that raises the total, if one does.
+    /// The name of the setting that raises the total, if there is one.
     setting: Option<&'static str>,
     held: Mutex<PoolUsage>,
     freed: Notify,
@@ -74,22 +75,22 @@ pub struct Pool {
 #[derive(Debug, Default)]
 struct PoolUsage {
     all: usize,
-    /// Only tokens that hold something.
+    /// The amount that each token holds. Tokens that hold nothing have no entry.
     by_token: HashMap<u64, usize>,
-    /// Somebody was turned away since the last release, and may be waiting for the next.
+    /// Whether a request was rejected since the last release, and may be waiting for the next one.
     is_wanted: bool,
 }
 
-/// Which bound a request has met.
+/// The limit that a request has hit.
 #[derive(Clone, Copy, Debug)]
 enum Full {
     Pool,
-    /// That of its token, which holds so much.
+    /// The token's share is used up. The value is the amount that the token holds.
     Token(usize),
 }
 
 impl Pool {
-    /// A pool of `total` units. Refusals name the unit, and the setting if there is one.
+    /// Creates a pool of `total` units. Errors mention `unit`, and `setting` if it is given.
     pub fn new(total: usize, unit: &'static str, setting: Option<&'static str>) -> Arc<Self> {
         Arc::new(Self {
             total,
@@ -101,7 +102,7 @@ impl Pool {
         })
     }
 
-    /// A share that holds nothing yet.
+    /// Returns an empty share of the pool for `holder`.
     pub fn share(self: &Arc<Self>, holder: Holder) -> Share {
         Share {
             pool: Arc::clone(self),
@@ -110,10 +111,10 @@ impl Pool {
         }
     }
 
-    /// One unit, at once.
+    /// Takes one unit without waiting.
     ///
     /// # Errors
-    /// `too-many-requests`.
+    /// Returns `too-many-requests` if the pool or the holder's quota is exhausted.
     pub fn take_one(self: &Arc<Self>, holder: Holder) -> Result<Share, ApiError> {
         let mut share = self.share(holder);
         share.try_grow(1, 1).map_err(|full| self.refusal(full))?;
@@ -139,7 +140,7 @@ impl Pool {
     }
 }
 
-/// What one request holds of a pool, until it is dropped.
+/// The part of a pool that one request holds. It is released on drop.
 #[derive(Debug)]
 pub struct Share {
     pool: Arc<Pool>,
@@ -148,16 +149,17 @@ pub struct Share {
 }
 
 impl Share {
-    /// Whose it is.
+    /// Returns the holder whose quota this share counts against.
     pub fn holder(&self) -> Holder {
         self.holder
     }
 
-    /// Takes `more` once there is room for `rest`, all that the request may still need. Whoever
-    /// grew last can thus finish, and half-read bodies never wait for each other in a circle.
+    /// Takes `more` units as soon as there is room for `rest`, the total that the request may still
+    /// need. The request that grew last can therefore always finish, so partly read bodies cannot
+    /// deadlock.
     ///
     /// # Errors
-    /// `too-many-requests` when there was no room within `wait_max`.
+    /// Returns `too-many-requests` if no room became free within `wait_max`.
     pub async fn grow(
         &mut self,
         more: usize,
@@ -166,15 +168,15 @@ impl Share {
     ) -> Result<(), ApiError> {
         match self.try_grow(more, rest) {
             Ok(()) => Ok(()),
-            // Boxed: a timer would enlarge the future of every request.
+            // The future is boxed because its timer would enlarge the future of every request.
             Err(_full) => Box::pin(self.wait_to_grow(more, rest, wait_max)).await,
         }
     }
 
-    /// Takes `more` without waiting.
+    /// Takes `more` units without waiting.
     ///
     /// # Errors
-    /// `too-many-requests` when there is no room.
+    /// Returns `too-many-requests` if there is no room.
     pub fn grow_now(&mut self, more: usize) -> Result<(), ApiError> {
         self.try_grow(more, more)
             .map_err(|full| self.pool.refusal(full))
@@ -204,7 +206,7 @@ impl Share {
     fn try_grow(&mut self, more: usize, rest: usize) -> Result<(), Full> {
         let total = self.pool.total;
         let mut held = self.pool.held.lock();
-        // A request that is alone passes, in the pool as in its token's share, however small.
+        // The only request in the pool, or in its token's share, is admitted whatever the limit.
         if held.all > self.amount && held.all.saturating_add(rest) > total {
             held.is_wanted = true;
             return Err(Full::Pool);

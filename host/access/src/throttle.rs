@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use parking_lot::Mutex;
 
-/// The least time between two warnings of one kind.
+/// The minimum interval between two warnings of the same kind.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// When a warning was last written.
+/// Limits how often one kind of warning is logged.
 #[derive(Debug, Default)]
 pub struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
-    /// Whether the warning is to be written this time.
+    /// Returns whether the warning should be logged now, and if so restarts the interval.
     pub fn is_due(&self) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= PAUSE);

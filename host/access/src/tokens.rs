@@ -1,8 +1,9 @@
-//! `tokens.toml`: who may ask, by the hash of a token. No token stands in it.
+//! Reads and writes `tokens.toml`, which maps token hashes to identities. It never contains a token
+//! itself.
 //!
-//! A token is `oncue_` and 32 bytes of the system's randomness, so one round of SHA-256 is enough:
-//! there is nothing to guess. The file is written whole and renamed into place, mode 0600, under a
-//! lock, and belongs to the host's user whoever writes it; a host reads it again when it changes.
+//! A token is `oncue_` followed by 32 random bytes. It cannot be guessed, so one round of SHA-256
+//! is enough. The file is replaced atomically under a lock, has mode 0600, and is owned by the
+//! host's user regardless of who writes it. A host reloads the file when it changes.
 
 pub mod shared;
 
@@ -23,22 +24,22 @@ use sha2::{Digest as _, Sha256};
 use super::identity::{Grants, HOST, Identity, LOCAL, PLUGINS_DIRECTORY, Role};
 use crate::Owner;
 
-/// The file's name within the data directory.
+/// The name of the tokens file within the data directory.
 pub const FILE: &str = "tokens.toml";
 
-/// Before every token, so that it is known for what it is where it should not be.
+/// The prefix of every token, which makes a leaked token recognisable.
 pub const PREFIX: &str = "oncue_";
 
-/// Random bytes of a token.
+/// The number of random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
-/// Most tokens of a host.
+/// The maximum number of tokens on a host.
 pub const MAX_TOKENS: usize = 1_000;
 
-/// Most patterns of one list of grants.
+/// The maximum number of patterns in one list of grants.
 const MAX_PATTERNS: usize = 1_000;
 
-/// Longest file, in bytes.
+/// The maximum size of the tokens file, in bytes.
 const MAX_FILE: u64 = 8 << 20;
 
 /// Permission bits with which others could write the file.
@@ -52,39 +53,39 @@ const UNCONFIRMED: &str = "is revoked here, but the other hosts do not know yet,
                            confirmed it; see \"oncue hosts\" and this host's log. If this host is \
                            stopped or does not reach the database, revoke it on one that runs";
 
-/// Why the file cannot be used.
+/// An error from reading or changing the tokens file.
 #[derive(Debug, thiserror::Error)]
 pub enum TokensError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error("tokens file \"{path}\" cannot be {what}: {source}")]
     Io {
         path: PathBuf,
-        /// `read` or `written`.
+        /// The operation that failed: `read` or `written`.
         what: &'static str,
         source: io::Error,
     },
-    /// This user may not read or write it.
+    /// The current user lacks permission to read or write the file.
     #[error(
         "tokens file \"{path}\" cannot be {what}: permission denied. It must belong to the host's \
          user, {user} (chown {user}, chmod 600); \"oncue token\" runs as that user or as root"
     )]
     Denied {
         path: PathBuf,
-        /// `read` or `written`.
+        /// The operation that was denied: `read` or `written`.
         what: &'static str,
         /// The id of the user that the host runs as.
         user: u32,
     },
-    /// Others may write it.
+    /// The file is writable by its group or by other users.
     #[error("tokens file \"{0}\" can be written by others (mode {1:o}); run chmod 600 on it")]
     Writable(PathBuf, u32),
-    /// It is not what `oncue token` writes.
+    /// The file's content is invalid.
     #[error("tokens file \"{0}\" has a fault: {1}")]
     Malformed(PathBuf, String),
-    /// No token has that name.
+    /// No token has the given name.
     #[error("token \"{0}\" is not there; see \"oncue token list\"")]
     Unknown(String),
-    /// The change is not possible.
+    /// The requested change to the named token was rejected, for the given reason.
     #[error("token \"{0}\" {1}")]
     Refused(String, &'static str),
 }
@@ -106,22 +107,22 @@ fn directory_of(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
 }
 
-/// The hash of a token.
+/// The SHA-256 hash of a token.
 pub(crate) type Hash = [u8; 32];
 
-/// The hash under which a token is kept.
+/// Returns the hash under which a token is stored.
 pub(crate) fn hash_of(token: &str) -> Hash {
     Sha256::digest(token.as_bytes()).into()
 }
 
-/// One token as it stands in the file.
+/// A token's entry in the tokens file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Written {
     name: String,
     role: Role,
     hash: String,
-    /// Milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     created: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<u64>,
@@ -213,14 +214,14 @@ struct WrittenFile {
     tokens: Vec<Written>,
 }
 
-/// One token, without what could be used.
+/// A token's identity, lifetime and hash. It does not contain the secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// Who has it.
+    /// The identity that the token authenticates.
     pub identity: Arc<Identity>,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created: u64,
-    /// When it ends, in milliseconds since the Unix epoch; never if `None`.
+    /// The expiry time in milliseconds since the Unix epoch, or `None` if the token never expires.
     pub expires: Option<u64>,
     hash: Hash,
 }
@@ -233,16 +234,16 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// The file of a data directory.
+    /// Returns the path of the tokens file in a data directory.
     #[must_use]
     pub fn path(data: &Path) -> PathBuf {
         data.join(FILE)
     }
 
-    /// Reads the file; `None` when there is none.
+    /// Reads a tokens file, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// It cannot be read, others may write it, or it has a fault.
+    /// Fails if the file is unreadable, writable by other users, or malformed.
     pub fn read(path: &Path) -> Result<Option<Self>, TokensError> {
         let failed = |source| TokensError::io(path, "read", source);
         let file = match std::fs::File::open(path) {
@@ -286,13 +287,13 @@ impl Tokens {
         self.all.push(token);
     }
 
-    /// All of them, in the order in which they were made.
+    /// Returns all tokens in the order of their creation.
     #[must_use]
     pub fn all(&self) -> &[Token] {
         &self.all
     }
 
-    /// The one of that hash, also when it has ended.
+    /// Returns the token with the given hash, even if it has expired.
     pub(crate) fn find(&self, hash: &Hash) -> Option<&Token> {
         self.by_hash.get(hash).and_then(|at| self.all.get(*at))
     }
@@ -353,7 +354,7 @@ fn read_token(written: Written) -> Result<Token, String> {
     })
 }
 
-/// A token's name is one that stands in logs, headers and put-by.
+/// Checks that a token's name is safe to use in logs, headers and a message's `put-by` field.
 fn check_name(name: &str) -> Result<(), String> {
     PluginName::new(name)
         .map(|_name| ())
@@ -364,8 +365,8 @@ fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A new token must not pass for the host in the audit log or as a message's putter. Tokens that
-/// are in a file already keep their names.
+/// Checks the name of a new token, which must not impersonate the host in the audit log or in a
+/// message's `put-by` field. Existing tokens keep their names.
 pub fn check_new_name(name: &str) -> Result<(), &'static str> {
     let lower = name.to_ascii_lowercase();
     if [LOCAL, HOST, PLUGINS_DIRECTORY].contains(&lower.as_str())
@@ -379,22 +380,23 @@ pub fn check_new_name(name: &str) -> Result<(), &'static str> {
     check_name(name).map_err(|_| "needs a name of 1 to 128 letters, digits, dots, - and _")
 }
 
-/// What a new token is to be.
+/// The identity and lifetime of a token that is being created or altered.
 #[derive(Clone, Debug)]
 pub struct NewToken {
-    /// Who has it.
+    /// The identity that the token will authenticate.
     pub identity: Identity,
-    /// When it is made, in milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created: u64,
-    /// When it ends, in milliseconds since the Unix epoch; never if `None`.
+    /// The expiry time in milliseconds since the Unix epoch, or `None` if the token never expires.
     pub expires: Option<u64>,
 }
 
-/// Adds a token to the file, and makes the file if it is not there. The answer is the token: it is
-/// shown once and kept nowhere.
+/// Adds a token to the tokens file, creating the file if necessary. Returns the token's secret,
+/// which is not stored anywhere.
 ///
 /// # Errors
-/// The name is taken or malformed, there are too many, or the file cannot be read or written.
+/// Fails if the name is taken or invalid, there are too many tokens, or the file cannot be read or
+/// written.
 pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     let name = new.identity.name.clone();
     check_new_name(&name).map_err(|fact| TokensError::Refused(name.clone(), fact))?;
@@ -421,8 +423,8 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     Ok(token)
 }
 
-/// Gives a token other rights and another end, unless it has changed since it was read as `known`.
-/// Its secret stays.
+/// Replaces a token's rights and expiry but keeps its secret. Fails if the token has changed since
+/// it was read as `known`.
 pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
     change(path, |tokens| {
         let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {
@@ -435,11 +437,11 @@ pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensE
     })
 }
 
-/// Takes a token out of the file; answers how many are left. The file stays, also when it is empty:
-/// a host that had tokens does not open itself to everyone.
+/// Removes a token from the file, and returns the number of remaining tokens. An empty file is
+/// kept, so that the host continues to require tokens.
 ///
 /// # Errors
-/// There is no such token, or the file cannot be read or written.
+/// Fails if there is no such token, or the file cannot be read or written.
 pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
     let left = change(path, |tokens| {
         let kept = tokens.all.iter().filter(|it| it.identity.name != name);
@@ -461,7 +463,7 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
     Ok(left)
 }
 
-/// Reads, changes and writes the file while nobody else does.
+/// Reads, edits and rewrites the tokens file under an exclusive lock.
 fn change<T>(
     path: &Path,
     edit: impl FnOnce(&mut Tokens) -> Result<T, TokensError>,
@@ -475,7 +477,7 @@ fn change<T>(
     Ok(done)
 }
 
-/// The directory is the lock: a lock file would belong to whoever came first.
+/// Locks the data directory. A separate lock file would be owned by the first user to create it.
 fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
     let failed = |source| TokensError::io(path, "written", source);
     let directory = std::fs::File::open(directory_of(path)).map_err(failed)?;
@@ -483,17 +485,17 @@ fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
     Ok(directory)
 }
 
-/// Writes a file whole or not at all. The caller holds the lock.
+/// Replaces a file atomically. The caller holds the lock.
 fn replace(path: &Path, text: &str) -> Result<(), TokensError> {
     let failed = |source| TokensError::io(path, "written", source);
     let owner = Owner::of(directory_of(path)).map_err(failed)?;
     let new = path.with_extension("new");
-    // What a write that did not end has left has another's bytes, and maybe another mode.
+    // An interrupted write may have left a temporary file with other content or permissions.
     match std::fs::remove_file(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
     }
-    // Never through a link: root must not give away a file that lies elsewhere.
+    // `create_new` does not follow links, so root cannot be tricked into giving away another file.
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create_new(true).mode(0o600);
     let mut file = options.open(&new).map_err(failed)?;

@@ -12,7 +12,7 @@ use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// An object of attributes, from the one list of them.
+/// Builds the schema of an attributes object from an attribute table.
 fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
     let mut object = ObjectBuilder::new()
         .schema_type(Type::Object)
@@ -25,7 +25,7 @@ fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
             "{} Default: `{}`. Use {accepts}.",
             info.meaning, info.default
         );
-        // Of any type: a size may be a number or a text, and null resets.
+        // Any type is allowed, because a size may be a number or a string, and null resets a value.
         let value = ObjectBuilder::new()
             .schema_type(utoipa::openapi::schema::SchemaType::AnyValue)
             .description(Some(text))

@@ -8,36 +8,37 @@ api_types! {
     /// An entry of the audit log.
     #[derive(Default)]
     pub struct AuditEntry {
-        /// When, in milliseconds since the Unix epoch.
+        /// The time of the entry, in milliseconds since the Unix epoch.
         pub time: u64,
-        /// Whose token it was; `local` where no token is asked for, `plugins-directory` for changes
-        /// by files, `host` for the host itself, nothing when the request named nobody.
+        /// The name of the caller's token. It is `local` on a host without tokens,
+        /// `plugins-directory` for changes made through files, and `host` for the host's own
+        /// actions. Absent for an unauthenticated request.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub identity: Option<String>,
-        /// Where the request came from.
+        /// The client's IP address.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub address: Option<String>,
-        /// What was asked for, such as `queue-alter`; the method and path where the route has no
-        /// name.
+        /// The requested action, such as `queue-alter`, or the method and path if the route has no
+        /// action name.
         pub action: String,
-        /// On what.
+        /// The name of the object that was acted on, such as a queue.
         #[serde(skip_serializing_if = "String::is_empty")]
         pub object: String,
-        /// Which message of it, where one was meant.
+        /// The id of the message that was acted on, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub message: Option<String>,
-        /// How many messages were removed or moved.
+        /// The number of messages that were removed or moved.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub messages: Option<u64>,
         /// The copy that a resend put, as `QUEUE/ID`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub copy: Option<String>,
-        /// Of a plugin the version that serves since then, if one does.
+        /// For a plugin change, the digest of the version that is active afterwards, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub digest: Option<String>,
-        /// `done`, or the code of the refusal.
+        /// `done` on success, otherwise the error code.
         pub result: String,
-        /// The status of the answer.
+        /// The HTTP status of the response.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub status: Option<u16>,
         /// The request's id.
@@ -48,17 +49,17 @@ api_types! {
         pub unwritten: Option<u64>,
     }
 
-    /// Entries of the audit log, the oldest first.
+    /// A page of audit entries.
     pub struct AuditPage {
-        /// The entries.
+        /// The entries, oldest first.
         pub entries: Vec<Value> as Vec<AuditEntry>,
-        /// The cursor of what comes after them.
+        /// The cursor from which to read the following entries.
         pub next: String,
-        /// The cursor, for `before`, of what comes before them; left out where there is nothing,
-        /// and where the log was read forwards.
+        /// The cursor to pass as `before` to read earlier entries. Absent at the start of the log,
+        /// and if the log was read forwards.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub previous: Option<String>,
-        /// Whether there are more already.
+        /// Whether more entries already follow this page.
         pub more: bool,
     }
 }

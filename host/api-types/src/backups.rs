@@ -1,21 +1,21 @@
 //! Backups in progress.
 
 api_types! {
-    /// A moment of the store that the host holds.
+    /// A backup in progress, which is a snapshot of the store that the host keeps open.
     pub struct Backup {
         pub id: String,
-        /// The moment, in milliseconds since the Unix epoch.
+        /// The time of the snapshot, in milliseconds since the Unix epoch.
         pub time: u64,
         pub queues: u64,
-        /// Persistent messages.
+        /// The number of persistent messages in the backup.
         pub messages: u64,
-        /// Bytes of their bodies; the file is longer.
+        /// The total size of the message bodies, in bytes. The backup file is larger.
         pub body_bytes: u64,
-        /// Milliseconds since it was last read.
+        /// The time since the backup was last read, in milliseconds.
         pub idle: u64,
     }
 
-    /// The backups that the host holds: two at most.
+    /// The backups in progress. There are at most two.
     pub struct Backups {
         pub backups: Vec<Backup>,
     }

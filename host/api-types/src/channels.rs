@@ -10,98 +10,100 @@ use oncue_core::time::Timestamp;
 use crate::ChannelAttributesJson;
 
 api_types! {
-    /// Both directions.
+    /// This queue manager's outgoing channels, and the managers that send to it.
     pub struct ChannelsView as Channels {
-        /// To other queue managers.
+        /// The channels to other queue managers.
         pub channels: Vec<ChannelView>,
-        /// From them.
+        /// The queue managers that have sent messages to this one.
         pub senders: Vec<SenderView>,
     }
 
     /// The sending end of a channel.
     pub struct ChannelView as Channel {
-        /// The queue manager that it reaches.
+        /// The name of the destination queue manager.
         pub name: ManagerName as String,
-        /// `idle`, `running`, `retrying` or `stopped`.
+        /// The channel's state: `idle`, `running`, `retrying` or `stopped`.
         pub state: &'static str as String,
-        /// Why it has stopped: a permanent word such as `operator`, `sender-restored` or `gap`.
+        /// A stable code for why the channel stopped, such as `operator`, `sender-restored` or
+        /// `gap`.
         pub cause: Option<StopCause> as Option<String>,
-        /// Why it is stopped or retrying, and what to do.
+        /// An explanation of why the channel is stopped or retrying, and how to fix it.
         pub detail: Option<String>,
-        /// Since when it is.
+        /// The time at which the channel stopped or began retrying.
         pub since: Option<Timestamp> as Option<u64>,
-        /// When it retries.
+        /// The time of the next retry.
         pub next_try: Option<Timestamp> as Option<u64>,
-        /// Where its messages wait.
+        /// The transmission queue, in which messages wait to be sent.
         pub transmission_queue: QueueName as String,
-        /// Messages that are not confirmed.
+        /// The number of messages that the receiver has not confirmed yet.
         pub depth: u64,
-        /// The age of the oldest of them, in milliseconds.
+        /// The age of the oldest unconfirmed message, in milliseconds.
         pub lag: Option<u64>,
-        /// The number of the last confirmed batch.
+        /// The sequence number of the last confirmed batch.
         pub last_batch: u64,
-        /// The batch that awaits its answer.
+        /// The batch that was sent but is not confirmed yet, if any.
         pub in_doubt: Option<InDoubtView>,
-        /// Confirmed since the host started.
+        /// The number of batches confirmed since the host started.
         pub sent_batches: u64,
-        /// In those batches.
+        /// The number of messages confirmed since the host started.
         pub sent_messages: u64,
-        /// Since the host started.
+        /// The number of failed send attempts since the host started.
         pub failed_tries: u64,
-        /// Messages that became dead letters at the receiver, since the first batch.
+        /// The number of messages that became dead letters at the receiver, since the first batch.
         pub dead_letters: u64,
-        /// Every attribute; only the defaults for a token that may not observe.
+        /// The channel's attributes. A token without the right `observe` sees only the defaults.
         pub attributes: ChannelAttributes as ChannelAttributesJson,
-        /// Those that an operator has set.
+        /// The source of each attribute that an operator has set.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
     }
 
-    /// A batch that may have arrived.
+    /// A batch that was sent but not confirmed, so it may or may not have arrived.
     #[derive(Copy)]
     pub struct InDoubtView as BatchInDoubt {
-        /// Its number.
+        /// The batch's sequence number.
         pub number: u64,
-        /// How many it has.
+        /// The number of messages in the batch.
         pub messages: u64,
-        /// When it was made.
+        /// The time at which the batch was created.
         pub since: Timestamp as u64,
     }
 
-    /// A queue manager that has sent to this one.
+    /// A queue manager that has sent messages to this one.
     pub struct SenderView as Sender {
-        /// Its name.
+        /// The name of the sending queue manager.
         pub name: ManagerName as String,
-        /// The token to which that is bound.
+        /// The name of the token to which the sender's name is bound.
         pub identity: Option<String>,
-        /// The number of its last batch.
+        /// The sequence number of the last batch received.
         pub last_batch: u64,
-        /// When that came.
+        /// The time at which the last batch arrived.
         pub last_received: Timestamp as u64,
-        /// All that it has delivered.
+        /// The total number of messages received from this sender.
         pub messages: u64,
-        /// Those of them that went to the dead-letter queue.
+        /// The number of received messages that went to the dead-letter queue.
         pub dead_letters: u64,
     }
 
-    /// What a reset did.
+    /// The result of resetting a channel.
     pub struct ResetView as ChannelReset {
-        /// Messages that it moved to the dead-letter queue.
+        /// The number of messages that the reset moved to the dead-letter queue.
         pub set_aside: u64,
-        /// The channel now.
+        /// The channel after the reset.
         pub channel: ChannelView,
     }
 
-    /// The right queue manager has answered, and accepts the token.
+    /// The result of a successful channel ping: the expected queue manager responded and accepted
+    /// the token.
     pub struct PingView as ChannelPing {
-        /// Its name.
+        /// The name of the queue manager that responded.
         pub name: ManagerName as String,
-        /// In milliseconds.
+        /// The round-trip time, in milliseconds.
         pub round_trip: u64,
-        /// The last batch that it has of this manager.
+        /// The sequence number of the last batch that the receiver has from this manager.
         pub last_batch: u64,
-        /// Why the channel would stop if it sent now.
+        /// The reason why the channel would stop if it sent a batch now, if any.
         pub mismatch: Option<String>,
-        /// For each of several addresses that does not answer so, why.
+        /// An error for each of the channel's addresses that failed the ping.
         pub failing: Vec<String>,
     }
 }

@@ -7,91 +7,94 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Timestamp;
 
 api_types! {
-    /// The dead letters of a queue, by groups.
+    /// A summary of the dead letters on a queue, in groups.
     pub struct DeadLettersView as DeadLetters {
         /// The dead-letter or backout queue.
         pub queue: QueueName as String,
-        /// The groups, the largest first.
+        /// The groups of dead letters, largest first.
         pub groups: Vec<DeadLetterGroup>,
-        /// Messages looked at, 10 000 at most.
+        /// The number of messages scanned, at most 10 000.
         pub scanned: u64,
-        /// Of them, those that were put there and failed nowhere: they have no dead-letter record.
+        /// The number of scanned messages that have no dead-letter record, because they were put to
+        /// the queue directly.
         pub without_record: u64,
-        /// There are more messages than were looked at.
+        /// Whether the queue has more messages than were scanned.
         pub more: bool,
-        /// When this was true.
+        /// The time at which this summary was taken.
         pub now: Timestamp as u64,
         /// The backout queues of this host that are not empty. They may hold more dead letters.
         pub backout_queues: BTreeSet<QueueName> as Vec<String>,
     }
 
-    /// Dead letters that have origin, reason and process in common.
+    /// A group of dead letters with the same origin queue, reason and process.
     pub struct DeadLetterGroup {
-        /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt`
-        /// or `not-permitted`.
+        /// The reason for dead-lettering: `backout`, `rejected`, `consumer`, `deferred`,
+        /// `hop-limit`, `undeliverable`, `in-doubt` or `not-permitted`.
         pub reason: &'static str as String,
-        /// How the last attempt ended, for `backout`.
+        /// The outcome of the last attempt, if the reason is `backout`.
         pub outcome: Option<&'static str> as Option<String>,
-        /// The queue they came from.
+        /// The queue on which the messages failed.
         pub queue: QueueName as String,
-        /// The process definition that failed on them.
+        /// The process definition whose handler failed.
         pub process: Option<String>,
-        /// How many.
+        /// The number of dead letters in the group.
         pub count: u64,
-        /// When the oldest was put.
+        /// The put time of the oldest message in the group.
         pub oldest: Timestamp as u64,
-        /// When the newest was put.
+        /// The put time of the newest message in the group.
         pub newest: Timestamp as u64,
-        /// When the last one was moved here.
+        /// The time at which the most recent dead letter was moved here.
         pub last: Timestamp as u64,
-        /// That one.
+        /// The id of the most recent dead letter.
         pub message: MessageId as String,
-        /// Its detail, the start of it.
+        /// The start of the most recent dead letter's error message.
         pub detail: String,
     } internal {
-        /// The fingerprint of their cause, where they are grouped by it.
+        /// A hash of the error message, if the dead letters are also grouped by cause.
         pub cause: Option<u64>,
     }
 
-    /// How many messages went back.
+    /// The result of a redrive.
     pub struct Redriven {
-        /// Messages that are back on the queue they came from.
+        /// The number of messages that were moved back to their original queues.
         pub redriven: u64,
-        /// Messages that were meant and are still there: their queue is gone, or somebody has them
-        /// in hand.
+        /// The number of selected messages that were not moved, because their original queue no
+        /// longer exists or they are in flight.
         pub stayed: u64,
-        /// Messages that were skipped because they have expired. Left out when there is none.
+        /// The number of messages skipped because they have expired. Absent if zero.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub skipped_expired: Option<u64>,
-        /// Messages that were skipped because they were resent. Left out when there is none.
+        /// The number of messages skipped because they were already resent. Absent if zero.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub skipped_resent: Option<u64>,
-        /// Plugins whose next version is still being compiled: until it is ready, the version
-        /// before it handles what went back.
+        /// The plugins whose next version is still compiling. Until it is ready, the previous
+        /// version handles the redriven messages.
         pub compiling: Vec<PluginName> as Vec<String>,
-        /// Plugins whose latest file was refused: the version before it handles what went back.
-        /// Left out when there is none.
+        /// The plugins whose latest file was rejected, so that the previous version handles the
+        /// redriven messages. Absent if empty.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub quarantined: Vec<PluginName> as Vec<String>,
     }
 
-    /// How many messages were removed.
+    /// The result of discarding dead letters.
     pub struct Discarded {
-        /// Messages that are gone.
+        /// The number of messages removed.
         pub discarded: u64,
-        /// Messages that were meant and are still there: somebody has them in hand.
+        /// The number of selected messages that were not removed because they are in flight.
         pub stayed: u64,
     }
 
-    /// What became of the dead letters of an import.
+    /// The result of importing dead letters.
     pub struct Imported {
-        /// Put on the queue.
+        /// The number of dead letters added to the queue.
         pub imported: u64,
-        /// Skipped: the original is still on this queue, or on one that the caller may browse.
+        /// The number skipped because the original is still on this queue, or on a queue that the
+        /// caller may browse.
         pub present: u64,
-        /// Skipped: imported to this queue within the last year, under the same label.
+        /// The number skipped because they were imported to this queue under the same label within
+        /// the last year.
         pub repeated: u64,
-        /// Skipped: past their expiry.
+        /// The number skipped because they have expired.
         pub expired: u64,
     }
 }

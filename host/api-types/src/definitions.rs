@@ -4,28 +4,28 @@ use oncue_core::definition::Raw;
 use serde::Serialize;
 
 api_types! {
-    /// What changed, or would.
+    /// The changes that applying a set of definitions made, or would make.
     pub struct Changes {
-        /// Each change, processes first; none when all is as asked already.
+        /// The changes, with those to processes first. Empty if the definitions already match.
         pub changes: Vec<DefinitionChange>,
     }
 
-    /// One change of one attribute of the operator's values, or a definition that is new.
+    /// A change to one attribute that an operator has set, or the creation of a definition.
     #[derive(PartialEq)]
     pub struct DefinitionChange {
-        /// `+` set, `~` set to another value, `-` taken away.
+        /// The kind of change: `+` for added, `~` for changed, `-` for removed.
         pub change: &'static str as String,
-        /// `process`, `queue` or `channel`.
+        /// The kind of definition: `process`, `queue` or `channel`.
         pub what: Defined as String,
-        /// Of which.
+        /// The name of the process, queue or channel.
         pub name: String,
-        /// Which attribute; absent when the definition itself is new.
+        /// The attribute that changes. Absent if the definition itself is new.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub attribute: Option<&'static str> as Option<String>,
-        /// The operator's value before.
+        /// The value that the operator had set before the change.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub from: Option<Raw> as Option<Value>,
-        /// The operator's value afterwards.
+        /// The value that the operator has set after the change.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub to: Option<Raw> as Option<Value>,
     }
@@ -42,7 +42,7 @@ pub enum Defined {
 }
 
 impl Defined {
-    /// The word for it.
+    /// Returns the name of this kind of definition, such as `queue`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -5,43 +5,48 @@ use oncue_core::time::Timestamp;
 use oncue_core::trigger::TaskId;
 
 api_types! {
-    /// Recent failures, and the dead letters that wait.
+    /// The recent failures and the dead letters of a queue or plugin.
     pub struct FailuresView as Failures {
-        /// Attempts failed lately, work is left, and messages have not been getting through since.
+        /// Whether attempts failed recently, messages remain, and messages have not been succeeding
+        /// since.
         pub failing: bool,
-        /// Failed attempts of the last hour, since the host started.
+        /// The number of failed attempts in the last hour. The count restarts with the host.
         pub last_hour: u64,
-        /// Its messages on the dead-letter queue and on backout queues.
+        /// The number of messages that failed here and are now on the dead-letter queue or a
+        /// backout queue.
         pub dead_letters: u64,
-        /// There may be more: only the first 10 000 messages of such a queue are counted.
+        /// Whether there may be more dead letters, because only the first 10 000 messages of each
+        /// such queue are counted.
         pub more_dead_letters: bool,
         /// The latest failure.
         pub last: LastFailure,
     } internal {
-        /// The queue that holds most of them.
+        /// The dead-letter or backout queue that holds most of these dead letters.
         pub holder: Option<QueueName>,
     }
 
     /// The latest failed attempt.
     pub struct LastFailure {
-        /// On which queue.
+        /// The queue on which the attempt failed.
         pub queue: QueueName as String,
-        /// An outcome, or a dead letter's reason.
+        /// The attempt's outcome, or the reason why the message became a dead letter.
         pub reason: &'static str as String,
-        /// When.
+        /// The time of the failure.
         pub time: Timestamp as u64,
-        /// In which task, if that is known.
+        /// The id of the task that failed, if known.
         pub task: Option<TaskId> as Option<u64>,
-        /// The handler's own words; only in answers to `GET`, with the right `browse` on the queue.
+        /// The handler's error message. Present only in responses to `GET`, for a caller with the
+        /// right `browse` on the queue.
         pub cause: Option<String>,
     } internal {
-        /// The handler's words. They may tell of a message, so no answer has them by default.
+        /// The handler's error message. It can reveal message content, so it is not serialised.
         pub words: String,
     }
 }
 
 impl FailuresView {
-    /// Both together. The last failure is that of one that is failing, if only one is.
+    /// Combines two summaries. The last failure comes from the failing summary if only one is
+    /// failing, and is otherwise the later one.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let is_other = (other.failing, other.last.time) > (self.failing, self.last.time);

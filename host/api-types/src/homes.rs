@@ -4,32 +4,33 @@ use oncue_core::home::MovePhase;
 use oncue_core::names::QueueName;
 
 api_types! {
-    /// Where a queue lives, as this manager knows it.
+    /// The home of a queue, which is the queue manager that stores its messages, as this manager
+    /// knows it.
     pub struct HomeView as Home {
-        /// The queue.
+        /// The name of the queue.
         pub queue: QueueName as String,
-        /// The manager that holds it; the old one until a move has ended.
+        /// The queue manager that stores the queue's messages. During a move, this is the old home.
         pub home: String,
-        /// Whether that is this manager.
+        /// Whether this queue manager is the home.
         pub is_here: bool,
-        /// All of it in words.
+        /// A human-readable summary of the home and of any move.
         pub sentence: String,
-        /// While it moves from or to this manager.
+        /// The progress of a move from or to this manager, if one is under way.
         pub moving: Option<MoveView>,
     }
 
-    /// How far a move is.
+    /// The progress of a queue's move to another queue manager.
     pub struct MoveView as Move {
-        /// The new home.
+        /// The name of the queue manager that will be the new home.
         pub to: String,
-        /// `copying`, `pausing`, `switching`, `opening` or `cancelling`; at the new home
-        /// `receiving` or `flushing`.
+        /// The phase of the move. At the old home it is `copying`, `pausing`, `switching`,
+        /// `opening` or `cancelling`. At the new home it is `receiving` or `flushing`.
         pub phase: MovePhase as String,
-        /// Messages that have arrived.
+        /// The number of messages that have arrived at the new home.
         pub moved: u64,
-        /// Messages that have not; only the old home knows.
+        /// The number of messages still to be moved. Only the old home reports it.
         pub left: Option<u64>,
-        /// What it waits for, or why its last try failed.
+        /// What the move is waiting for, or why its last attempt failed.
         pub hindrance: Option<String>,
     }
 }

@@ -5,74 +5,78 @@ use oncue_core::time::Timestamp;
 use serde::Serialize;
 
 api_types! {
-    /// The hosts of the store.
+    /// The hosts that share a store, and the store's recent changes of owner.
     #[derive(Default)]
     pub struct HostsView as Hosts {
-        /// False for a host whose store is its own.
+        /// Whether the store is shared. It is false for a host with a local store.
         pub shared: bool,
-        /// Who owns the store and who could take over, in a line.
+        /// A one-line summary of which host owns the store and which hosts could take over.
         pub summary: String,
-        /// Null while the host that answers knows of no living owner.
+        /// The name of the owner, or null if the responding host knows of no live owner.
         pub owner: Option<String>,
-        /// The host that answers.
+        /// The name of the host that produced this response.
         pub answered_by: String,
-        /// Why it cannot read the database. The lists are then as it read them last.
+        /// The error if the responding host cannot read the database. The lists then show the last
+        /// known state.
         pub database_error: Option<String>,
-        /// The owner first, the silent ones last; up to 256.
+        /// Up to 256 hosts, with the owner first and unresponsive hosts last.
         pub hosts: Vec<HostView>,
-        /// Which running host could not forward to which, and why; up to 10.
+        /// Up to 10 descriptions of a running host that cannot forward requests to another, with
+        /// the reason.
         pub unreached: Vec<String>,
-        /// The newest first, up to 100.
+        /// Up to 100 changes of owner, newest first.
         pub takeovers: Vec<TakeoverView>,
     } internal {
         /// The alarms for conditions that running hosts report, with their causes.
         pub causes: Vec<(Alarm, String)>,
     }
 
-    /// One host.
+    /// A host of a store.
     #[derive(Default)]
     pub struct HostView as Host {
-        /// Its name.
+        /// The host's name.
         pub name: String,
-        /// Where other hosts reach it.
+        /// The URL at which other hosts reach this host.
         pub url: Option<String>,
-        /// Its program's version.
+        /// The version of oncue that the host runs.
         pub version: String,
-        /// `owner`, `follower`, or `silent` when it was not heard for the length of the lease.
+        /// The host's role: `owner`, `follower`, or `silent` if it has sent no heartbeat for the
+        /// length of the lease.
         pub role: HostRole as String,
-        /// It is a follower that could become the owner now.
+        /// Whether the host is a follower that could become the owner now.
         pub can_take_over: bool,
-        /// Why a follower could not.
+        /// The reason why this follower cannot take over, if any.
         pub trouble: Option<String>,
-        /// Milliseconds since a follower's copy was last complete.
+        /// The time since a follower's copy of the store was last up to date, in milliseconds.
         pub lag: Option<u64>,
-        /// Milliseconds that its clock is ahead of the database's.
+        /// How far the host's clock is ahead of the database's clock, in milliseconds.
         pub clock_offset: i64,
-        /// Milliseconds since it was heard.
+        /// The time since the host's last heartbeat, in milliseconds.
         pub heard_age: u64,
     }
 
-    /// A change of owner.
+    /// A change of the shared store's owner.
     pub struct TakeoverView as Takeover {
-        /// By the database's clock.
+        /// The time of the change, according to the database's clock.
         pub time: Timestamp as u64,
-        /// The owner before, if there was one.
+        /// The name of the previous owner, if there was one.
         pub from: Option<String>,
-        /// The new owner.
+        /// The name of the new owner.
         pub to: String,
-        /// `first`, `handover`, `released`, `lease-expired` or `resumed`.
+        /// The reason for the change: `first`, `handover`, `released`, `lease-expired` or
+        /// `resumed`.
         pub reason: String,
-        /// False when the owner before did not give the store up in order.
+        /// False if the previous owner did not release the store cleanly.
         pub planned: bool,
-        /// The reason in words.
+        /// A human-readable description of the reason.
         pub detail: &'static str as String,
     }
 
-    /// A change of owner that has been made.
+    /// The result of a completed handover of a shared store.
     pub struct Handover {
-        /// The host that owned the store.
+        /// The name of the previous owner.
         pub from: String,
-        /// The host that owns it, and serves.
+        /// The name of the new owner, which is now serving requests.
         pub to: String,
     }
 }
@@ -83,7 +87,7 @@ pub enum HostRole {
     #[default]
     Owner,
     Follower,
-    /// Not heard for the length of the lease.
+    /// The host has sent no heartbeat for the length of the lease.
     Silent,
 }
 
@@ -100,11 +104,11 @@ impl HostRole {
     }
 }
 
-/// A clock that is further from the database's is pointed out, milliseconds.
+/// The largest difference from the database's clock that is not reported, in milliseconds.
 const CLOCK_TOLERANCE: u64 = 5_000;
 
 impl HostsView {
-    /// Of a host whose store is its own.
+    /// Returns the view for a single host with a local store.
     #[must_use]
     pub fn alone(name: &str) -> Self {
         Self {
@@ -124,7 +128,7 @@ impl HostsView {
         self.hosts.iter().filter(move |host| host.role == role)
     }
 
-    /// How many followers could take over.
+    /// Returns the number of followers that could take over.
     #[must_use]
     pub fn candidates(&self) -> u64 {
         self.hosts.iter().filter(|host| host.can_take_over).count() as u64

@@ -1,52 +1,55 @@
 //! A message's lineage.
 
 api_types! {
-    /// A message with its ancestors and all that came of them.
+    /// A message's ancestors and all of their descendants.
     pub struct LineageJson as Lineage {
-        /// A tree, depth first: a message's parent is the last one before it of a lower depth.
+        /// The tree of messages in depth-first order. A message's parent is the nearest earlier
+        /// entry with a lower depth.
         pub messages: Vec<RelativeJson>,
-        /// There are more than the 200 messages shown.
+        /// Whether the lineage has more than the 200 messages shown.
         pub truncated: bool,
-        /// A handler put the first one, for a message that is forgotten or may not be browsed.
+        /// Whether the first message has a parent that the host no longer remembers or the caller
+        /// may not browse.
         pub earlier_unknown: bool,
     }
 
     /// One message of a lineage.
     pub struct RelativeJson as Relative {
-        /// Its identity.
+        /// The message's id.
         pub id: String,
-        /// Messages above it in the tree.
+        /// The number of ancestors that the message has in the tree.
         pub depth: usize,
-        /// The queue that it was put to.
+        /// The queue that the message was put to.
         pub queue: String,
-        /// When it was put.
+        /// The time at which the message was put.
         pub put_time: u64,
-        /// The last things that happened to it, oldest first.
+        /// The message's most recent events, oldest first.
         pub events: Vec<EventJson>,
-        /// The queue that it is on; absent when it is gone, or where it may not be browsed.
+        /// The queue that the message is on now. Absent if the message is gone or the caller may
+        /// not browse that queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub now_on: Option<String>,
-        /// Its state there.
+        /// The message's state on its current queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub state: Option<&'static str> as Option<String>,
-        /// Why it failed, while it is a dead letter.
+        /// The error that made the message a dead letter, if it still is one.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub detail: Option<String>,
     }
 
-    /// Something that happened to a message.
+    /// An event in the life of a message.
     pub struct EventJson as MessageEvent {
-        /// `handled`, `acknowledged`, `failed`, `deferred`, `dead-lettered`, `parked`, `redriven`,
-        /// `resent`, `removed` or `expired`.
+        /// The kind of event: `handled`, `acknowledged`, `failed`, `deferred`, `dead-lettered`,
+        /// `parked`, `redriven`, `resent`, `removed` or `expired`.
         pub event: &'static str as String,
-        /// How often in a row.
+        /// The number of consecutive times that the event occurred.
         pub count: u32,
-        /// When it happened last.
+        /// The time of the last occurrence.
         pub time: u64,
-        /// In which task.
+        /// The id of the task in which the event occurred.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<u64>,
-        /// Why it became a dead letter.
+        /// The reason why the message became a dead letter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub reason: Option<&'static str> as Option<String>,
     }

@@ -12,65 +12,67 @@ use crate::LastFailure;
 api_types! {
     /// A message. Times are milliseconds since the Unix epoch.
     pub struct MessageJson as Message {
-        /// Its identity: 24 hexadecimal digits.
+        /// The message's id, as 24 hexadecimal digits.
         pub id: String,
-        /// The queue it is in.
+        /// The queue that holds the message.
         pub queue: String,
-        /// `ready`, `in-unit`, `leased`, `delayed`, `retrying`, `deferred`, `group-held` or
-        /// `parked`.
+        /// The message's state: `ready`, `in-unit`, `leased`, `delayed`, `retrying`, `deferred`,
+        /// `group-held` or `parked`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub state: Option<&'static str> as Option<String>,
-        /// When the state ends: of a lease, a delay, a retry or a deferral.
+        /// The time at which the current lease, delay, retry delay or deferral ends.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub until: Option<u64>,
-        /// Ties a reply to its request.
+        /// An id that links a reply to its request.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub correlation_id: Option<String>,
-        /// The queue where a reply is wanted.
+        /// The queue to which replies should be sent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub reply_to: Option<String>,
-        /// Members of a group are never handled two at once, and keep their order.
+        /// The message's group. Messages of one group are handled one at a time, in order.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub group: Option<String>,
-        /// The putter's own number within the group.
+        /// A sequence number within the group, chosen by the producer.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub group_sequence: Option<u32>,
-        /// 0 to 9; higher is got first.
+        /// The priority, from 0 to 9. Messages with a higher priority are delivered first.
         pub priority: u8,
-        /// `persistent` or `non-persistent`.
+        /// Whether the message survives a restart: `persistent` or `non-persistent`.
         pub persistence: &'static str as String,
         /// The media type of the body.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub content_type: Option<String>,
-        /// Free names and texts; a name given several times has a list of texts.
+        /// Application-defined properties. A name that was given several times has a list of
+        /// values.
         pub properties: Map<String, Value> as BTreeMap<String, Property>,
-        /// When it was put.
+        /// The time at which the message was put.
         pub put_time: u64,
-        /// When it will be removed unread.
+        /// The time at which the message expires.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub expires: Option<u64>,
-        /// Failed attempts charged to it.
+        /// The number of failed attempts to process the message.
         pub backout_count: u32,
-        /// Unclean ends of the host while it was in hand.
+        /// The number of times that the host crashed while the message was in flight.
         pub interrupted_count: u32,
-        /// Handlers between it and an outside putter.
+        /// The number of handlers between this message and the application's original put.
         pub hop_count: u8,
-        /// Who put it: `process/NAME` for a handler.
+        /// The producer of the message, such as a token's name, or `process/NAME` for a handler.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub put_by: Option<String>,
         /// Length of the body in bytes.
         pub size: u64,
-        /// Why it is in a backout or dead-letter queue.
+        /// The record of why the message was moved to a backout or dead-letter queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub dead_letter: Option<DeadLetterJson>,
-        /// Why its last attempt failed, when it is browsed. The host forgets this when it restarts.
+        /// The error of the last failed attempt, shown when browsing. The host forgets it at a
+        /// restart.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub last_error: Option<Box<LastErrorJson>> as Option<LastErrorJson>,
-        /// The lease under which it was got.
+        /// The lease on the message, in the response to a get.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub lease: Option<LeaseJson>,
-        /// A line of the body, where asked for: its start, or what surrounds a match. Absent for a
-        /// binary body without a match.
+        /// A one-line excerpt of the body, if requested: its start, or the text around a search
+        /// match. Absent for a binary body without a match.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub preview: Option<String>,
         /// The body, if it is UTF-8.
@@ -79,117 +81,118 @@ api_types! {
         /// The body in base64, if it is not UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub body_base64: Option<String>,
-        /// True when the body was left out, because it or the bodies of the list together are
-        /// longer than 16 MiB: `GET /v1/queues/{queue}/messages/{id}` has it.
+        /// Whether the body was omitted because it, or all bodies in the list together, exceed 16
+        /// MiB. Fetch it with `GET /v1/queues/{queue}/messages/{id}`.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub body_omitted: bool,
     }
 
-    /// A lease: the message comes back when it ends.
+    /// A consumer's lease on a message. The message is redelivered if the lease expires.
     pub struct LeaseJson as Lease {
-        /// What it is settled by, at `/v1/leases/{token}`.
+        /// The token with which to ack, nack or extend the lease at `/v1/leases/{token}`.
         pub token: String,
-        /// When it ends.
+        /// The time at which the lease expires.
         pub until: u64,
     }
 
     /// The last failed attempt on a message that is not a dead letter.
     pub struct LastErrorJson as LastError {
-        /// How the attempt ended, or `consumer`.
+        /// The outcome of the attempt, or `consumer` if an external consumer failed.
         pub reason: &'static str as String,
         /// A one-line summary of the error message.
         pub detail: String,
         /// The task that made the attempt.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<String>,
-        /// When it failed.
+        /// The time of the failure.
         pub time: u64,
     }
 
-    /// Why a message was moved to a backout or dead-letter queue.
+    /// The record of why a message was moved to a backout or dead-letter queue.
     pub struct DeadLetterJson as DeadLetter {
-        /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt`
-        /// or `not-permitted`.
+        /// The reason for the move: `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`,
+        /// `undeliverable`, `in-doubt` or `not-permitted`.
         pub reason: &'static str as String,
-        /// How the last attempt ended, for `backout`.
+        /// The outcome of the last attempt, if the reason is `backout`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub outcome: Option<&'static str> as Option<String>,
-        /// The queue it was taken from, where a redrive puts it back.
+        /// The message's original queue, to which a redrive returns it.
         pub queue: String,
-        /// The process definition that failed on it.
+        /// The process definition whose handler failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub process: Option<String>,
-        /// The digest of the component that failed on it.
+        /// The digest of the component that failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub digest: Option<String>,
-        /// Charged attempts.
+        /// The number of failed attempts.
         pub attempts: u32,
-        /// The handler's own words, or the trap's.
+        /// The error message of the handler or the trap.
         pub detail: String,
         /// The backtrace of a trap.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub backtrace: Option<String>,
-        /// The end of what the task wrote to its log.
+        /// The end of the failed task's log.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub log_tail: Option<String>,
-        /// The task that failed last.
+        /// The id of the last task that failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<String>,
-        /// When it was moved.
+        /// The time at which the message was moved.
         pub time: u64,
-        /// True when the message expired as a dead letter. A redrive skips it unless asked.
+        /// Whether the message expired while it was a dead letter. A redrive skips it by default.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub expired: bool,
-        /// True when a copy of it was resent. A redrive skips it unless asked.
+        /// Whether a copy of the message was resent. A redrive skips it by default.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub resent: bool,
     }
 
     /// One page of a queue's messages, without their bodies.
     pub struct PageJson {
-        /// The messages, by priority and then arrival; those that wait come last. Gets differ: they
-        /// take the members of a group, and all of a `fifo` queue, by arrival alone.
+        /// The messages, ordered by priority and then arrival, with waiting messages last. Gets use
+        /// a different order for groups and `fifo` queues, where only arrival counts.
         pub messages: Vec<MessageJson>,
-        /// How many messages were looked at; only with `search` or `preview`.
+        /// The number of messages scanned. Present only with `search` or `preview`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub scanned: Option<usize>,
-        /// Where the next page starts; absent at the end.
+        /// The cursor of the next page; absent at the end.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub next: Option<String>,
     }
 
-    /// What became of a put.
+    /// The result of a put.
     pub struct PutAnswerJson as PutAnswer {
-        /// The message's identity: 24 hexadecimal digits.
+        /// The message's id, as 24 hexadecimal digits.
         pub id: String,
-        /// True when an earlier put with the same idempotency key had made it.
+        /// Whether an earlier put with the same idempotency key had already created the message.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub repeated: bool,
     }
 
-    /// What became of a unit's puts, in their order.
+    /// The result of putting several messages in one unit of work.
     pub struct UnitAnswerJson as UnitAnswer {
-        /// Queues whose home is elsewhere, as `QUEUE@HOME`. A unit never spans stores: their
-        /// messages are durable on a transmission queue, and arrive later under other ids.
+        /// The target queues whose home is another manager, as `QUEUE@HOME`. A unit of work never
+        /// spans stores, so these messages are stored on a transmission queue and arrive later with
+        /// new ids.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub transmitted: Vec<String>,
-        /// One for each put.
+        /// The result of each put, in request order.
         pub puts: Vec<PutAnswerJson>,
     }
 
-    /// The copy that was put.
+    /// The result of resending a message.
     pub struct Resent {
-        /// Its identity.
+        /// The id of the copy.
         pub id: String,
-        /// The queue that it was put to.
+        /// The queue that the copy was put to.
         pub queue: String,
-        /// True when an earlier put with the same idempotency key had made it.
+        /// Whether an earlier put with the same idempotency key had already created the copy.
         pub repeated: bool,
     }
 
-    /// When a lease ends now.
+    /// The result of extending a lease.
     pub struct Extended {
-        /// Milliseconds since the Unix epoch.
+        /// The new expiry time of the lease, in milliseconds since the Unix epoch.
         pub until: u64,
     }
 }
@@ -238,7 +241,7 @@ impl MessageJson {
         self
     }
 
-    /// Adds the body, as text if it is one.
+    /// Adds the body, as text if it is valid UTF-8 and otherwise in base64.
     #[must_use]
     pub fn with_body(mut self, body: &[u8]) -> Self {
         match std::str::from_utf8(body) {
@@ -248,7 +251,7 @@ impl MessageJson {
         self
     }
 
-    /// Says that the body was left out of a list.
+    /// Marks the body as omitted.
     #[must_use]
     pub fn without_body(mut self) -> Self {
         self.body_omitted = true;

@@ -7,41 +7,41 @@ use oncue_core::rollout::{Calls, Regression};
 use crate::FailuresView;
 
 api_types! {
-    /// A plugin.
+    /// A plugin, which is a WebAssembly component in the plugins directory.
     pub struct PluginView as Plugin {
-        /// Its name.
+        /// The plugin's name.
         pub name: PluginName as String,
         /// The component's file.
         pub file: String,
-        /// `compiling`, `ready`, `quarantined` or `missing`.
+        /// The plugin's state: `compiling`, `ready`, `quarantined` or `missing`.
         pub state: &'static str as String,
-        /// Why it is quarantined.
+        /// The reason why the plugin is quarantined.
         pub reason: Option<String>,
-        /// Digest of the version that serves.
+        /// The digest of the active version.
         pub digest: Option<String>,
-        /// How it is called: `message`, `trigger`, `command` or another word of the attribute
-        /// `style`.
+        /// How the host calls the handler: `message`, `trigger`, `command` or another value of the
+        /// `style` attribute.
         pub style: Option<Style> as Option<String>,
-        /// What failed lately on the queues that it serves.
+        /// Recent failures on the queues that the plugin serves.
         pub failures: Option<FailuresView>,
-        /// Its process definition.
+        /// The name of the plugin's process definition.
         pub process: ProcessName as String,
-        /// Queues bound to it by its manifest.
+        /// The queues that the plugin's manifest binds to it.
         pub queues: Vec<QueueName> as Vec<String>,
-        /// Digests of earlier good versions, newest first.
+        /// The digests of earlier working versions, newest first.
         pub previous: Vec<String>,
-        /// Size, imports, exports, compile time: pairs of a name and a text.
+        /// Details such as size, imports, exports and compile time, as name-value pairs.
         pub facts: Vec<(String, String)> as Vec<Vec<String>>,
-        /// Both versions, while a new one gets a share of the messages.
+        /// The rollout in progress, if a new version is receiving a share of the messages.
         pub rollout: Option<RolloutView>,
     }
 
-    /// A page of the plugins.
+    /// A page of plugins.
     pub struct PluginsPage {
-        /// The plugins, by name.
+        /// The plugins, sorted by name.
         pub plugins: Vec<PluginView>,
-        /// Files whose names no plugin can have, at most 100, on every page; absent if there is
-        /// none.
+        /// Up to 100 files that are ignored because their names are not valid plugin names. They
+        /// are repeated on every page. Absent if there are none.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub ignored: Vec<IgnoredFile>,
         /// The cursor of the next page; absent at the end.
@@ -49,72 +49,74 @@ api_types! {
         pub next: Option<String>,
     }
 
-    /// A component or manifest whose name no plugin can have.
+    /// A component or manifest file that is ignored because its name is not a valid plugin name.
     #[derive(PartialEq, Eq)]
     pub struct IgnoredFile {
-        /// Its name in the plugins directory.
+        /// The file's name in the plugins directory.
         pub file: String,
-        /// What is wrong with the name, and what to do.
+        /// What is wrong with the name, and how to fix it.
         pub reason: String,
     }
 
-    /// A new version that gets a share of the messages beside the current one.
+    /// A gradual rollout, in which a new plugin version receives a share of the messages.
     pub struct RolloutView as Rollout {
-        /// The version that serves.
+        /// The version that was active before the rollout and handles the remaining messages.
         pub current: VersionView,
-        /// The version in the plugin's file.
+        /// The new version, which is in the plugin's file.
         pub next: VersionView,
-        /// Messages that the next version failed and the current one then handled.
+        /// The number of messages that failed in the new version and then succeeded in the current
+        /// one.
         pub regressions: u64,
-        /// The last of them.
+        /// The most recent regression.
         pub last_regression: Option<Regression> as Option<RegressionView>,
-        /// How long the next version has had a share, in milliseconds.
+        /// How long the new version has been receiving messages, in milliseconds.
         pub time: u64,
-        /// What it takes to end the rollout, for people.
+        /// A human-readable description of what must happen for the rollout to complete.
         pub waits_for: String,
     }
 
-    /// One version of a rollout, with the calls for its own share.
+    /// One of the two versions in a rollout, with statistics for its share of the messages.
     pub struct VersionView as RolloutVersion {
-        /// Its digest.
+        /// The digest of this version.
         pub digest: String,
-        /// Percent of the messages.
+        /// The percentage of messages that this version receives.
         pub share: u8,
-        /// Calls that ended ok.
+        /// The number of calls that succeeded.
         pub handled: u64,
-        /// Calls that were stopped, or answered retry, reject or defer.
+        /// The number of calls that were aborted, or returned retry, reject or defer.
         pub failed: u64,
-        /// Fuel that all calls burnt.
+        /// The total fuel consumed by all calls.
         pub fuel: u64,
-        /// Microseconds that all calls took.
+        /// The total duration of all calls, in microseconds.
         pub micros: u64,
     }
 
-    /// A failure of the next version on a message that the current one then handled.
+    /// A message that failed in a rollout's new version and then succeeded in the current version.
     pub struct RegressionView as Regression {
-        /// The task whose record says why.
+        /// The id of the failed task, whose record has the error.
         pub task: u64,
-        /// How the call ended.
+        /// The outcome of the failed call.
         pub outcome: String,
     }
 
-    /// What serves after a rollback.
+    /// The result of rolling back a plugin.
     pub struct RolledBack {
-        /// Digest of the version that serves now, until the plugin's file changes.
+        /// The digest of the version that is now active, until the plugin's file changes.
         pub digest: String,
     }
 
-    /// What serves after a promotion.
+    /// The result of promoting a plugin's new version.
     pub struct Promoted {
-        /// Digest of the version that gets all messages now.
+        /// The digest of the version that now receives all messages.
         pub digest: String,
     }
 }
 
-/// The fact of a plugin that serves while its next version is being read and compiled.
+/// The key in [`PluginView::facts`] that is present while an active plugin's next version is
+/// loading.
 pub const NEXT_VERSION: &str = "next version";
 
-/// The fact of a plugin that a rollback holds at a version.
+/// The key in [`PluginView::facts`] that is present while a rollback pins a plugin to a version.
 pub const PINNED: &str = "pinned";
 
 impl VersionView {
@@ -132,7 +134,7 @@ impl VersionView {
 }
 
 impl PluginView {
-    /// Returns whether the plugin serves while its next version is being read and compiled.
+    /// Returns whether the plugin is active while its next version is being read and compiled.
     #[must_use]
     pub fn awaits_next(&self) -> bool {
         self.facts.iter().any(|(name, _)| name == NEXT_VERSION)

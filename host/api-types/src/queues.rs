@@ -10,161 +10,163 @@ use oncue_core::time::Timestamp;
 use crate::{FailuresView, ProcessAttributesJson, QueueAttributesJson};
 
 api_types! {
-    /// A queue.
+    /// A queue's definition and current state.
     pub struct QueueView as Queue {
-        /// Its name.
+        /// The queue's name.
         pub name: QueueName as String,
-        /// All committed messages.
+        /// The number of committed messages on the queue, in any state.
         pub depth: u64,
-        /// Messages that applications and handlers put since the host started.
+        /// The number of messages that applications and handlers have put since the host started.
         pub puts: u64,
-        /// Messages that count for the trigger rule.
+        /// The number of messages that count towards the queue's trigger condition.
         pub counted: u64,
-        /// Tasks in process.
+        /// The number of running tasks.
         pub running: u32,
-        /// Starts that the rule still owes.
+        /// The number of task starts that the trigger rule calls for but that have not begun.
         pub owed: u64,
-        /// `fire` or `hold`.
+        /// The trigger rule's decision: `fire` to start a task, or `hold`.
         pub verdict: &'static str as String,
-        /// The code of the reason to hold.
+        /// A code for the reason why no task starts.
         pub reason: Option<&'static str> as Option<String>,
-        /// The reason in a sentence.
+        /// A human-readable description of why no task starts.
         pub reason_text: Option<String>,
-        /// `on`, `off by operator` or `off by depth`.
+        /// Whether triggering is enabled: `on`, `off by operator` or `off by depth`.
         pub control: &'static str as String,
-        /// A depth trigger owes a start.
+        /// Whether a depth trigger has fired and its task has yet to start.
         pub start_owed: bool,
-        /// An operator paused this queue.
+        /// Whether an operator has paused the queue.
         pub paused: bool,
-        /// Unselective gets that wait now.
+        /// The number of waiting gets that accept any message.
         pub waiting_inputs: u32,
         /// Age of the oldest ready message, in milliseconds.
         pub oldest_age: Option<u64>,
-        /// For how many milliseconds it has had work without completing a message.
+        /// How long the queue has had work without completing a message, in milliseconds.
         pub stalled_for: Option<u64>,
-        /// The names of its raised alarms.
+        /// The names of the queue's active alarms.
         pub alarms: Vec<&'static str> as Vec<String>,
-        /// When the queue manager itself puts the next message.
+        /// The time at which the queue's schedule puts its next message.
         pub next_scheduled: Option<Timestamp> as Option<u64>,
-        /// The same on the clocks of the schedule's zone, for people.
+        /// The next scheduled time, formatted in the schedule's time zone.
         pub next_scheduled_local: Option<String>,
-        /// What failed lately, and its dead letters; null if there is neither.
+        /// The queue's recent failures and dead letters, or null if it has neither.
         pub failures: Option<FailuresView>,
-        /// Messages by state.
+        /// The number of messages in each state.
         pub counts: Counts as CountsView,
-        /// The attributes that hold.
+        /// The queue's effective attributes.
         pub attributes: QueueAttributes as QueueAttributesJson,
-        /// Where each attribute's value comes from, when it is not the default.
+        /// The source of each attribute that does not have its default value.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
-        /// What is accepted and probably not meant, such as a schedule that no process serves.
+        /// Warnings about settings that are valid but probably unintended, such as a schedule on a
+        /// queue without a process.
         pub warnings: Vec<String>,
     }
 
-    /// Messages of one queue by state.
+    /// The number of messages in each state on one queue.
     pub struct CountsView as Counts {
-        /// Free to take, by priority from 0 to 9.
+        /// The number of messages available for delivery, for each priority from 0 to 9.
         pub ready: Vec<i64>,
-        /// In a task's open unit of work.
+        /// The number of messages held by a task's uncommitted unit of work.
         pub in_unit: i64,
-        /// Under a lease.
+        /// The number of messages leased to consumers.
         pub leased: i64,
-        /// Those of `leased` that an unselective get took.
+        /// The number of leased messages that were taken by a get without a selector.
         pub leased_open: i64,
-        /// Put with a delay that has not passed.
+        /// The number of messages whose delivery delay has not passed.
         pub delayed: i64,
-        /// Failed, waiting to be retried.
+        /// The number of failed messages that are waiting for a retry.
         pub retrying: i64,
-        /// Deferred by a handler.
+        /// The number of messages that a handler has deferred.
         pub deferred: i64,
-        /// Waiting for another member of the group.
+        /// The number of messages waiting for another message of their group.
         pub group_held: i64,
-        /// Set aside; an operator must act.
+        /// The number of parked messages, which stay blocked until an operator acts.
         pub parked: i64,
-        /// Bytes of all bodies.
+        /// The total size of all message bodies, in bytes.
         pub bytes: i64,
     }
 
-    /// A page of the queues.
+    /// A page of queues.
     pub struct QueuesPage {
-        /// The queues, in the order that was asked for.
+        /// The queues, in the requested order.
         pub queues: Vec<QueueView>,
-        /// How many queues fit what was asked for, on all pages.
+        /// The number of queues that match the query, across all pages.
         pub matching: u64,
-        /// How many queues there are, of those that the identity may see.
+        /// The total number of queues that the caller may see.
         pub defined: u64,
         /// The cursor of the next page; absent at the end.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub next: Option<String>,
     }
 
-    /// How many messages were removed.
+    /// The result of clearing a queue.
     pub struct Cleared {
-        /// Messages removed. Those in a task's or a consumer's hand stay.
+        /// The number of messages removed. Messages in flight in a task or consumer are not
+        /// removed.
         pub cleared: u64,
     }
 
-    /// How many messages stopped waiting.
+    /// The result of retrying a queue's failed messages immediately.
     pub struct Retried {
-        /// Messages whose retry delay was ended.
+        /// The number of messages whose retry delay was ended.
         pub retried: u64,
     }
 
     /// A process definition.
     pub struct ProcessView as Process {
-        /// Its name.
+        /// The name of the process definition.
         pub name: ProcessName as String,
-        /// `ready`, `compiling`, `quarantined` or `missing`.
+        /// The state of the process's component: `ready`, `compiling`, `quarantined` or `missing`.
         pub component: &'static str as String,
-        /// Why, when not ready.
+        /// The reason why the component is not ready.
         pub component_reason: Option<String>,
-        /// Digest of the version that serves.
+        /// The digest of the component's active version.
         pub digest: Option<String>,
-        /// An operator paused it.
+        /// Whether an operator has paused the process.
         pub paused: bool,
-        /// Tasks in process.
+        /// The number of running tasks.
         pub running: u32,
-        /// Queues that name it.
+        /// The queues that are bound to this process.
         pub queues: Vec<QueueName> as Vec<String>,
-        /// The attributes that hold.
+        /// The process's effective attributes.
         pub attributes: ProcessAttributes as ProcessAttributesJson,
-        /// Where each attribute's value comes from, when it is not the default.
+        /// The source of each attribute that does not have its default value.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
-        /// Values that are accepted and probably not meant.
+        /// Warnings about settings that are valid but probably unintended.
         pub warnings: Vec<String>,
     }
 
-    /// A page of the process definitions.
+    /// A page of process definitions.
     pub struct ProcessesPage {
-        /// The definitions, by name.
+        /// The process definitions, sorted by name.
         pub processes: Vec<ProcessView>,
         /// The cursor of the next page; absent at the end.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub next: Option<String>,
     }
 
-    /// Why a queue does or does not trigger.
+    /// An explanation of why a queue does or does not start a task.
     pub struct Explanation {
-        /// Which queue.
+        /// The name of the queue.
         pub queue: QueueName as String,
-        /// `fire` or `hold`.
+        /// The trigger rule's decision: `fire` to start a task, or `hold`.
         pub verdict: &'static str as String,
-        /// The code of the one reason that holds it.
+        /// A code for the deciding reason why no task starts.
         pub reason: Option<&'static str> as Option<String>,
-        /// The verdict in a sentence.
+        /// A human-readable summary of the decision.
         pub sentence: String,
-        /// Every condition with its present value, in the order in which they are asked.
+        /// Every condition of the trigger rule with its current value, in evaluation order.
         pub conditions: Vec<ConditionView>,
-        /// Steps of the last trigger, as numbers.
+        /// The numbers of the trigger-flow steps that the last trigger went through.
         pub last_trace: Vec<u8>,
-        /// When it last fired.
+        /// The time at which the trigger last fired.
         pub last_fired: Option<Timestamp> as Option<u64>,
-        /// When the queue is looked at again by itself.
+        /// The time at which the trigger rule will be evaluated again even if nothing changes.
         pub next_check: Option<Timestamp> as Option<u64>,
-        /// When the queue manager itself puts the next message.
+        /// The time at which the queue's schedule puts its next message.
         pub next_scheduled: Option<Timestamp> as Option<u64>,
-        /// The same on the clocks of the schedule's zone, for people.
+        /// The next scheduled time, formatted in the schedule's time zone.
         pub next_scheduled_local: Option<String>,
-        /// When this was true.
+        /// The time at which this explanation was produced.
         pub now: Timestamp as u64,
     } internal {
         /// The handler's text about the last failure, and its byte offset in `sentence`. It can
@@ -174,13 +176,13 @@ api_types! {
 
     /// One condition of the trigger rule.
     pub struct ConditionView as Condition {
-        /// What is asked.
+        /// The name of the condition.
         pub name: String,
-        /// It lets the trigger pass.
+        /// Whether the condition allows the trigger to fire.
         pub holds: bool,
-        /// It is the one that decides.
+        /// Whether this condition determines the decision.
         pub decides: bool,
-        /// Its present value.
+        /// The condition's current value.
         pub value: String,
         /// Where the value comes from.
         pub source: String,

@@ -1,88 +1,91 @@
 //! Request bodies that the CLI sends.
 //!
-//! The host reads these field by field, so that it can report every fault at once. Unset fields
-//! are left out because an older host refuses a field that it does not know.
+//! The host reads these field by field, so that it can report all validation errors at once. Unset
+//! fields are left out because an older host refuses a field that it does not know.
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Which dead letters are meant; all of them without a condition.
+/// A filter for dead letters. An empty filter selects all of them.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schema(as = DeadLetterFilter)]
 pub struct FilterRequest {
-    /// Only these messages, 1 to 10 000.
+    /// Selects only the messages with these ids (1 to 10 000).
     #[schema(min_items = 1)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ids: Option<Vec<String>>,
-    /// Only those that came from this queue.
+    /// Selects only the dead letters that came from this queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
+    /// Selects only the dead letters with this reason or last outcome, such as `rejected` or
+    /// `trapped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Only those whose detail contains this text. Needs the right `browse` on the queue.
+    /// Selects only the dead letters whose error message contains this text. Needs the right
+    /// `browse` on the queue.
     #[schema(min_length = 1)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// At most so many, 1 to 100 000.
+    /// The maximum number of dead letters to select, from 1 to 100 000.
     #[schema(minimum = 1, maximum = 100_000)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-    /// A redrive also takes those that are marked as `expired`. They no longer expire.
+    /// Also redrives dead letters that are marked as `expired`. They no longer expire afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_expired: Option<bool>,
-    /// A redrive also takes those that are marked as `resent`, which delivers them a second time.
+    /// Also redrives dead letters that are marked as `resent`, which delivers them a second time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_resent: Option<bool>,
 }
 
-/// Why a message is given back, and when it may be got again.
+/// A request to return a leased message to its queue as a failed attempt.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schema(as = Nack)]
 pub struct NackRequest {
-    /// Why; its first 4 KiB are kept in the dead-letter record.
+    /// The reason for the failure. Its first 4 KiB are kept in the dead-letter record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// A time such as `5s`; the queue's retry delay if left out.
+    /// The delay before redelivery, such as `5s`. Defaults to the queue's retry delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
 }
 
-/// For how much longer a lease is to hold.
+/// A request to extend a lease.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Extend)]
 pub struct ExtendRequest {
-    /// A time from now, `100ms` to `12h`; `30s` if left out.
+    /// The new lease duration counted from now, from `100ms` to `12h`. Defaults to `30s`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<String>,
 }
 
-/// Where a queue is to live.
+/// A request to move a queue to another queue manager.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schema(as = MoveOrder)]
 pub struct MoveRequest {
-    /// The new home. The old home's own name cancels a move.
+    /// The name of the new home. Naming the old home cancels a move.
     pub to: String,
-    /// Agrees that the state of the queue's plugin stays behind.
+    /// Confirms that the state of the queue's plugin will stay at the old home.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leave_state: Option<bool>,
-    /// Agrees that the plugin goes on with the state that it has at the new home.
+    /// Confirms that the plugin will continue with the state that it already has at the new home.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reuse_state: Option<bool>,
-    /// Changes this manager alone, at once, and ends its side of any move. Order is not kept.
+    /// Changes the home immediately and only on this manager, ending its side of any move. Message
+    /// order is not preserved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
 }
 
-/// Whether the trigger is on.
+/// A request to turn a queue's trigger on or off.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TriggerControl)]
 pub struct TriggerRequest {
-    /// True turns it on, false off.
+    /// True turns the trigger on, and false turns it off.
     pub on: bool,
 }

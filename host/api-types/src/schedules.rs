@@ -3,11 +3,11 @@
 use oncue_core::names::QueueName;
 
 api_types! {
-    /// A page of the schedules.
+    /// A page of schedules.
     pub struct SchedulesPage {
-        /// The schedules, by queue.
+        /// The schedules, sorted by queue name.
         pub schedules: Vec<QueueSchedule>,
-        /// When this was true.
+        /// The time at which this page was produced.
         pub now: u64,
         /// The cursor of the next page; absent at the end.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -16,34 +16,35 @@ api_types! {
 
     /// The schedule of a queue.
     pub struct QueueSchedule {
-        /// Where the messages are put.
+        /// The queue to which the scheduled messages are put.
         pub queue: QueueName as String,
         /// The cron expression.
         pub cron: String,
-        /// The time zone in which it is read.
+        /// The time zone in which the cron expression is evaluated.
         pub zone: &'static str as String,
-        /// `once` or `skip`: what becomes of missed times.
+        /// How missed runs are handled: `once` makes up for them with one run, and `skip` drops
+        /// them.
         pub missed: &'static str as String,
-        /// `allow` or `skip`: whether a message is put while the previous one is still on the
-        /// queue.
+        /// Whether a message is put while the previous one is still on the queue: `allow` or
+        /// `skip`.
         pub overlap: &'static str as String,
         /// The next three runs.
         pub runs: Vec<ScheduledRun>,
-        /// Why a run may come to nothing.
+        /// Reasons why a run may not be processed, such as a paused queue.
         pub warnings: Vec<String>,
     }
 
-    /// A time at which a message will be put.
+    /// A time at which a schedule will put a message.
     pub struct ScheduledRun {
-        /// When.
+        /// The time of the run, in milliseconds since the Unix epoch.
         pub time: u64,
-        /// The same on the clocks of the schedule's zone, for people.
+        /// The time of the run, formatted in the schedule's time zone.
         pub local: String,
     }
 
-    /// A run that was started by hand.
+    /// The result of running a schedule manually.
     pub struct ManualRun {
-        /// The id of its message.
+        /// The id of the message that was put.
         pub id: String,
     }
 }

@@ -6,130 +6,131 @@ use oncue_core::names::{QueueName, TargetName};
 use oncue_core::time::Timestamp;
 
 api_types! {
-    /// The host in numbers.
+    /// The host's status and main counters.
     pub struct StatusView as Status {
         /// The queue manager's name.
         pub name: String,
-        /// This program's version.
+        /// The version of oncue that the host runs.
         pub version: &'static str as String,
-        /// What it was built from.
+        /// Details of the host's build.
         pub build: BuildView,
-        /// `running` or `draining`.
+        /// The host's phase: `running`, or `draining` while it shuts down.
         pub phase: &'static str as String,
-        /// An operator paused the host.
+        /// Whether an operator has paused the host.
         pub paused: bool,
-        /// When it started.
+        /// The time at which the host started.
         pub started: Timestamp as u64,
-        /// The time now.
+        /// The host's current time.
         pub now: Timestamp as u64,
-        /// Queues defined.
+        /// The number of defined queues.
         pub queues: u64,
-        /// Messages on all of them.
+        /// The total number of messages on all queues.
         pub depth: u64,
-        /// Tasks in process.
+        /// The number of running tasks.
         pub running: u64,
-        /// Triggers fired since the start.
+        /// The number of triggers fired since the host started.
         pub triggers: u64,
-        /// How often the trigger rule was asked since the start.
+        /// The number of trigger rule evaluations since the host started.
         pub asked: u64,
-        /// Tasks ended since the start, by outcome.
+        /// The number of tasks that ended since the host started, by outcome.
         pub outcomes: BTreeMap<&'static str, u64> as BTreeMap<String, u64>,
-        /// Queues that are failing.
+        /// The number of queues whose messages are currently failing.
         pub failing_queues: u64,
-        /// Messages in the dead-letter queue.
+        /// The number of messages on the dead-letter queue.
         pub dead_letters: u64,
-        /// Alarms that are raised now.
+        /// The number of active alarms.
         pub alarms: u64,
-        /// `ok`, or why the store does not write.
+        /// `ok`, or a code for why the store is not accepting writes.
         pub store: &'static str as String,
-        /// Who owns the store and who could take over, in a line.
+        /// A one-line summary of which host owns the store and which hosts could take over.
         pub hosts: String,
-        /// Bytes on disk.
+        /// The size of the store on disk, in bytes.
         pub disk_used: u64,
-        /// Bytes free on that disk.
+        /// The free space on the store's disk, in bytes.
         pub disk_free: Option<u64>,
-        /// Commits since the start.
+        /// The number of commits since the host started.
         pub commits: u64,
-        /// Syncs since the start.
+        /// The number of disk syncs since the host started.
         pub syncs: u64,
     }
 
-    /// What the program was built from.
+    /// Details of how the oncue binary was built.
     #[derive(Default)]
     pub struct BuildView as Build {
-        /// The source's revision, if whoever built it said so.
+        /// The source revision, if it was provided at build time.
         pub revision: Option<String>,
-        /// Processor and system.
+        /// The target CPU architecture and operating system.
         pub target: String,
-        /// The version of the sandbox's engine.
+        /// The version of Wasmtime, which runs the sandbox.
         pub wasmtime: String,
     }
 
-    /// What the host may run, and what it runs.
+    /// The resource ledger, which compares the host's capacity for tasks with what is reserved.
     pub struct LedgerView as Ledger {
-        /// All there is.
+        /// The total resources available for tasks.
         pub capacity: ResourcesView,
-        /// Reserved by running tasks.
+        /// The resources reserved by running tasks.
         pub reserved: ResourcesView,
-        /// Starts refused for want of resources, since the start of the host.
+        /// The number of task starts refused for lack of resources since the host started.
         pub refused: u64,
-        /// The same, by what was wanting.
+        /// The refused task starts, by the resource that was lacking.
         pub refusals: RefusalsView,
-        /// Reserved by each process definition.
+        /// The resources reserved by each process definition.
         pub by_process: BTreeMap<String, ResourcesView>,
-        /// Queues held for want of resources now, longest first.
+        /// The queues that are waiting for resources, longest wait first.
         pub waiting: Vec<QueueName> as Vec<String>,
     }
 
-    /// Starts refused, by what was wanting.
+    /// The number of refused task starts, by the resource that was lacking.
     #[derive(Copy, Default, PartialEq, Eq)]
     pub struct RefusalsView as Refusals {
-        /// Task slots.
+        /// The starts refused because no task slot was free.
         pub slots: u64,
-        /// Memory in the ledger.
+        /// The starts refused because the memory budget for tasks was used up.
         pub memory: u64,
-        /// Fuel.
+        /// The starts refused because the fuel budget for tasks was used up.
         pub fuel: u64,
-        /// Free memory of the machine, whatever the ledger says.
+        /// The starts refused because the machine had too little free memory, regardless of the
+        /// budget.
         pub headroom: u64,
     }
 
-    /// Slots, memory and fuel.
+    /// An amount of task slots, memory and fuel.
     #[derive(Copy, Default, PartialEq, Eq)]
     pub struct ResourcesView as Resources {
-        /// Task slots.
+        /// The number of task slots.
         pub slots: u64,
-        /// Bytes.
+        /// The amount of memory, in bytes.
         pub memory: u64,
-        /// Units of fuel.
+        /// The amount of fuel, Wasmtime's measure of executed instructions.
         pub fuel: u64,
     }
 
-    /// All raised alarms.
+    /// The active alarms.
     pub struct AlarmsView as Alarms {
-        /// How many there are, those included that are not listed.
+        /// The total number of active alarms, including those that are not listed.
         pub active: u64,
-        /// The newest first, up to 10 000.
+        /// Up to 10 000 alarms, newest first.
         pub alarms: Vec<AlarmView>,
     }
 
-    /// An alarm that is raised.
+    /// An active alarm.
     pub struct AlarmView as Alarm {
-        /// Its permanent name, such as `oldest-waiting`.
+        /// The alarm's stable name, such as `oldest-waiting`.
         pub alarm: &'static str as String,
-        /// The queue that it is about, if it is about one.
+        /// The queue that the alarm concerns, if any.
         pub queue: Option<QueueName> as Option<String>,
-        /// The plugin, if it is about one.
+        /// The plugin that the alarm concerns, if any.
         pub plugin: Option<String>,
-        /// The target, if it is about one.
+        /// The target that the alarm concerns, if any.
         pub target: Option<TargetName> as Option<String>,
-        /// When it was raised.
+        /// The time at which the alarm was raised.
         pub since: Timestamp as u64,
-        /// What is now, in a sentence.
+        /// A human-readable description of the problem.
         pub detail: String,
-        /// What to do.
+        /// A suggested fix.
         pub cure: String,
-        /// It does not end by itself.
+        /// Whether the alarm stays active until an operator acts.
         pub needs_a_person: bool,
     }
 }

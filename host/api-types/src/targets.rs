@@ -6,39 +6,40 @@ use oncue_core::time::Timestamp;
 api_types! {
     /// All targets.
     pub struct TargetsView as Targets {
-        /// How many there are, those included that are not listed.
+        /// The total number of targets, including those that are not listed.
         pub defined: usize as u64,
-        /// Open circuits first, then by name; up to 1 000.
+        /// Up to 1 000 targets, with open circuits first and then sorted by name.
         pub targets: Vec<TargetView>,
     }
 
-    /// What the handlers of some queues call, with the strictest of their limits.
+    /// An external service that the handlers of one or more queues call. The strictest of those
+    /// queues' limits apply to it.
     pub struct TargetView as Target {
-        /// Its name.
+        /// The target's name.
         pub name: TargetName as String,
-        /// Its queues, up to 100.
+        /// Up to 100 queues that use the target.
         pub queues: Vec<QueueName> as Vec<String>,
-        /// Tasks in process.
+        /// The number of running tasks for the target's queues.
         pub running: u64,
-        /// The limit on them, if there is one.
+        /// The limit on concurrent tasks, if any.
         pub max_tasks: Option<u32>,
-        /// The limit on messages, such as `100/s`, if there is one.
+        /// The limit on the message rate, such as `100/s`, if any.
         pub rate: Option<String>,
-        /// Queues that wait to start a task.
+        /// The number of queues that are waiting to start a task.
         pub waiting: u64,
-        /// `off`, `closed`, `open` or `probing`.
+        /// The state of the circuit breaker: `off`, `closed`, `open` or `probing`.
         pub circuit: &'static str as String,
-        /// The circuit in words, unless it is off.
+        /// A human-readable description of the circuit breaker's state, unless it is off.
         pub detail: Option<String>,
-        /// How often it has opened since the host started.
+        /// The number of times that the circuit has opened since the host started.
         pub opened: u64,
-        /// From when on the next probe may start, while it is open.
+        /// The earliest time of the next probe, while the circuit is open.
         pub next_probe: Option<Timestamp> as Option<u64>,
     }
 }
 
 impl TargetView {
-    /// Whether its circuit is open, with or without a probe under way.
+    /// Returns whether the target's circuit is open, with or without a probe in progress.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.next_probe.is_some()

@@ -8,99 +8,99 @@ use oncue_core::trigger::TaskId;
 use serde::Deserialize;
 
 api_types! {
-    /// A task, running or ended.
+    /// The record of a running or finished task.
     #[derive(PartialEq, Eq, Deserialize)]
     pub struct TaskRecord as Task {
-        /// Which task.
+        /// The task's id.
         pub id: TaskId as u64,
-        /// The triggered queue.
+        /// The queue whose trigger started the task.
         pub queue: QueueName as String,
-        /// Its process definition.
+        /// The task's process definition.
         pub process: ProcessName as String,
-        /// The plugin whose version ran.
+        /// The name of the plugin that ran.
         pub plugin: String,
         /// Digest of the component that ran.
         pub digest: String,
-        /// The worker that ran it; absent for a task on the host.
+        /// The worker that ran the task. Absent if it ran on the host.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub worker: Option<WorkerName> as Option<String>,
-        /// How it ended; null while it runs.
+        /// The task's outcome, or null while it runs.
         pub outcome: Option<Outcome> as Option<String>,
-        /// Why, in a sentence.
+        /// A human-readable explanation of the outcome.
         pub detail: Option<String>,
         /// Backtrace of the last trap.
         pub backtrace: Option<String>,
-        /// When it was started.
+        /// The time at which the task started.
         pub started: Timestamp as u64,
-        /// When it ended.
+        /// The time at which the task ended.
         pub ended: Option<Timestamp> as Option<u64>,
-        /// Messages settled well.
+        /// The number of messages that were processed successfully and committed.
         pub committed: u64,
-        /// Messages that failed.
+        /// The number of messages that failed.
         pub failed: u64,
-        /// The first messages, one by one.
+        /// The individual outcomes of the task's first messages.
         pub messages: Vec<MessageOutcome>,
-        /// What it put, by queue.
+        /// The number of messages that the task put, for each queue.
         #[serde(default)]
         #[schema(required = true)]
         pub puts: Vec<PutCount>,
-        /// Steps that led to its start.
+        /// The numbers of the trigger-flow steps that led to the task's start.
         pub steps: Vec<u8>,
         /// Milliseconds from the event that fired the trigger to the start.
         pub start_latency: u64,
-        /// The trace of its first recorded message; absent when it is in none.
+        /// The trace id of the task's first sampled message. Absent if no message was traced.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub trace: Option<String>,
-        /// What it cost.
+        /// The task's resource usage and log output.
         pub cost: TaskCost,
     }
 
-    /// How one message ended in a task.
+    /// The outcome of one message in a task.
     #[derive(PartialEq, Eq, Deserialize)]
     pub struct MessageOutcome {
-        /// Which message.
+        /// The message's id.
         pub id: MessageId as String,
-        /// How it ended.
+        /// The outcome of processing the message.
         pub outcome: Outcome as String,
-        /// The handler's words, or the trap's.
+        /// The error message of the handler or the trap.
         pub detail: Option<String>,
     }
 
-    /// How many messages a task put to one queue.
+    /// The number of messages that a task put to one queue.
     #[derive(PartialEq, Eq, Deserialize)]
     pub struct PutCount {
-        /// Which queue.
+        /// The name of the queue.
         pub queue: QueueName as String,
-        /// Messages that are committed there.
+        /// The number of messages committed to the queue.
         pub messages: u64,
     }
 
-    /// What a task cost.
+    /// A task's resource usage, log output and denied requests.
     #[derive(Default, PartialEq, Eq, Deserialize)]
     pub struct TaskCost {
-        /// Fuel burnt.
+        /// The fuel that the task consumed.
         pub fuel: u64,
         /// Largest linear memory of any instance, in bytes.
         pub peak_memory: u64,
         /// Time inside the guest, in microseconds.
         pub guest_micros: u64,
-        /// The end of what it wrote.
+        /// The end of the task's log.
         pub log_tail: String,
-        /// Bytes of log that were cut.
+        /// The number of log bytes that were dropped.
         pub log_cut: u64,
-        /// What was asked for without a grant.
+        /// The handler's requests that were denied because no grant allowed them.
         pub refused: Vec<Refusal>,
-        /// What the host noticed that may explain the result.
+        /// Observations by the host that may explain the result.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub notes: Vec<String>,
     }
 
-    /// Something asked for without a grant.
+    /// A handler's request that was denied because no grant allowed it.
     #[derive(PartialEq, Eq, Deserialize)]
     pub struct Refusal {
-        /// What was asked for.
+        /// A description of the denied request, such as `put orders`.
         pub what: String,
-        /// How often.
+        /// The number of times that the request was made.
         pub times: u64,
     }
 }

@@ -11,65 +11,66 @@ api_types! {
     /// The machines that run tasks.
     #[derive(Default)]
     pub struct WorkersView as Workers {
-        /// The host itself, named `host`; then workers by name, with those that are drained or went
-        /// within the hour.
+        /// The host itself, named `host`, followed by the workers sorted by name. Workers that are
+        /// drained or disconnected within the last hour are included.
         pub workers: Vec<WorkerView>,
-        /// Hosts of a shared store that are drained.
+        /// The names of the drained hosts of a shared store.
         pub drained_hosts: Vec<String>,
     }
 
     /// A machine that runs tasks.
     #[derive(Default)]
     pub struct WorkerView as Worker {
-        /// Its name.
+        /// The machine's name.
         pub name: String,
-        /// `ready`, `draining`, `drained`, `left` or `lost`.
+        /// The machine's state: `ready`, `draining`, `drained`, `left` or `lost`.
         pub state: WorkerState as String,
-        /// Whether it is there now.
+        /// Whether the machine is currently connected.
         pub connected: bool,
-        /// Of its program.
+        /// The version of oncue that the machine runs.
         pub version: Option<String>,
-        /// Whose token it uses.
+        /// The name of the token that the worker uses.
         pub identity: Option<String>,
-        /// Without the built-in ones.
+        /// The machine's labels, excluding the built-in ones.
         pub labels: Vec<Label> as Vec<String>,
-        /// Tasks that it runs at the same time; more of them take turns.
+        /// The number of threads that run tasks. Additional tasks share these threads.
         pub threads: u32,
-        /// All that it has for tasks.
+        /// The total resources that the machine offers for tasks.
         pub capacity: ResourcesView,
-        /// What its tasks hold.
+        /// The resources reserved by the machine's running tasks.
         pub reserved: ResourcesView,
-        /// Tasks in process.
+        /// The number of running tasks.
         pub running: u64,
-        /// The same by process.
+        /// The number of running tasks for each process definition.
         pub processes: BTreeMap<ProcessName, u64> as BTreeMap<String, u64>,
-        /// What it was told to load.
+        /// The plugin versions that the host has told the worker to load.
         pub components: Vec<WorkerComponent>,
-        /// Why it was lost, what it could not load, and starts that fail; up to 20 sentences.
+        /// Up to 20 descriptions of problems, such as a lost connection, a plugin that failed to
+        /// load, or failing task starts.
         pub troubles: Vec<String>,
-        /// Its requests since it joined.
+        /// The number of requests that the worker has made since it joined.
         pub exchanges: u64,
-        /// Calls of handlers that it has reported since it joined.
+        /// The number of handler calls that the worker has reported since it joined.
         pub messages: u64,
-        /// Milliseconds since it was heard.
+        /// The time since the worker last contacted the host, in milliseconds.
         pub heard_age: Option<u64>,
     }
 
     /// A version of a plugin on a worker.
     pub struct WorkerComponent {
-        /// The plugin.
+        /// The plugin's name.
         pub plugin: PluginName as String,
         /// SHA-256 of the component.
         pub digest: String,
-        /// `loading`, `ready` or `refused`.
+        /// The version's state on the worker: `loading`, `ready` or `refused`.
         pub state: &'static str as String,
     }
 
-    /// An operator's word on a machine, which is durable.
+    /// Whether an operator has drained a machine. The setting survives restarts.
     pub struct Drain {
-        /// Its name.
+        /// The machine's name.
         pub machine: String,
-        /// Whether it is taken out.
+        /// Whether the machine is taken out of service.
         pub drain: bool,
     }
 }
@@ -77,16 +78,16 @@ api_types! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WorkerState {
-    /// It takes tasks.
+    /// The worker accepts tasks.
     #[default]
     Ready,
-    /// It is drained or stopping, and still has tasks.
+    /// The worker is drained or stopping, but still has running tasks.
     Draining,
-    /// It has no task and gets none.
+    /// The worker has no tasks and receives no new ones.
     Drained,
-    /// It stopped in order.
+    /// The worker shut down cleanly.
     Left,
-    /// It went without saying so.
+    /// The worker stopped responding without shutting down.
     Lost,
 }
 

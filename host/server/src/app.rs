@@ -1,4 +1,4 @@
-//! What every route shares: the service, the options, and the bounds that only HTTP has.
+//! The state that all routes share: the service, the options, and the limits specific to HTTP.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::homes::forward::Relay;
 use crate::options::ServerOptions;
 use crate::security::Security;
 
-/// Shared by all routes. Cheap to clone.
+/// The state that all routes share. Cheap to clone.
 #[derive(Clone)]
 pub struct App(Arc<AppInner>);
 
-/// What they share.
+/// The contents of an [`App`].
 pub struct AppInner {
     pub(crate) service: Service,
     pub(crate) options: ServerOptions,
-    /// Connections that are occupied by a request that may last.
+    /// Permits for connections that are occupied by a potentially long-running request.
     pub(crate) connections: Arc<Pool>,
     pub(crate) large_batches: LargeBatches,
     pub(crate) exchanges: ExchangeBodies,
@@ -76,7 +76,8 @@ impl App {
         &self.options.security
     }
 
-    /// Starts the console's background work, and returns the upkeep of files and of the audit log.
+    /// Starts the console's background work. Returns a future that reloads tokens and certificates
+    /// and audits changes to plugin files.
     pub(crate) fn upkeep(&self) -> impl Future<Output = ()> + use<> {
         if let Some(pages) = &self.options.pages {
             pages.start(self.service.clone());
@@ -99,13 +100,13 @@ impl FromRequestParts<App> for Session {
 }
 
 impl AppInner {
-    /// A new request id.
+    /// Returns a new request id.
     pub(crate) fn new_request_id(&self) -> String {
         self.ids.next()
     }
 }
 
-/// Makes ids of requests: a random part for this start of the host, and a number.
+/// Generates request ids from a counter and a prefix that is random for each run of the host.
 pub(crate) struct RequestIds {
     prefix: String,
     next: AtomicU64,

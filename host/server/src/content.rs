@@ -1,4 +1,5 @@
-//! A message as an answer: its body around its fields as headers, or all of it as JSON.
+//! Builds the response for one message, either as its raw body with its fields in headers, or as
+//! JSON.
 
 use std::io;
 
@@ -18,13 +19,13 @@ use crate::stream::Parts;
 use crate::wire::cloud_event::essence;
 use crate::wire::message::{MessageContext, headers as message_headers};
 
-/// Bytes of a large body that are read from the store at a time.
+/// The size of the chunks in which a large body is read from the store, in bytes.
 const PART: u64 = 256 << 10;
 
-/// Parts that wait for one slow client.
+/// The number of chunks that are buffered for one slow client.
 const WAITING_PARTS: usize = 2;
 
-/// Whether the client asks for JSON by name.
+/// Returns whether the `accept` header explicitly lists JSON.
 pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
     accepts(headers, "application/json")
 }
@@ -34,7 +35,7 @@ pub(crate) fn wants_page(path: &str, headers: &HeaderMap) -> bool {
     !is_api(path) && accepts(headers, "text/html")
 }
 
-/// Whether the client asks for a media type by name.
+/// Returns whether the `accept` header explicitly lists a media type. Wildcards do not count.
 pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     let accepted = headers.get_all(header::ACCEPT);
     accepted
@@ -50,7 +51,7 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
         })
 }
 
-/// One message, as the client wants it.
+/// Returns one message in the format that the request's `accept` header selects.
 pub(crate) async fn one(
     session: &Session,
     message: &Message,
@@ -67,7 +68,7 @@ pub(crate) async fn one(
             .await;
     }
     let mut headers = message_headers(message, place);
-    // A body is whatever was put: a browser must neither guess at it nor run it.
+    // A body is untrusted, so a browser must not sniff its type or run it.
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),
@@ -86,8 +87,8 @@ pub(crate) async fn one(
     Ok((headers, body).into_response())
 }
 
-/// A large body, read as the client takes it. If the message is settled meanwhile, the answer
-/// breaks off short of its length, which clients notice.
+/// Streams a large body at the client's pace. If the message is removed meanwhile, the response
+/// ends short of its declared length, which clients detect.
 fn in_parts(contents: Contents, body: Body) -> AnswerBody {
     let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(WAITING_PARTS);
     tokio::spawn(async move {

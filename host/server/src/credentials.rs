@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use oncue_access::{Credential, SESSION_LIFETIME};
 
-/// The header in which a page proves that it belongs to its session.
+/// The header that carries a console session's CSRF token.
 const CSRF: &str = "oncue-csrf";
 
 /// The path at which a host of a shared store asks the owner whose session a cookie belongs to.
@@ -12,7 +12,7 @@ pub const SESSION: &str = "/session";
 /// The response header of [`SESSION`] that carries the identity's name.
 pub const IDENTITY_HEADER: &str = "oncue-identity";
 
-/// Longest token that is looked at, in bytes.
+/// The maximum length of an accepted token, in bytes.
 const MAX_TOKEN: usize = 256;
 
 /// Returns the credential of a request. With `needs_csrf`, a cookie counts only together with the
@@ -39,7 +39,8 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && is_token).then_some(token)
 }
 
-/// Returns the cookie's name. Over TLS no other path, domain or plain connection can set it.
+/// Returns the session cookie's name. With TLS, the `__Host-` prefix prevents other paths, domains
+/// and plain connections from setting it.
 const fn cookie_name(is_secure: bool) -> &'static str {
     if is_secure {
         "__Host-oncue-session"
@@ -61,7 +62,7 @@ pub fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
     format!("{name}={id}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{secure}")
 }
 
-/// The value of a cookie, if the request bears it once.
+/// Returns the value of a cookie, if the request carries it exactly once.
 pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines
@@ -72,7 +73,7 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
         (its.trim() == name).then(|| value.trim())
     });
     let value = found.next()?;
-    // Two of one name: one of them was planted.
+    // If the name occurs twice, another site may have planted one of the cookies.
     found.next().is_none().then_some(value)
 }
 

@@ -1,5 +1,5 @@
-//! Which operation a request asks for. This is the only place that derives it from the method and
-//! the URL, and its table is filled by the same calls that fill the router.
+//! Maps a request's method and URL to its operation. No other module does this, and the table is
+//! filled by the same calls that fill the router.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,18 +12,18 @@ use oncue_manager::contract::port::MAX_WAIT;
 use oncue_service::{Effect, Operation};
 use percent_encoding::percent_decode_str;
 
-/// What a request is for.
+/// The operation that a request maps to, and where its path names the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) operation: Operation,
-    /// Whether a browser asks, and is answered with a page.
+    /// Whether the route belongs to the console and responds with HTML.
     pub(crate) is_page: bool,
     /// The positions of the path segments that name the object and the message.
     segments: [Option<u8>; 2],
 }
 
 impl Endpoint {
-    /// The put, for requests that bypass the router.
+    /// The endpoint for puts that bypass the router.
     pub(crate) const PUT: Self = Self {
         operation: Operation::PutMessage,
         is_page: false,
@@ -84,7 +84,7 @@ impl Declared {
     }
 }
 
-/// Finds the endpoint of a request.
+/// The lookup table from a request's method and path to its endpoint.
 pub(crate) struct Endpoints(matchit::Router<Vec<(Method, Endpoint)>>);
 
 impl From<Declared> for Endpoints {
@@ -141,7 +141,7 @@ pub(crate) fn is_api(path: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns how long a get asks to wait; `None` also for a wait that the route will refuse.
+/// Returns a get's `wait` parameter in milliseconds, or `None` if it is absent or invalid.
 pub(crate) fn wait_of(uri: &Uri) -> Option<u64> {
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
     let (_, wait) = pairs.iter().find(|(name, _)| name == "wait")?;

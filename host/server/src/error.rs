@@ -1,7 +1,7 @@
-//! Errors as clients see them: `application/problem+json` (RFC 9457) with a permanent code.
+//! Errors as clients see them: `application/problem+json` (RFC 9457) with a stable code.
 //!
-//! The one place that knows which status a code has. A handler returns a [`Problem`]; the outermost
-//! layer ([`crate::guard`]) writes it, because only that layer knows the request's id.
+//! Only this module maps error codes to HTTP statuses. A route returns a [`Problem`], and the
+//! outermost layer ([`crate::guard`]) renders it, because only that layer knows the request's id.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -16,13 +16,14 @@ use utoipa::ToSchema;
 /// The media type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// Faults repeated in the sentence of a problem; all of them are in its list.
+/// The number of validation errors that a problem's `detail` repeats. Its `faults` list has all of
+/// them.
 const TOLD_FAULTS: usize = 3;
 
-/// After how many seconds a client may repeat a request that was refused for load.
+/// The `Retry-After` value for a request that was rejected because of load, in seconds.
 const RETRY_AFTER: u16 = 1;
 
-/// Why a request was not done.
+/// An error response, before it is rendered as JSON or as a page.
 #[derive(Clone, Debug)]
 pub struct Problem {
     code: Code,
@@ -31,7 +32,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A problem whose sentence ends with its code.
+    /// Creates a problem, appending the code to its message.
     pub fn new(code: Code, detail: impl std::fmt::Display) -> Self {
         Self {
             code,
@@ -40,7 +41,7 @@ impl Problem {
         }
     }
 
-    /// A problem that lists what is wrong with the input.
+    /// Creates a problem that lists the input's validation errors.
     pub fn with_faults(code: Code, faults: Vec<Fault>) -> Self {
         let mut told: Vec<String> = faults
             .iter()
@@ -60,7 +61,7 @@ impl Problem {
         }
     }
 
-    /// The same problem under another code, if it has one fault only.
+    /// Replaces the problem's code if the problem has exactly one validation error.
     pub(crate) fn or_if_alone(self, code: Code) -> Self {
         if self.faults.len() == 1 {
             Self::with_faults(code, self.faults)
@@ -69,24 +70,25 @@ impl Problem {
         }
     }
 
-    /// A fault of ours: what happened goes to the log, not to the client.
+    /// Returns the problem for an internal error. The cause goes to the log, not to the client.
     pub fn internal() -> Self {
         let detail = "the request could not be finished for a fault of the queue manager; \
                       report it with the request id";
         Self::new(Code::Internal, detail)
     }
 
-    /// The status of the answer.
+    /// Returns the HTTP status of the response.
     pub fn status(&self) -> StatusCode {
         status_of(self.code)
     }
 
-    /// The permanent code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         self.code
     }
 
-    /// Whether a person must know: the fault is the host's.
+    /// Returns whether the problem is a bug or corruption in the host, which must be logged as an
+    /// error.
     pub(crate) fn is_ours(&self) -> bool {
         matches!(self.code.class(), Class::Internal | Class::Corrupt)
     }
@@ -104,7 +106,7 @@ impl Problem {
         (Extension(AsPage), self).into_response()
     }
 
-    /// Writes the problem for the request of that id.
+    /// Renders the problem as a JSON response that includes the request's id.
     pub(crate) fn write(&self, request_id: &str) -> Response {
         let status = self.status();
         let body = ProblemJson {
@@ -130,10 +132,11 @@ impl Problem {
     }
 }
 
-/// The status of a code: by its class, with the exceptions that HTTP has words for.
+/// Returns the HTTP status for an error code. It follows from the code's class, unless HTTP has a
+/// more specific status.
 pub(crate) fn status_of(code: Code) -> StatusCode {
     match code {
-        // Not a rate, but what clients do at 429 is right: wait, then repeat.
+        // Not all of these are rate limits, but clients handle 429 correctly: they wait and retry.
         Code::QueueFull | Code::StoreBusy | Code::TooManyLeases | Code::RateLimited => {
             StatusCode::TOO_MANY_REQUESTS
         }
@@ -163,8 +166,8 @@ pub(crate) fn status_of(code: Code) -> StatusCode {
     }
 }
 
-/// Whether the same request may be repeated blindly. Not when it is unknown what became of it: that
-/// needs an idempotency key, and the client knows whether it sent one.
+/// Returns whether a client may retry the request unconditionally. If the outcome is unknown, a
+/// retry is safe only with an idempotency key, so the client must decide.
 fn is_repeatable(code: Code) -> bool {
     code != Code::CommitUnknown
         && matches!(
@@ -196,7 +199,7 @@ impl From<Problem> for ApiError {
 #[derive(Clone, Copy)]
 pub(crate) struct AsPage;
 
-/// Marks a response that is no error itself, but tells of an action that was not done.
+/// Marks a response that is not an error itself but reports a failed action, for the audit log.
 #[derive(Clone, Copy, Debug)]
 pub struct NotDone(pub Code);
 
@@ -214,36 +217,37 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Why a request was not done (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Problem)]
 pub(crate) struct ProblemJson {
-    /// `urn:oncue:problem:` and the code.
+    /// `urn:oncue:problem:` followed by the error code.
     #[serde(rename = "type")]
     kind: String,
-    /// What the code means.
+    /// A general description of the error code.
     title: String,
-    /// The status of the answer.
+    /// The HTTP status of the response.
     status: u16,
-    /// What happened here, with numbers and what to do.
+    /// A description of this occurrence of the error, and how to fix it.
     detail: String,
-    /// A permanent code for programs.
+    /// A stable error code for programs to match on.
     code: String,
-    /// Names the request in the host's log.
+    /// The id that identifies the request in the host's log.
     request_id: String,
-    /// Everything that is wrong with the input; empty when the fault is not in the input.
+    /// All validation errors in the input. Empty if the input is not the cause.
     faults: Vec<FaultJson>,
 }
 
-/// One fault of an input.
+/// One validation error in a request.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Fault)]
 pub(crate) struct FaultJson {
-    /// Where: the names of fields and positions in lists with dots between, a header or parameter.
+    /// The location of the error: a header, a parameter, or a dot-separated path of field names and
+    /// list indexes.
     path: String,
-    /// The fact and what to do.
+    /// What is wrong, and how to fix it.
     message: String,
 }
 

@@ -1,7 +1,8 @@
-//! What surrounds every route: request ids, admission by the service, panics and problems.
+//! The middleware around every route: assigns request ids, admits requests, catches panics and
+//! renders problems.
 //!
-//! Without tokens the listener is on loopback, and any program of this machine is trusted, but a
-//! web page that is open in a browser here is not. [`crate::origin`] tells them apart.
+//! Without tokens the listener is on loopback and every local program is trusted, but a web page in
+//! a local browser is not. [`crate::origin`] tells them apart.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -36,14 +37,14 @@ use crate::security::Peer;
 use crate::wire::header as names;
 use crate::{bulk, homes, origin, response_memory, stream};
 
-/// As text it would be parsed at each use.
+/// The request id header, parsed at compile time instead of at each use.
 const REQUEST_ID: HeaderName = HeaderName::from_static(names::REQUEST_ID);
 
-/// Longest request id that is taken from a client, in bytes.
+/// The maximum length of a request id that is accepted from a client, in bytes.
 const MAX_REQUEST_ID: usize = 128;
 
-/// Everything under `/v1` and the host's own paths, with all bounds: one service around the routes,
-/// because each layer around a route is copied and boxed for each request.
+/// The tower service for all HTTP routes, with all limits applied. It is a single service because a
+/// stack of layers would be cloned and boxed for each request.
 #[derive(Clone)]
 pub struct Api {
     app: App,
@@ -76,7 +77,7 @@ impl Api {
         }
     }
 
-    /// The same for one connection, whose requests are counted as work.
+    /// Returns a copy of the service for one connection, which counts as busy during its requests.
     pub(crate) fn on(&self, connection: Arc<Activity>, peer: Peer) -> Self {
         Self {
             connection: Some(connection),
@@ -109,7 +110,7 @@ impl Service<Request> for Api {
         let client = is_bulk.then(|| bulk::watch_client(&mut request));
         let answered = Box::pin(async move {
             let connection = api.connection.as_deref();
-            // A login that never ends is as good as silence: anybody may send one.
+            // Any client can start a login and never finish it, so a login counts as idle time.
             let counted =
                 connection.filter(|_| endpoint.operation.admission() != Admission::Unfinished);
             let _working = counted.map(Activity::work);
@@ -122,7 +123,8 @@ impl Service<Request> for Api {
     }
 }
 
-/// Names the request, asks the route, and writes the problem that comes back.
+/// Handles one request: assigns its id, admits it, runs the route, audits it and renders any
+/// problem.
 async fn answer(
     api: &Api,
     endpoint: Endpoint,
@@ -132,13 +134,13 @@ async fn answer(
     let (app, connection) = (&api.app, api.connection.as_deref());
     let id = request_id(request.headers()).unwrap_or_else(|| app.new_request_id());
     let span = RequestSpan::new(&id, &request, put);
-    // What is left of a body that nobody read stands where the next request would; it may be long,
-    // or never come. So the connection ends with the answer, and the answer says so.
+    // An unread body blocks the next request on the connection, and may be long or never arrive.
+    // The response therefore closes the connection if the body was not read.
     let read = (!request.body().is_end_stream()).then(|| Arc::new(AtomicBool::new(false)));
     if let Some(read) = &read {
         request.extensions_mut().insert(BodyRead(Arc::clone(read)));
     }
-    // Copied, because the connection reads into new memory while a part of the head is held.
+    // Copied, because holding a slice of the headers makes the connection allocate a new buffer.
     let is_unnamed = app.options.security.audit.is_some() && endpoint.operation.action().is_none();
     let description = is_unnamed.then(|| endpoint.describe(request.method(), request.uri().path()));
     let (call, admitted) = admit(api, endpoint, put, &request);
@@ -199,7 +201,7 @@ async fn routed(
     session: &Session,
     mut request: Request,
 ) -> RouteResult<Response> {
-    // What needs no token is static, and anonymous clients must not be able to fill the memory.
+    // Unauthenticated routes are static, and anonymous clients must not fill the memory pool.
     let is_counted = request.method() == Method::GET && endpoint.operation.need() != Need::Nothing;
     let home = match api.app.service.has_homes() {
         true => Box::pin(homes::route(session, endpoint, request.uri().clone())).await,
@@ -252,15 +254,15 @@ fn write_problem(
     }
     let mut written = problem.write(id);
     written.extensions_mut().insert(problem.code());
-    // Says which methods the path has, where the method was wrong.
+    // Keep the list of allowed methods on a 405 response.
     if let Some(allow) = response.headers().get(header::ALLOW) {
         written.headers_mut().insert(header::ALLOW, allow.clone());
     }
     written
 }
 
-/// The answer to a request that was not admitted. A page that needs an identity leads to where one
-/// is given, and one that needs more rights says so as a page.
+/// Returns the response to a request that was not admitted. A console page redirects to the login
+/// if the caller is not authenticated, and otherwise shows an error page.
 fn refusal(app: &App, endpoint: Endpoint, request: &Request, problem: Problem) -> Response {
     match app.options.pages.as_ref().filter(|_| endpoint.is_page) {
         None => problem.into_response(),
@@ -271,7 +273,8 @@ fn refusal(app: &App, endpoint: Endpoint, request: &Request, problem: Problem) -
     }
 }
 
-/// Has the service admit a request. Also returns the connection, if the request may occupy it long.
+/// Asks the service to admit a request. Also returns a connection permit if the request may run for
+/// a long time.
 fn admit(
     api: &Api,
     endpoint: Endpoint,
@@ -304,7 +307,7 @@ fn admit(
     (call, admitted)
 }
 
-/// Runs a route; its panic is answered, and logged here only.
+/// Runs a route and turns its panic into an error response. The panic's message is only logged.
 async fn contained(
     mut route: Pin<&mut impl Future<Output: IntoResponse>>,
     span: &RequestSpan<'_>,
@@ -322,7 +325,7 @@ async fn contained(
     .await
 }
 
-/// The id that the client gave, if it can stand in a header and a log line.
+/// Returns the client's request id, if it is safe to use in a header and a log line.
 pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
     let id = headers.get(REQUEST_ID)?.to_str().ok()?;
     let plain =
@@ -331,7 +334,7 @@ pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
     fits.then(|| id.to_owned())
 }
 
-/// The answer after a panic. The panic's message goes to the log only.
+/// Logs a route's panic and returns an internal error that does not reveal the panic's message.
 fn panicked(panic: &(dyn Any + Send)) -> Response {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
@@ -339,7 +342,7 @@ fn panicked(panic: &(dyn Any + Send)) -> Response {
     Problem::internal().into_response()
 }
 
-/// No such path.
+/// Responds to a request for an unknown path.
 async fn not_found(request: Request) -> Response {
     let path: String = request.uri().path().chars().take(200).collect();
     if wants_page(request.uri().path(), request.headers()) {
@@ -353,7 +356,7 @@ async fn not_found(request: Request) -> Response {
     Problem::new(Code::NotFound, detail).into_response()
 }
 
-/// The path exists, the method does not.
+/// Responds to a request whose method the path does not support.
 async fn method_not_allowed(request: Request) -> Problem {
     let (method, path) = (request.method(), request.uri().path());
     let path: String = path.chars().take(200).collect();

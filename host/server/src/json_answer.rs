@@ -1,5 +1,5 @@
-//! Messages with their bodies as JSON. Large ones are encoded off the async workers, and count
-//! against a bound until the client has read them.
+//! Encodes messages with their bodies as JSON. Large responses are encoded on a blocking thread,
+//! and count against a memory pool until the client has read them.
 
 use std::sync::Arc;
 
@@ -20,19 +20,20 @@ use crate::reply::RouteResult;
 use crate::response_memory::{self, Counted, UNCOUNTED};
 use crate::wire::message::{MessageContext, to_json};
 
-/// Bytes of bodies in one answer, before base64 and escapes. What does not fit is left out and
-/// marked.
+/// The maximum total size of the bodies in one JSON response, in bytes before encoding. Bodies that
+/// do not fit are marked as omitted.
 pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 
-/// An answer waits for memory so many times as long as a request's body: its work is done already.
+/// How long a response may wait for memory, as a multiple of the wait for a request body. It is
+/// longer because the operation has already been carried out.
 const WAIT_FACTOR: u32 = 10;
 
-/// How the messages are written.
+/// The JSON layout of the messages in a response.
 #[derive(Clone, Copy)]
 pub enum Shape {
-    /// The only one, as an object.
+    /// A single message as an object.
     Object,
-    /// The same as a line of a file, safe to print on a terminal.
+    /// A single message as one line of a file, escaped so that it is safe to print on a terminal.
     Line,
     List,
 }
@@ -40,9 +41,9 @@ pub enum Shape {
 /// Messages whose bodies are still to be read and encoded.
 pub struct JsonAnswer {
     shape: Shape,
-    /// A body that does not fit is `None`.
+    /// Each message with its body, or with `None` if the body exceeds the size limit.
     messages: Vec<(MessageJson, Option<Body>)>,
-    /// Bytes of their properties and dead-letter records.
+    /// The total size of the messages' properties and dead-letter records, in bytes.
     metadata: u64,
 }
 
@@ -66,7 +67,7 @@ impl JsonAnswer {
         }
     }
 
-    /// Adds the last error to an answer of one message.
+    /// Adds the error of the last attempt to a response with one message.
     pub(crate) fn with_last_error(mut self, error: Option<LastFailure>) -> Self {
         if let Some((json, body)) = self.messages.pop() {
             self.messages.push((json.with_last_error(error), body));
@@ -74,8 +75,10 @@ impl JsonAnswer {
         self
     }
 
+    /// Encodes the messages as an HTTP response.
+    ///
     /// # Errors
-    /// As [`Self::encode_counted`].
+    /// Fails as [`Self::encode_counted`] does.
     pub(crate) async fn respond(self, session: &Session) -> RouteResult<Response> {
         let body = self.encode_counted(session).await?;
         let content_type = [(
@@ -85,10 +88,11 @@ impl JsonAnswer {
         Ok((content_type, Extension(Counted), body).into_response())
     }
 
-    /// Returns the JSON, which holds its share of the memory for responses until it is dropped.
+    /// Returns the JSON, which holds its share of the response memory pool until it is dropped.
     ///
     /// # Errors
-    /// `too-many-requests` while unread answers fill their memory, or as [`Self::encode`].
+    /// Returns `too-many-requests` if the pool is full or no thread is free, or the error from
+    /// reading a body.
     pub async fn encode_counted(self, session: &Session) -> RouteResult<Bytes> {
         let (mut share, size) = (
             session.limits().answers.share(session.holder()),
@@ -113,8 +117,11 @@ impl JsonAnswer {
         Ok(response_memory::holding(json.into(), Arc::new(share)))
     }
 
+    /// Reads the bodies and encodes the messages, on a blocking thread unless they are small.
+    ///
     /// # Errors
-    /// `too-many-requests` when no thread came free in time, or a failed read.
+    /// Returns `too-many-requests` if no thread became free in time, or the error from reading a
+    /// body.
     async fn encode(self, session: &Session) -> RouteResult<String> {
         let contents = session.messages().contents();
         if self.size() <= IN_PLACE && self.bodies().all(|body| matches!(body, Body::Whole(_))) {
@@ -130,7 +137,7 @@ impl JsonAnswer {
         self.messages.iter().filter_map(|(_, body)| body.as_ref())
     }
 
-    /// Bytes of the bodies and metadata, before base64 and escapes.
+    /// Returns the size of the bodies and metadata in bytes, before base64 and escaping.
     fn size(&self) -> usize {
         usize::try_from(self.metadata + self.bodies().map(Body::len).sum::<u64>())
             .unwrap_or(usize::MAX)

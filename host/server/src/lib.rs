@@ -1,26 +1,26 @@
-//! HTTP `/v1`: decodes requests, calls [`oncue_service`], and encodes the results.
+//! The HTTP API under `/v1`. It decodes requests, calls [`oncue_service`], and encodes the results.
 //!
-//! It checks no right and holds no queueing rule. It refuses to listen where another machine could
-//! reach it without tokens and TLS, and to hold more than its bounds ([`ServerOptions`]). Every
-//! error is `application/problem+json` with a permanent code.
+//! This crate checks no rights and contains no queueing logic. It refuses to listen on a
+//! non-loopback address without tokens and TLS, and its resource use is bounded by
+//! [`ServerOptions`]. Every error is `application/problem+json` with a stable code.
 //!
-//! | Module | What |
+//! | Module | Purpose |
 //! |---|---|
-//! | `routes` | one file for each resource; its list is the index |
-//! | `routing`, `endpoints` | ties each route to its operation, and finds that for a request |
-//! | `guard`, `request_span` | request ids, admission, panics |
-//! | `credentials`, `origin` | bearer tokens and cookies; tells own pages from foreign ones |
-//! | `wire` | fields of messages as headers and JSON, CloudEvents |
-//! | `extract`, `parsing` | names, queries and bodies, refused as problems |
-//! | `content`, `json_answer` | a message as a response: its own body, or JSON |
+//! | `routes` | the routes, one file for each resource |
+//! | `routing`, `endpoints` | map each route and request to its operation |
+//! | `guard`, `request_span` | request ids, admission and panic handling |
+//! | `credentials`, `origin` | bearer tokens, cookies and cross-origin checks |
+//! | `wire` | message fields as headers and JSON, and CloudEvents |
+//! | `extract`, `parsing` | read and validate paths, queries and bodies |
+//! | `content`, `json_answer` | return a message as its raw body or as JSON |
 //! | `response_memory` | bounds the memory of responses that are not read yet |
-//! | `error` | codes to statuses |
-//! | `front` | on a shared store: holds requests, and forwards them to its owner |
+//! | `error` | maps error codes to HTTP statuses |
+//! | `front` | on a shared store, forwards requests to the owner |
 //! | `homes` | relays requests to a queue's home |
-//! | `security` | tokens, audit log and TLS, as one option of the server |
-//! | `exposition` | metrics in the text formats of monitoring systems |
-//! | `openapi` | the document, made from the handlers |
-//! | [`web`] | what the console needs in order to share the listener |
+//! | `security` | the settings for tokens, the audit log and TLS |
+//! | `exposition` | metrics in the Prometheus and OpenMetrics formats |
+//! | `openapi` | generates the OpenAPI document from the routes |
+//! | [`web`] | the items that the console needs to share the listener |
 
 #![forbid(unsafe_code)]
 

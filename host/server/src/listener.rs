@@ -1,5 +1,5 @@
-//! Serves HTTP on a listener of `oncue-net`: on loopback only unless tokens and TLS protect it, and
-//! with a time limit on its shutdown.
+//! Serves HTTP on an `oncue-net` listener, with a time limit on shutdown. Only loopback addresses
+//! are allowed unless tokens and TLS are enabled.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready as at_once};
@@ -25,14 +25,14 @@ use crate::options::ServerOptions;
 use crate::security::{Peer, Security};
 use crate::wire::header::REQUEST_ID;
 
-/// The request id of a 503 from here. The request is never parsed, so its own id is unknown.
+/// The request id in the 503 response to a rejected connection, whose request is never parsed.
 const REFUSED_ID: &str = "connection-refused";
 
-/// How a connection begins that speaks HTTP/2 without asking. Other crates may bring it into the
-/// server below us, and its streams are not counted as our connections are.
+/// The first bytes of an HTTP/2 connection, which is rejected. Other crates may enable HTTP/2 in
+/// hyper, and its streams would bypass the connection limits.
 const OTHER_PROTOCOL: &[u8] = b"PRI ";
 
-/// The address is not one that may be listened on.
+/// The error for a listen address that other machines could reach without tokens and TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "refuses to listen on {address}, where other machines could reach it: {missing}, or use \
@@ -43,11 +43,10 @@ pub struct AddressRefused {
     missing: &'static str,
 }
 
-/// Refuses an address that another machine could reach, unless tokens are asked for, and TLS keeps
-/// them secret.
+/// Checks that a listen address is either a loopback address or protected by tokens and TLS.
 ///
 /// # Errors
-/// [`AddressRefused`] for an address that is not a loopback one, and what is missing.
+/// Returns [`AddressRefused`], which names the missing protection.
 pub fn check_address(address: SocketAddr, security: &Security) -> Result<(), AddressRefused> {
     if address.ip().to_canonical().is_loopback() {
         return Ok(());
@@ -63,20 +62,20 @@ pub fn check_address(address: SocketAddr, security: &Security) -> Result<(), Add
     Err(AddressRefused { address, missing })
 }
 
-/// How the server ended.
+/// How the server's shutdown ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// Every request in flight was answered.
+    /// Every request in flight was completed.
     Clean,
-    /// Some were cut off when [`ServerOptions::stop_time`] was over.
+    /// Some requests were aborted because [`ServerOptions::stop_time`] elapsed.
     CutOff,
 }
 
-/// Serves `/v1` on a bound listener until `shutdown` resolves; then takes no new connection, ends
-/// what waits, and lets requests in flight finish within [`ServerOptions::stop_time`].
+/// Serves `/v1` on a bound listener until `shutdown` resolves. It then stops accepting connections,
+/// ends waiting requests, and gives requests in flight [`ServerOptions::stop_time`] to finish.
 ///
 /// # Errors
-/// The listener is where it may not be ([`check_address`]), or cannot be used.
+/// Fails if [`check_address`] rejects the listener's address, or the listener cannot be used.
 pub async fn serve(
     listener: std::net::TcpListener,
     backend: impl Into<Backend>,
@@ -94,7 +93,8 @@ pub async fn serve(
     run(listener, &options, service, kept, shutdown).await
 }
 
-/// Gives each connection to a `service`. `kept` runs beside them, and must not end.
+/// Serves each connection with a service that `service` creates. `kept` is background work that
+/// must never finish.
 pub(crate) async fn run<S>(
     listener: std::net::TcpListener,
     options: &ServerOptions,
@@ -136,7 +136,7 @@ where
         stopping.send_replace(true);
     });
     let bound = async {
-        // Fails only if the future above was dropped, which ends the serving too.
+        // This fails only if the future above was dropped, which also stops the server.
         let _ = stopped.wait_for(|stopped| *stopped).await;
         tokio::time::sleep(stop_time).await;
     };
@@ -151,7 +151,7 @@ where
     }
 }
 
-/// Returns a whole HTTP response with status 503.
+/// Returns a complete raw HTTP 503 response for a rejected connection.
 async fn response(fact: &str, setting: &str) -> Bytes {
     let detail =
         format!("{fact}, and the request was not processed; try again, or raise {setting}");
@@ -174,7 +174,7 @@ async fn response(fact: &str, setting: &str) -> Bytes {
     [head.as_bytes(), b"\r\n", &body].concat().into()
 }
 
-/// Gives each connection its service.
+/// Creates the tower service for each accepted connection.
 struct Services<F>(F);
 
 impl<S, F: Fn(Arc<Activity>, Peer) -> S> Service<IncomingStream<'_, HttpListener>> for Services<F> {

@@ -7,59 +7,62 @@ use oncue_service::{Doctor, Supplies};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections at a time, unless the options say otherwise.
+/// The default of [`ServerOptions::max_connections`].
 const MAX_CONNECTIONS: usize = 768;
 
 /// The default of [`ServerOptions::max_closing`].
 const MAX_CLOSING: usize = 1_024;
 
-/// Bounds of the listener. Nothing a client does costs more than these.
+/// The server's settings and resource limits. No client can make the server exceed the limits.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Largest body of a request, in bytes. A queue's `max-message-length` holds beside it.
+    /// The maximum size of a request body, in bytes. A queue's `max-message-length` also applies.
     pub body_limit: usize,
-    /// Bytes of all bodies that are being received or worked on; as many again for JSON answers.
+    /// The total memory for request bodies, in bytes. JSON responses may use the same amount again.
     pub body_memory: usize,
-    /// How long a body may wait for a share of that memory before it is refused. Until then its
-    /// bytes stay with the client and the system.
+    /// How long a request body may wait for memory before it is rejected. Meanwhile its bytes stay
+    /// in the client's and the kernel's buffers.
     pub body_wait: Duration,
     /// How long one body may take to arrive.
     pub body_time: Duration,
-    /// Requests that only look, worked on at a time; those that wait for messages or events apart.
+    /// The maximum number of concurrent read requests, not counting waiting gets and event streams.
     pub max_requests: usize,
-    /// Requests that change something, worked on at a time. They wait for the disk, so they must
-    /// not take the places of those who look.
+    /// The maximum number of concurrent modifying requests. They wait for the disk, so they have a
+    /// separate limit from reads.
     pub max_changes: usize,
-    /// Gets that wait and event streams at a time.
+    /// The maximum number of concurrent waiting gets and event streams.
     pub max_waiting: usize,
-    /// Connections that changes, gets and streams may occupy. A few more are open, for health
-    /// probes and reads; further ones wait in the system's backlog until room is made.
+    /// The maximum number of connections that changes, gets and streams may occupy. A few more are
+    /// accepted for health probes and reads. Further connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// Queues, of which each token that defines by a grant may have its share.
+    /// The number of queues that is shared out among tokens whose right to define queues comes from
+    /// a grant.
     pub shared_queues: usize,
-    /// Further connections that only wait to receive a 503, or to be closed without a reset.
+    /// The maximum number of extra connections that are only waiting to receive a 503 or to be
+    /// closed cleanly.
     pub max_closing: usize,
-    /// How long a connection may be silent while a new one waits for its place.
+    /// How long a connection may be idle while the server is full and a new connection is waiting.
     pub crowded_idle_time: Duration,
-    /// How long a connection may stay without a whole request head, or without taking the bytes of
-    /// an answer.
+    /// How long a connection may go without sending complete request headers, or without reading
+    /// the response.
     pub idle_time: Duration,
-    /// How long a connection may take to agree on TLS.
+    /// The timeout for the TLS handshake.
     pub handshake_time: Duration,
-    /// Connections of one address at a time; `None` is a quarter of all for other machines, and no
-    /// bound for this one.
+    /// The maximum number of connections from one address. `None` means a quarter of all
+    /// connections for a remote address, and no limit for loopback.
     pub max_connections_per_address: Option<usize>,
     /// How long requests in flight may take to finish once the server stops.
     pub stop_time: Duration,
-    /// Names beside the loopback ones that a `Host` header may bear: those of a proxy in front.
+    /// The names that a `Host` header may contain besides the loopback names, such as that of a
+    /// reverse proxy.
     pub allowed_hosts: Vec<String>,
-    /// What workers are handed.
+    /// Provides the plugin files and secrets that are sent to workers.
     pub supplies: Option<Supplies>,
-    /// Who may ask, over what, and where it is written down.
+    /// The settings for authentication, TLS and the audit log.
     pub security: Security,
-    /// Looks at the host's own machine, where somebody can.
+    /// Runs diagnostic checks on the host's machine, if available.
     pub doctor: Option<Doctor>,
-    /// The way to other queue managers.
+    /// The connections to other queue managers.
     pub peers: Option<Peers>,
     /// The web console, if one is served.
     pub pages: Option<Arc<dyn Pages>>,
@@ -72,7 +75,7 @@ impl Default for ServerOptions {
 }
 
 impl ServerOptions {
-    /// The usual bounds of a listener with so many connections.
+    /// Returns the default options, scaled to the given number of connections.
     #[must_use]
     pub fn for_connections(connections: usize) -> Self {
         Self {
@@ -81,7 +84,8 @@ impl ServerOptions {
             body_wait: Duration::from_secs(1),
             body_time: Duration::from_secs(60),
             max_requests: 256,
-            // One on each connection: what bounds them is the memory for bodies, and the store.
+            // Allow one per connection, because the body memory and the store already limit
+            // changes.
             max_changes: connections,
             max_waiting: connections - connections / 3,
             max_connections: connections,

@@ -1,14 +1,16 @@
-//! Tells requests of the host's own pages from those that a foreign page makes a browser send.
+//! Distinguishes requests by the host's own pages from cross-origin requests that another site
+//! makes a browser send.
 //!
-//! A proxy may rewrite `Host`, so comparing it with `Origin` is not enough. In this order:
+//! A proxy may rewrite `Host`, so comparing it with `Origin` is not enough. The checks are, in
+//! order:
 //!
-//! 1. `Sec-Fetch-Site` decides: the browser compares the origins itself, and no page can set it.
-//! 2. Browsers leave that header out over plain HTTP to other machines. Then `Origin` must match
-//!    `Host` or `X-Forwarded-Host`, port included.
-//! 3. Failing that, a form of the console passes on its CSRF token, which its route checks.
+//! 1. `Sec-Fetch-Site` decides if it is present. The browser sets it, and no page can change it.
+//! 2. Browsers omit that header over plain HTTP to other machines. `Origin` must then match `Host`
+//!    or `X-Forwarded-Host`, including the port.
+//! 3. Failing that, a console form is let through, and its route checks the CSRF token.
 //!
-//! A host without tokens also insists on names of this machine: a page whose own name was pointed
-//! at this address (DNS rebinding) would pass all three.
+//! A host without tokens also requires a local host name, because a page whose own name resolves to
+//! this address (DNS rebinding) would pass all three checks.
 
 use std::net::IpAddr;
 
@@ -20,10 +22,10 @@ use crate::endpoints::is_api;
 use crate::error::Problem;
 use crate::options::ServerOptions;
 
-/// How the page's origin relates to the request's, as the browser sees it.
+/// The header in which a browser reports whether a request is cross-origin.
 const FETCH_SITE: &str = "sec-fetch-site";
 
-/// Refuses what a page of another origin sends through a browser.
+/// Rejects a request that a page from another origin has sent through a browser.
 pub(crate) fn check(options: &ServerOptions, request: &Request) -> Result<(), Problem> {
     let headers = request.headers();
     let has_tokens = options.security.access.is_enforced();
@@ -50,7 +52,7 @@ pub(crate) fn check(options: &ServerOptions, request: &Request) -> Result<(), Pr
     Err(Problem::new(Code::ForeignOrigin, detail))
 }
 
-/// Whether the headers alone show that no foreign page has sent the request.
+/// Returns whether the headers alone prove that the request is not cross-origin.
 pub fn is_own(headers: &HeaderMap, has_tokens: bool) -> bool {
     match (headers.get(header::ORIGIN), headers.get(FETCH_SITE)) {
         (None, _) => true,
@@ -67,11 +69,11 @@ fn text(value: &HeaderValue) -> &str {
     std::str::from_utf8(value.as_bytes()).unwrap_or_default()
 }
 
-/// Whether the request was sent to the `HOST[:PORT]` that its page came from.
+/// Returns whether the request was sent to the same `HOST[:PORT]` that served its page.
 fn is_addressed_as(headers: &HeaderMap, authority: &str, has_tokens: bool) -> bool {
     let host = headers.get(header::HOST).map(text);
     if !has_tokens {
-        // Both are names of this machine. Every browser sends a host: without one there is no page.
+        // Both names are known to be local. A request without `Host` is not from a browser.
         return host.is_none_or(|host| port(host) == port(authority));
     }
     let forwarded = headers.get("x-forwarded-host").map(text);
@@ -84,7 +86,8 @@ fn port(authority: &str) -> Option<u16> {
     authority.rsplit_once(':')?.1.parse().ok()
 }
 
-/// Whether a CSRF token can vouch for the request. With tokens it must be one tied to a cookie.
+/// Returns whether the request is a console form, whose route checks a CSRF token. With tokens
+/// enabled, the form must be authenticated by a session cookie.
 fn is_console_form(request: &Request, has_tokens: bool) -> bool {
     let headers = request.headers();
     let by_cookie =
@@ -109,7 +112,7 @@ fn check_local(
     Err(Problem::new(Code::ForeignOrigin, detail))
 }
 
-/// Whether `HOST[:PORT]` is a name of this machine or an allowed one.
+/// Returns whether `HOST[:PORT]` is a loopback name or is in the `allowed` list.
 fn is_known_host(host: &str, allowed: &[String]) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),

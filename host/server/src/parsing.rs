@@ -1,18 +1,19 @@
-//! Large bodies are parsed off the async workers, which every other request needs, and only a few
-//! at a time: a parsed tree is many times as large as its text.
+//! Parses large bodies on blocking threads, so that they do not stall other requests. Only a few
+//! are parsed at a time, because a parsed tree is many times larger than its text.
 
 use oncue_service::Limits;
 
 use crate::error::Problem;
 use crate::extract::Payload;
 
-/// Longest body that is parsed in place, in bytes: a change of thread would cost about as much.
+/// The size in bytes up to which a body is parsed on the async thread, because switching threads
+/// would cost about as much.
 pub(crate) const IN_PLACE: usize = 32 << 10;
 
-/// Runs work whose cost grows with the length of a body.
+/// Runs work whose cost grows with the size of a body, on a blocking thread if the body is large.
 ///
 /// # Errors
-/// `too-many-requests` when its turn did not come in time.
+/// Returns `too-many-requests` if no thread became free in time.
 pub async fn run<T: Send + 'static>(
     limits: &Limits,
     payload: &Payload,

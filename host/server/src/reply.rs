@@ -1,4 +1,4 @@
-//! What all responses have in common.
+//! Helpers for building responses.
 
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use crate::error::Problem;
 
-/// What a route answers with when all is well.
+/// The result of a route, whose error is rendered as a problem response.
 pub(crate) type RouteResult<T> = Result<T, Problem>;
 
-/// A view as JSON. A view that cannot be serialised is a fault of ours.
+/// Serialises a view as JSON. A failure is an internal error.
 pub(crate) fn json<T: Serialize>(view: &T) -> RouteResult<Json<Value>> {
     serde_json::to_value(view).map(Json).map_err(|error| {
         tracing::error!("a view could not be written as JSON: {error}");
@@ -19,17 +19,18 @@ pub(crate) fn json<T: Serialize>(view: &T) -> RouteResult<Json<Value>> {
     })
 }
 
-/// The answer to a definition: `201` and where it is when it is new.
+/// Returns the response to a define request. A new object gets status `201` and a `location`
+/// header.
 pub(crate) fn defined(view: Json<Value>, made: bool, location: &str) -> RouteResult<Response> {
     if !made {
         return Ok(view.into_response());
     }
-    // Names have no character that a path or a header could not bear.
+    // Names contain only characters that are valid in paths and headers.
     let location = HeaderValue::try_from(location).map_err(|_bad| Problem::internal())?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], view).into_response())
 }
 
-/// Says that nobody keeps an answer or guesses what it is, where the route says nothing else.
+/// Disables content sniffing, and disables caching unless the route has set `cache-control`.
 pub(crate) fn protect(headers: &mut HeaderMap) {
     let nosniff = HeaderValue::from_static("nosniff");
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, nosniff);

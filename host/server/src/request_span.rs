@@ -1,7 +1,7 @@
-//! What the log says of a request in each line about it.
+//! The tracing span that identifies a request in each log line about it.
 //!
-//! A span's fields are formatted when it is opened, whether or not a line follows. So that of a
-//! plain put is opened only when the put fails, or when the log is set to `debug`.
+//! A span's fields are formatted when it is opened, even if nothing is logged. The span of a plain
+//! put is therefore opened only if the put fails or the log level is `debug`.
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -15,7 +15,7 @@ pub(crate) enum RequestSpan<'a> {
 }
 
 impl<'a> RequestSpan<'a> {
-    /// `put` is the queue, if the request is a plain put.
+    /// Creates the span of a request. `put` is the target queue if the request is a plain put.
     pub(crate) fn new(id: &'a str, request: &Request, put: Option<&'a QueueName>) -> Self {
         match put {
             Some(queue) if LevelFilter::current() < LevelFilter::DEBUG => Self::Put { id, queue },
@@ -23,7 +23,7 @@ impl<'a> RequestSpan<'a> {
         }
     }
 
-    /// Works within the span, if it is open.
+    /// Runs `work` inside the span, if the span is open.
     pub(crate) fn in_scope<T>(&self, work: impl FnOnce() -> T) -> T {
         match self {
             Self::Open(span) => span.in_scope(work),
@@ -31,7 +31,7 @@ impl<'a> RequestSpan<'a> {
         }
     }
 
-    /// The span, for a line that is about to be written.
+    /// Returns the span, opening it first if that was deferred.
     pub(crate) fn opened(&self) -> Span {
         match self {
             Self::Open(span) => span.clone(),

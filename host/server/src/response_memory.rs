@@ -16,10 +16,11 @@ use oncue_access::quota::{Holder, Pool, Share};
 
 use crate::wire::header::PUT_TIME;
 
-/// Bytes of a response that need not be counted, because the number of connections bounds them.
+/// The size in bytes up to which a response is not counted, because the connection limit bounds the
+/// total.
 pub(crate) const UNCOUNTED: usize = 256 << 10;
 
-/// Marks a response whose route has counted it.
+/// Marks a response that its route has already counted against the memory pool.
 #[derive(Clone, Copy)]
 pub(crate) struct Counted;
 
@@ -67,7 +68,8 @@ fn is_generated(response: &Response) -> bool {
         && response.extensions().get::<Counted>().is_none()
 }
 
-/// The connection drops a body once it has taken its frames, so each frame holds the share too.
+/// A response body that holds a share of the memory pool. Each frame also holds the share, because
+/// the connection drops the body before it has sent the frames.
 struct CountedBody {
     body: Body,
     share: Arc<Share>,

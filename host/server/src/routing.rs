@@ -15,7 +15,7 @@ use crate::app::App;
 use crate::endpoints::{Declared, Endpoints};
 use crate::error::Problem;
 
-/// Routes with their operations.
+/// A set of routes, each with the operation that it performs.
 #[derive(Default)]
 pub struct Routes {
     pub(crate) api: OpenApiRouter<App>,
@@ -31,7 +31,7 @@ impl Routes {
         self
     }
 
-    /// Names the operation of the routes that `paths` describes.
+    /// Registers `operation` for the routes that `paths` describes.
     pub(crate) fn declare(&mut self, operation: Operation, paths: &Paths) {
         for (path, item) in &paths.paths {
             let methods = [
@@ -73,14 +73,14 @@ impl Routes {
         self
     }
 
-    /// Wraps the pages and forms that were added so far in layers.
+    /// Applies middleware to the pages and forms that have been added so far.
     #[must_use]
     pub fn layered(mut self, wrap: impl FnOnce(Router<App>) -> Router<App>) -> Self {
         self.pages = wrap(self.pages);
         self
     }
 
-    /// Adds other routes.
+    /// Merges another set of routes into this one.
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
         self.declared.merge(other.declared);
@@ -99,10 +99,11 @@ pub(crate) struct Site<S> {
 
 /// A front end for browsers that shares the listener with `/v1`.
 pub trait Pages: std::fmt::Debug + Send + Sync {
-    /// Returns its pages and forms.
+    /// Returns the front end's pages and forms.
     fn routes(&self) -> Routes;
 
-    /// Starts its background work for a queue manager. The work must end when the service stops.
+    /// Starts the front end's background work for a queue manager. The work must end when the
+    /// service stops.
     fn start(&self, service: Service);
 
     /// Returns the redirect to the login page for a caller that asked for `path` without a session.

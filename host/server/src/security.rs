@@ -1,4 +1,4 @@
-//! What keeps out whoever should not be here: one option of the server.
+//! The server's security settings, and the task that reloads tokens and certificates.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,45 +10,45 @@ use oncue_net::Tls;
 use oncue_service::Service;
 use tokio::sync::Notify;
 
-/// How often files are looked at, whether they have changed.
+/// The interval at which the token and certificate files are checked for changes.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Who may ask, over what, and where it is written down.
+/// The server's settings for authentication, TLS and the audit log.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// Tokens and rights.
+    /// The tokens and their rights.
     pub access: Access,
-    /// The audit log; none is kept without.
+    /// The audit log, or `None` to keep no log.
     pub audit: Option<Audit>,
-    /// The certificate to listen with; plain HTTP without.
+    /// The TLS certificate, or `None` to serve plain HTTP.
     pub tls: Option<Tls>,
-    /// A proxy in front of the host does TLS, so plain HTTP may be listened for.
+    /// Whether a reverse proxy terminates TLS, which allows plain HTTP on a non-loopback address.
     pub is_proxied: bool,
-    /// Has files read again at once.
+    /// The signal that forces a reload of tokens and certificates.
     pub reload: Reload,
 }
 
-/// Wakes whoever looks after tokens and certificates. Cheap to clone.
+/// Wakes the task that reloads tokens and certificates. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Reload(Arc<Notify>);
 
-/// The other end of a connection.
+/// The address of a connection's client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
 
 impl Security {
-    /// Reads tokens and certificates again now, changed or not.
+    /// Requests an immediate reload of tokens and certificates, even if their files are unchanged.
     pub fn reload(&self) {
         self.reload.0.notify_one();
     }
 
-    /// Whether browsers reach the host over TLS.
+    /// Returns whether browsers reach the host over TLS.
     pub fn is_secure(&self) -> bool {
         self.is_proxied || self.tls.is_some()
     }
 
-    /// Looks after files that change, and after what happens without a request; until it is
-    /// dropped.
+    /// Reloads changed tokens and certificates, and audits changes to plugin files, until the
+    /// future is dropped.
     pub(crate) async fn keep(self, service: Service) {
         let files = self.clone().watch_files(Some(service.clone()));
         tokio::join!(files, service.audit_plugin_files());
@@ -79,13 +79,12 @@ impl Security {
     }
 
     fn look(&self, always: bool) {
-        // A failure to read may pass without a change of the file.
+        // After an error, reload even an unchanged file, because the error may be transient.
         self.look_at_tokens(always || self.access.fault().is_some());
         self.look_at_certificate(always);
     }
 
-    /// Reads the tokens again if their file has changed. Asked for each request that needs one, so
-    /// that a revoked token is refused from then on.
+    /// Reloads the tokens if their file has changed, or unconditionally if `always` is set.
     pub(crate) fn look_at_tokens(&self, always: bool) {
         self.access.refresh(self.audit.as_ref(), always);
     }

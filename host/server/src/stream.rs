@@ -1,4 +1,4 @@
-//! Answers that come in parts: a bounded channel as a stream.
+//! Streams responses from a bounded channel.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -14,20 +14,23 @@ use oncue_access::quota::Share;
 use oncue_net::listener::Activity;
 use tokio::sync::mpsc;
 
-/// How often a comment is sent when nothing happens, so that both ends notice a dead connection.
+/// The interval of keep-alive comments on an idle event stream, which lets both ends notice a dead
+/// connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Marks an answer that is an event stream.
+/// Marks a response as an event stream.
 #[derive(Clone, Copy)]
 struct Endless;
 
-/// Server-sent events from a channel, which proxies are told to pass on as they come.
+/// Returns a response that streams server-sent events from a channel, and tells proxies not to
+/// buffer it.
 pub fn events(receiver: mpsc::Receiver<Result<Event, Infallible>>) -> Response {
     let stream = Sse::new(Parts(receiver)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
     ([("x-accel-buffering", "no")], Extension(Endless), stream).into_response()
 }
 
-/// If the answer is an event stream, its connection stays occupied, and ends when the stream does.
+/// If the response is an event stream, holds the connection's permit and closes the connection when
+/// the stream ends.
 pub(crate) fn keep_connection(response: &mut Response, connection: &Activity, occupied: Share) {
     if response.extensions().get::<Endless>().is_some() {
         connection.carry_stream(occupied);
@@ -36,8 +39,7 @@ pub(crate) fn keep_connection(response: &mut Response, connection: &Activity, oc
     }
 }
 
-/// The reading end of a bounded channel, as the stream that an answer is made of. It ends when the
-/// writing end is dropped.
+/// Adapts a channel's receiver to a `Stream`, which ends when the sender is dropped.
 #[derive(Debug)]
 pub struct Parts<T>(pub mpsc::Receiver<T>);
 

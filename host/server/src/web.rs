@@ -1,4 +1,4 @@
-//! What a front end for browsers needs in order to share the listener with `/v1`.
+//! Re-exports the items that a browser front end needs to share the listener with `/v1`.
 
 pub use crate::app::App;
 pub use crate::bulk::Client;

@@ -1,5 +1,5 @@
-//! What a host finds when it looks at its own process and machine. What is looked at, and what it
-//! means, is for whoever made the host to say: the server only asks.
+//! Diagnostic checks of the host's process and machine. The program that creates the host supplies
+//! the checks, and this module only runs them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,36 +13,36 @@ use utoipa::ToSchema;
 use crate::blocking::off_the_loop;
 use crate::error::Result;
 
-/// How it stands with one thing.
+/// The result of a diagnostic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Standing {
-    /// As it should be.
+    /// The check found no problem.
     Ok,
-    /// It works, and may not for long or not well.
+    /// The host works, but may be degraded or fail soon.
     Warn,
-    /// It does not work.
+    /// The checked feature does not work.
     Fail,
 }
 
-/// One thing that was looked at.
+/// The result of one diagnostic check.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct Finding {
-    /// What was looked at: `open files`, `sync`.
+    /// The name of the check, such as `open files` or `sync`.
     pub name: String,
-    /// How it stands with it.
+    /// Whether the check passed, warned or failed.
     pub state: Standing,
-    /// What was found.
+    /// A description of what the check found.
     pub fact: String,
-    /// What to do, where something is to be done.
+    /// A suggested fix, if action is needed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cure: Option<String>,
 }
 
 type Diagnose = dyn Fn() -> Vec<Finding> + Send + Sync;
 
-/// Looks at the process and its machine. Cheap to clone.
+/// Runs diagnostic checks on the host's process and machine. Cheap to clone.
 #[derive(Clone)]
 pub struct Doctor {
     look: Arc<Diagnose>,
@@ -50,8 +50,8 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// One that finds what `look` answers. It may wait for the disk; it is asked on a thread where
-    /// that is no harm, and by one request at a time.
+    /// Creates a doctor whose checks are `look`. The function may block, because it runs on a
+    /// blocking thread, for one request at a time.
     #[must_use]
     pub fn new(look: impl Fn() -> Vec<Finding> + Send + Sync + 'static) -> Self {
         Self {

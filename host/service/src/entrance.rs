@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use crate::service::Service;
 
-/// Values that are remembered as written down; with one more all are forgotten.
+/// The number of secret values remembered as already audited. The set is cleared when it is full.
 const MAX_AUDITED: usize = 4_096;
 
 type ReadPiece = dyn Fn(&ComponentVersion, u64, u64) -> io::Result<Vec<u8>> + Send + Sync;
@@ -29,13 +29,14 @@ type ReadSignatures = dyn Fn(&ComponentVersion) -> Vec<String> + Send + Sync;
 
 type ReadSecret = dyn Fn(&str) -> Result<String, String> + Send + Sync;
 
-/// Reads what a host hands to its workers. Each function may block.
+/// The functions that read the plugin files and secrets that a host sends to its workers. Each may
+/// block.
 #[derive(Clone)]
 pub struct Supplies {
-    /// A piece of a version's file, by offset and greatest length.
+    /// Reads a chunk of a plugin version's file, given an offset and a maximum length.
     pub piece: Arc<ReadPiece>,
     pub signatures: Arc<ReadSignatures>,
-    /// A secret's value, by its name.
+    /// Reads a secret's value, given its name.
     pub secret: Arc<ReadSecret>,
 }
 
@@ -51,7 +52,8 @@ pub(crate) struct AuditedEntrance {
     joins: Arc<IdentityThrottle>,
     who: Arc<Identity>,
     address: Option<IpAddr>,
-    /// Keyed hashes of names and values: a line for each task would flush the log.
+    /// Keyed hashes of the secrets that were already audited. An entry for every task would flood
+    /// the audit log.
     audited: Mutex<HashSet<u64>>,
 }
 

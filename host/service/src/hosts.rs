@@ -1,4 +1,4 @@
-//! The hosts of a shared store, as any of them can tell without a manager.
+//! Lists the hosts of a shared store. Any host can do this, without running a queue manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,20 +7,20 @@ use oncue_manager::contract::cluster::Member;
 use oncue_manager::contract::hosts::{HostsView, hosts_view};
 use tokio::sync::Mutex;
 
-/// How long a request waits for the database, before it takes the last roster.
+/// How long a request waits for the database before it uses the last known list of hosts.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// One thread at most waits for the database on behalf of requests.
+/// Ensures that at most one thread waits for the database on behalf of requests.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-/// The hosts now, so that a script sees a handover that it has just made.
+/// Returns a freshly read list of hosts, so that a script sees a handover that it has just made.
 pub async fn view(member: &Arc<Member>) -> HostsView {
     let refresh = async {
         let (turn, member) = (TURN.lock().await, Arc::clone(member));
         tokio::task::spawn_blocking(move || drop((member.refresh(), turn))).await
     };
     if member.unreachable().is_none() {
-        // A failure stands in the view.
+        // The view reports a failed refresh itself.
         let _ = tokio::time::timeout(PATIENCE, refresh).await;
     }
     hosts_view(member)

@@ -12,23 +12,25 @@ use crate::blocking::off_the_loop;
 use crate::error::Result;
 use crate::operation::{Admission, Effect, Operation};
 
-/// Requests that a worker has open: two exchanges, a component, and one that it gave up.
+/// The number of requests that a worker may have open: two exchanges, one download, and one
+/// abandoned request.
 const WORKER_REQUESTS: usize = 4;
 
 /// The sizes of the [`Limits`].
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Reads in progress.
+    /// The maximum number of concurrent read operations.
     pub reads: usize,
-    /// Changes in progress.
+    /// The maximum number of concurrent modifying operations.
     pub changes: usize,
-    /// Gets that wait, and event streams.
+    /// The maximum number of concurrent waiting gets and event streams.
     pub waiting: usize,
-    /// Queues, of which each token that defines by a grant may have its share.
+    /// The number of queues that is shared out among tokens whose right to define queues comes from
+    /// a grant.
     pub queues: usize,
-    /// Bytes of one body.
+    /// The maximum size of one request body, in bytes.
     pub body_limit: usize,
-    /// Bytes of all bodies in memory. Responses may hold as much again.
+    /// The total memory for request bodies, in bytes. Responses may use the same amount again.
     pub body_memory: usize,
     /// How long a body may wait for memory.
     pub body_wait: Duration,
@@ -43,15 +45,15 @@ pub struct Limits {
     changes: Arc<Pool>,
     pub(crate) waiting: Arc<Pool>,
     workers: Arc<Pool>,
-    /// Bytes of the bodies that have arrived.
+    /// The memory pool for request bodies.
     pub bodies: Arc<Pool>,
-    /// Bytes of large responses that are not sent yet.
+    /// The memory pool for large responses that have not been sent yet.
     pub answers: Arc<Pool>,
     /// Threads that parse or encode large bodies. A parsed tree is much larger than its text.
     threads: Arc<Pool>,
     /// The sizes of the pools.
     pub bounds: Bounds,
-    /// Held from the check of a share of the queues until the new queues exist.
+    /// A lock that is held from checking a token's queue quota until its new queues exist.
     pub(crate) defining: Mutex<()>,
 }
 
@@ -59,7 +61,7 @@ impl Limits {
     pub(crate) fn new(bounds: Bounds) -> Self {
         let (connections, body_limit) = (Some("max-connections"), Some("body-limit"));
         let waiting = "places for waiting gets and event streams";
-        // At least two, so that one token cannot have all.
+        // Use at least two threads, so that one token cannot occupy all of them.
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
             reads: Pool::new(bounds.reads, "places for reads", None),

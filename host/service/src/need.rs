@@ -1,4 +1,4 @@
-//! What an operation requires of its caller.
+//! The rights that an operation requires of its caller.
 
 use oncue_access::identity::{Identity, Right};
 use oncue_core::code::Code;
@@ -11,21 +11,21 @@ use crate::error::Result;
 /// requires more rights for those when it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Nothing, not even an identity.
+    /// The operation needs no authentication.
     Nothing,
-    /// An identity. The result is limited to what that identity may see.
+    /// The caller must be authenticated. The result is limited to what the caller may see.
     Identity,
-    /// The right on every queue, or on the host.
+    /// The caller needs the right on every queue, or on the host.
     Everywhere(Right),
-    /// The right on at least one queue.
+    /// The caller needs the right on at least one queue.
     Somewhere(Right),
-    /// The right on the operation's queue.
+    /// The caller needs the right on the operation's queue.
     OnQueue(Right),
-    /// Any right on the operation's queue.
+    /// The caller needs any right on the operation's queue.
     SeesQueue,
 }
 
-/// What is known about the queue of an operation.
+/// The queue against which an operation's right is checked, as far as it is known.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope<'a> {
     /// The operation has no queue, or the request has not named it yet.
@@ -36,7 +36,7 @@ pub(crate) enum Scope<'a> {
 }
 
 impl Need {
-    /// Checks an identity against this need.
+    /// Checks that an identity meets this requirement.
     #[inline]
     pub(crate) fn check(self, identity: &Identity, scope: Scope<'_>) -> Result<()> {
         let (is_met, right) = match (self, scope) {

@@ -13,35 +13,37 @@ use crate::need::Scope;
 /// What an operation does, which decides whether it may be repeated after a lost response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Changes nothing, so it may always be repeated.
+    /// The operation changes nothing, so it can always be retried.
     Read,
-    /// Puts messages. It may be repeated under a key.
+    /// The operation puts messages. It can be retried with an idempotency key.
     Put,
-    /// Leases messages. It may be repeated only if it is known to have leased none.
+    /// The operation leases messages. It can be retried only if it is known to have leased none.
     Get,
-    /// Acts on a lease, whose token makes a repeat harmless.
+    /// The operation acts on a lease, whose token makes a retry safe.
     Settle,
-    /// Commits many times, so a failure may leave it half done. It must be run to its end even if
-    /// the caller disconnects.
+    /// The operation commits several times, so a failure may leave it partly done. It must run to
+    /// completion even if the caller disconnects.
     Bulk,
-    /// Changes the store's owner, and is answered only after the change.
+    /// The operation changes the store's owner, and responds only after the change.
     Handover,
-    /// Any other change. It is never repeated.
+    /// The operation makes any other change. It is never retried.
     Change,
 }
 
-/// Which limit an operation counts against.
+/// The concurrency limit that an operation counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The permits for reads or for changes.
+    /// The operation takes a permit for reads or for changes.
     Ordinary,
-    /// None, because a health probe must be answered under any load.
+    /// The operation takes no permit, because a health probe must be answered under any load.
     Probe,
-    /// The permits for waiting requests, and only while it waits.
+    /// The operation takes a permit for waiting requests, but only while it waits.
     Waiting,
-    /// None, because anybody may begin it and never finish it.
+    /// The operation takes no permit, because an unauthenticated client could start it and never
+    /// finish.
     Unfinished,
-    /// The permits for workers. The host sets their pace, so the rate limit does not apply.
+    /// The operation takes a permit for workers. The host sets their pace, so the rate limit does
+    /// not apply.
     Worker,
 }
 
@@ -50,7 +52,8 @@ pub enum Admission {
 pub enum AnsweredBy {
     /// The confirmed owner. Other hosts forward the request.
     Owner,
-    /// The owner, even while the database has not confirmed it, since the answer explains that.
+    /// The owner, even while the database has not confirmed its ownership, because the response
+    /// helps to diagnose that.
     UnconfirmedOwner,
     /// The host that received the request.
     AnyHost,
@@ -59,13 +62,14 @@ pub enum AnsweredBy {
 /// What happens to an operation on a queue whose home is another manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AtHome {
-    /// It is carried out here.
+    /// The operation is carried out on this manager.
     Local,
-    /// The request is forwarded as it arrives.
+    /// The request is forwarded to the home unchanged.
     Forward,
     /// The operation itself decides when to involve the home.
     Consult,
-    /// It is refused: an operator must do it at the home, under the operator's own name.
+    /// The operation is rejected. An operator must perform it at the home, so that it is audited
+    /// under the operator's name.
     Refuse,
 }
 
@@ -103,7 +107,8 @@ const fn bulk(need: Need, action: &'static str) -> Rule {
     traffic(need, Effect::Bulk).audited(action)
 }
 
-/// Only the caller that got a message knows the token of its lease.
+/// The rule for operations on a lease. It needs no specific queue, because only the consumer knows
+/// the lease token.
 const SETTLE: Rule = traffic(Somewhere(Get), Effect::Settle).at_home(Forward);
 
 const PROBE: Rule = read(Nothing).admit(Probe).answered_by(AnyHost);
@@ -219,7 +224,8 @@ operations! {
     ShowHome => read(SeesQueue),
     /// Moves a queue to another home.
     MoveQueue => change(Everywhere(Define), "queue-move"),
-    /// Puts a schedule's message now. Its definer chose the message, so `put` is not needed.
+    /// Puts a schedule's message now. The queue's definition fixes the message, so `put` is not
+    /// needed.
     RunSchedule => change(OnQueue(Operate), "schedule-run"),
     /// Reads a queue in order to edit its definition.
     PrepareDefinition => read(OnQueue(Define)),
@@ -245,9 +251,9 @@ operations! {
     ListPlugins => read(Everywhere(Observe)),
     /// Reads one plugin.
     ShowPlugin => read(Everywhere(Observe)),
-    /// Waits until new plugin files serve or are refused.
+    /// Waits until new plugin files are active or rejected.
     AwaitPlugins => read(Everywhere(Observe)).admit(Waiting),
-    /// Serves a plugin's previous version.
+    /// Rolls a plugin back to its previous version.
     RollBackPlugin => change(Everywhere(Operate), "plugin-rollback"),
     /// Completes a rollout.
     PromotePlugin => change(Everywhere(Operate), "plugin-promote"),
@@ -341,21 +347,21 @@ operations! {
     DefineToken => change(Everywhere(Admin), "token-define"),
     /// Revokes a token.
     RevokeToken => change(Everywhere(Admin), "token-revoke"),
-    /// Shows how to log in.
+    /// Shows the login page.
     PrepareLogin => read(Nothing).admit(Unfinished),
     /// Begins a console session.
     Login => traffic(Nothing, Effect::Change).admit(Unfinished),
     /// Ends a console session.
     Logout => traffic(Identity, Effect::Change),
-    /// Names the caller.
+    /// Returns the name of the caller's identity.
     ShowSession => read(Identity),
-    /// Reports that the process answers.
+    /// Reports that the process is alive.
     Livez => PROBE,
-    /// Reports whether the host takes work.
+    /// Reports whether the host accepts work.
     Readyz => PROBE,
     /// Reports that the host has started.
     Startupz => PROBE,
-    /// Reads the description of the API.
+    /// Reads the OpenAPI document.
     ReadDocument => read(Nothing),
     /// Reads a static file of the console.
     ReadAsset => read(Nothing).answered_by(UnconfirmedOwner),
@@ -375,7 +381,7 @@ impl Operation {
         self.rule().need
     }
 
-    /// Returns what the operation does.
+    /// Returns the kind of change that the operation makes.
     pub const fn effect(self) -> Effect {
         self.rule().effect
     }

@@ -1,5 +1,5 @@
-//! What somebody may see of the host's views. A handler's words (its log, its reasons, a trap's
-//! backtrace) may tell of messages, so they are for those who may see messages.
+//! Redacts views according to the caller's rights. Text from a handler, such as its log, error
+//! messages and backtraces, can reveal message content, so it needs the right `browse`.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     })
 }
 
-/// A process as it is answered to somebody who has paused or resumed it, which needs no `observe`.
+/// Redacts a process for a caller that paused or resumed it, which does not need the right
+/// `observe`.
 pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView {
     view.queues.retain(|queue| identity.sees(queue));
     if !identity.may(Right::Observe) && !identity.may(Right::Bind) {
@@ -41,7 +42,7 @@ pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView
     view
 }
 
-/// A channel as it is answered to somebody who has operated it, which needs no `observe`.
+/// Redacts a channel for a caller that operated it, which does not need the right `observe`.
 pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView {
     if !identity.may(Right::Observe) {
         view.attributes = ChannelAttributes::default();
@@ -50,7 +51,7 @@ pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView
     view
 }
 
-/// A task as an identity may see it; nothing where its queue is not seen at all.
+/// Redacts a task record, or returns `None` if the identity may not see the task's queue.
 pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRecord> {
     if !identity.sees(&record.queue) {
         return None;
@@ -85,7 +86,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     Some(record)
 }
 
-/// Adds the handler's words to failures, for somebody who may browse their queue.
+/// Adds the handler's error message to a failure summary, if the identity may browse the queue.
 pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresView>) {
     if let Some(FailuresView { last, .. }) = failures
         && identity.may_on(Right::Browse, &last.queue)
@@ -94,7 +95,8 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
     }
 }
 
-/// An explanation, without the words of the last failure unless the identity may browse the queue.
+/// Redacts an explanation. The last failure's error message is included only if the identity may
+/// browse the queue.
 pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
     if identity.may_on(Right::Browse, &view.queue) {
         view.reveal_cause();
@@ -123,7 +125,7 @@ pub(crate) fn remote_explanation(
     handler_text(identity, sentence);
 }
 
-/// Tasks as an identity may see them.
+/// Redacts task records, dropping those whose queue the identity may not see.
 pub(crate) fn tasks(identity: &Identity, records: Vec<TaskRecord>) -> Vec<TaskRecord> {
     let records = records.into_iter();
     records
@@ -131,8 +133,8 @@ pub(crate) fn tasks(identity: &Identity, records: Vec<TaskRecord>) -> Vec<TaskRe
         .collect()
 }
 
-/// Dead letters as an identity may see them: how many and why, without a handler's words unless it
-/// may browse the queue.
+/// Removes the handlers' error messages from a dead-letter summary, unless the identity may browse
+/// the queue.
 pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
     if identity.may_on(Right::Browse, &view.queue) {
         return;
@@ -142,7 +144,8 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
     }
 }
 
-/// Takes out of a failed unit what an identity may not read, and says what that was.
+/// Removes the parts of a failed unit of work that the identity may not read, and returns notes
+/// that describe them.
 pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<String> {
     let count = |unit: &FailedUnit| unit.messages.len() + unit.replies.len() + unit.puts.len();
     handler_text(identity, &mut unit.detail);
@@ -161,7 +164,7 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
             before - count(unit)
         ));
     }
-    // A plugin's state is fed by every queue that it serves, or ever did.
+    // A plugin's state can contain data from every queue that it has ever served.
     if !identity.may(Right::Browse) && !unit.state.is_empty() {
         unit.state.clear();
         notes.push("left out: the state; it needs the right \"browse\" on all queues".to_owned());

@@ -1,14 +1,14 @@
-//! Reading the audit log from its end backwards: the last entries, or those before a point.
+//! Reads the audit log backwards, from its end or from a cursor.
 
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 use super::read::{AuditEntries, AuditQuery, Cursor, MAX_SCAN, Part, entry, time_of};
 
-/// Bytes that are read at a time. No line is as long.
+/// The number of bytes read at a time. It is larger than any line.
 const CHUNK: u64 = 256 << 10;
 
-/// Reads the last entries of the parts, the oldest part first; those before the query's point, if
-/// it names one.
+/// Reads the newest entries, or those before the query's `before` cursor if it has one. `parts` is
+/// ordered oldest first.
 pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut looking = Looking {
         query,
@@ -20,7 +20,7 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEn
         None => (parts, None),
         Some(before) => {
             let at = parts.iter().position(|part| part.inode == before.file);
-            // A file that is gone was the oldest: nothing is left before it.
+            // If the cursor's file was rotated away, it was the oldest, so nothing precedes it.
             let count = at.map_or(0, |at| at + 1);
             (&mut parts[..count], Some(before))
         }
@@ -35,7 +35,7 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEn
         let length = part.length;
         let offset = end.take().map_or(length, |end| end.offset.min(length));
         let stopped = looking.go_back(part, offset)?;
-        // Before the first byte of the oldest file is nothing.
+        // There is no previous page at the start of the oldest file.
         previous = stopped.filter(|point| point.offset > 0 || !older.is_empty());
         if stopped.is_some() || looking.is_over {
             break;
@@ -51,19 +51,19 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEn
     })
 }
 
-/// What was found on the way back, the newest first.
+/// The state of a backward scan, with the entries found so far, newest first.
 struct Looking<'a> {
     query: &'a AuditQuery,
     found: Vec<serde_json::Value>,
-    /// Bytes that may still be read.
+    /// The number of bytes that the scan may still read.
     left: u64,
-    /// What is further back is older than what is wanted.
+    /// Whether the scan has reached entries older than the query's `since` time.
     is_over: bool,
 }
 
 impl Looking<'_> {
-    /// Goes back through a file from an offset; answers with the point where it stopped before the
-    /// file's beginning.
+    /// Scans a file backwards from offset `end`. Returns the position at which a limit stopped the
+    /// scan, or `None` if it reached the start of the file or the query's `since` time.
     fn go_back(&mut self, part: &mut Part, mut end: u64) -> io::Result<Option<Cursor>> {
         let stop = |offset| {
             let file = part.inode;
@@ -78,7 +78,7 @@ impl Looking<'_> {
             part.file.seek(SeekFrom::Start(start))?;
             (&part.file).take(end - start).read_to_end(&mut bytes)?;
             self.left -= (end - start).min(self.left);
-            // The first line may have been cut into; it is read whole with what is before it.
+            // The chunk may start in the middle of a line. That line is read with the next chunk.
             let first = if start == 0 {
                 Some(0)
             } else {
@@ -95,7 +95,7 @@ impl Looking<'_> {
                     return stop(offset);
                 }
                 offset -= line.len() as u64;
-                // A line that is being written belongs to the next look.
+                // A line that is still being written is left for the next query.
                 let whole = line.ends_with(b"\n").then(|| entry(line)).flatten();
                 let Some(entry) = whole else { continue };
                 if time_of(&entry) < self.query.since.unwrap_or_default() {

@@ -1,9 +1,10 @@
-//! The audit log: who changed what, and who was refused. One line of JSON each, in files that are
-//! rotated by size, so that the log is bounded. See [`retention`] for the entries that are dropped.
+//! The audit log records who changed what, and who was denied access. Each entry is one line of
+//! JSON. The files are rotated by size, so the log is bounded. See [`retention`] for which entries
+//! are dropped.
 //!
-//! It has names, never bodies, tokens or secrets. Messages that are put and got are not in it:
-//! their trace is the putter in each message. A line is written before the answer leaves and is not
-//! synced: it survives the process, not always the machine.
+//! The log contains names, but never message bodies, tokens or secrets. Puts and gets are not
+//! logged, because each message records who put it. An entry is written before the response is sent
+//! but is not synced, so it survives a crash of the process but not always a power failure.
 
 mod back;
 mod read;
@@ -21,22 +22,22 @@ use oncue_manager::{Clock as _, SystemClock};
 
 pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
-/// The directory within the data directory.
+/// The name of the audit log's directory within the data directory.
 pub const DIRECTORY: &str = "audit";
 
-/// The file that is written to; older ones have a number behind it, the oldest the largest.
+/// The name of the current audit file. Rotated files get a numeric suffix, highest for the oldest.
 const FILE: &str = "audit.jsonl";
 
-/// Bytes of a file before the next one is begun.
+/// The size in bytes at which the audit file is rotated.
 const FILE_BYTES: u64 = 10 << 20;
 
-/// Files that are kept.
+/// The number of audit files that are kept.
 const FILES: usize = 10;
 
-/// Longest object or path in an entry, in characters.
+/// The maximum length of an object name or path in an audit entry, in characters.
 pub const MAX_OBJECT: usize = 300;
 
-/// The result of what was done.
+/// The `result` of an audit entry for an operation that succeeded.
 pub const DONE: &str = "done";
 
 /// Returns an entry with the current time.
@@ -59,7 +60,7 @@ struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
-    /// A warning is given once, not for every line.
+    /// Whether the last write failed, so that the error is logged once instead of for every entry.
     is_broken: AtomicBool,
 }
 
@@ -70,10 +71,10 @@ struct Open {
 }
 
 impl Audit {
-    /// Opens the log of a data directory, and makes it if it is not there.
+    /// Opens the audit log of a data directory, creating it if necessary.
     ///
     /// # Errors
-    /// The directory or the file cannot be made.
+    /// Fails if the directory or the file cannot be created.
     pub fn open(data: &Path) -> io::Result<Self> {
         Self::with(data.join(DIRECTORY), FILE_BYTES)
     }
@@ -89,12 +90,12 @@ impl Audit {
         })))
     }
 
-    /// Notes that the host did something itself.
+    /// Records an action that the host took by itself.
     pub fn note_host(&self, action: &str, object: &str) {
         self.note(&new_entry(action, object, DONE).by(Some(crate::identity::HOST), None));
     }
 
-    /// Writes an entry. One that cannot be written is warned of, and what was asked for goes on.
+    /// Writes an audit entry. A failed write is logged and does not fail the audited operation.
     pub fn note(&self, entry: &Entry) {
         let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
         line.push(b'\n');
@@ -119,7 +120,7 @@ impl Audit {
         Ok(())
     }
 
-    /// Where it is.
+    /// Returns the directory that contains the audit files.
     pub fn directory(&self) -> &Path {
         &self.0.directory
     }
@@ -132,7 +133,7 @@ fn open(path: &Path) -> io::Result<Open> {
     Ok(Open { file, length })
 }
 
-/// The name of a file: number 0 is the one that is written to.
+/// Returns the path of an audit file. Number 0 is the current file.
 fn name_of(directory: &Path, number: usize) -> PathBuf {
     match number {
         0 => directory.join(FILE),
@@ -140,7 +141,8 @@ fn name_of(directory: &Path, number: usize) -> PathBuf {
     }
 }
 
-/// Gives every file the next number. The two oldest files are merged into one of `file_bytes`.
+/// Rotates the audit files and opens a new current file. The two oldest files are merged into one
+/// of at most `file_bytes`.
 fn turn_over(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| name_of(directory, number));
     if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {

@@ -1,5 +1,5 @@
-//! Reading the audit log: the last entries, those since a time, those before a point, or those
-//! after what was read.
+//! Queries the audit log: the newest entries, the entries since a time, or the entries before or
+//! after a cursor.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -11,48 +11,48 @@ use serde_json::Value;
 
 use super::{DONE, FILES, back, name_of};
 
-/// Most entries of one answer.
+/// The maximum number of entries that one query returns.
 pub const MAX_ENTRIES: usize = 1_000;
 
-/// Bytes that one answer looks at.
+/// The maximum number of bytes that one query scans.
 pub(super) const MAX_SCAN: u64 = 16 << 20;
 
-/// More bytes than any line has.
+/// An upper bound on the length of a line in the audit log, in bytes.
 const LONGEST: u64 = 64 << 10;
 
-/// What a cursor belongs to.
+/// The list name that is sealed into audit cursors, so that cursors of other lists are rejected.
 const LIST: [&str; 1] = ["audit"];
 
-/// What is wanted.
+/// A query for a page of the audit log.
 #[derive(Clone, Debug, Default)]
 pub struct AuditQuery {
-    /// Only what comes after this point, which an earlier answer named.
+    /// Selects the entries after this cursor, which an earlier page returned.
     pub cursor: Option<Cursor>,
-    /// Only what comes before this point, the last of it.
+    /// Selects the newest entries before this cursor.
     pub before: Option<Cursor>,
-    /// Only what is not older, in milliseconds since the Unix epoch.
+    /// Excludes entries older than this time, in milliseconds since the Unix epoch.
     pub since: Option<u64>,
     pub wanted: AuditFilter,
-    /// At most so many.
+    /// The maximum number of entries to return.
     pub max: usize,
 }
 
-/// Which entries are wanted: those that bear all of these texts, whatever the case of ASCII
-/// letters. An empty text is in every entry.
+/// A filter for audit entries. An entry must contain all of the given substrings, ignoring ASCII
+/// case. An empty string matches every entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditFilter {
-    /// In the identity's name.
+    /// A substring of the identity's name.
     pub identity: String,
-    /// In the action.
+    /// A substring of the action.
     pub action: String,
-    /// In what the action was on.
+    /// A substring of the name of the object that was acted on.
     pub object: String,
-    /// Only what was refused, or failed.
+    /// Selects only requests that were denied or failed.
     pub refused: bool,
 }
 
 impl AuditFilter {
-    /// Whether an entry is one of them.
+    /// Returns whether an entry matches the filter.
     pub(super) fn is(&self, entry: &Value) -> bool {
         let field = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
         let bears = |name: &str, text: &str| {
@@ -69,7 +69,8 @@ impl AuditFilter {
     }
 }
 
-/// A point in the log: a file, which keeps its number while it is renamed, and a place in it.
+/// A position in the audit log. The file is identified by its inode, which rotation does not
+/// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) file: u64,
@@ -77,7 +78,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// The beginning of a log that is not there.
+    /// The position that is reported while the log has no files.
     pub(super) const START: Self = Self { file: 0, offset: 0 };
 }
 
@@ -105,15 +106,16 @@ impl std::str::FromStr for Cursor {
     }
 }
 
-/// Entries, the oldest first.
+/// A page of audit entries, oldest first.
 #[derive(Debug)]
 pub struct AuditEntries {
     pub entries: Vec<Value>,
-    /// Where to go on.
+    /// The cursor from which to read the following entries.
     pub next: Cursor,
-    /// Where to go on backwards; nothing at the log's beginning, and when it was read forwards.
+    /// The cursor from which to read earlier entries. It is `None` at the start of the log and for
+    /// a forward query.
     pub previous: Option<Cursor>,
-    /// There are more already.
+    /// Whether more entries already follow this page.
     pub more: bool,
 }
 
@@ -128,7 +130,7 @@ impl AuditEntries {
     }
 }
 
-/// A file of the log, open: it is the same one when it gets another name meanwhile.
+/// An open audit file. It stays readable if rotation renames it during a query.
 pub(super) struct Part {
     pub(super) file: File,
     pub(super) inode: u64,
@@ -137,7 +139,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// The point after the last whole line.
+    /// Returns the position after the file's last complete line.
     pub(super) fn whole_lines(&mut self) -> io::Result<Cursor> {
         let start = self.length.saturating_sub(LONGEST);
         let bytes = lines(self, start, LONGEST)?;
@@ -148,7 +150,7 @@ impl Part {
     }
 }
 
-/// The files, the oldest first.
+/// Opens all audit files, oldest first.
 fn parts(directory: &Path) -> io::Result<Vec<Part>> {
     let mut parts: Vec<Part> = Vec::new();
     for number in 0..FILES {
@@ -157,7 +159,7 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
             opened => opened?,
         };
         let meta = file.metadata()?;
-        // Turned over while we look: it was there under the number before.
+        // After a concurrent rotation, the same file can appear under two numbers.
         if parts.iter().any(|part| part.inode == meta.ino()) {
             continue;
         }
@@ -173,17 +175,17 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
     Ok(parts)
 }
 
-/// Reads a page.
+/// Reads a page of the audit log.
 ///
 /// # Errors
-/// A file cannot be read.
+/// Fails if a file cannot be read.
 pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut parts = parts(directory)?;
     match (query.cursor, query.since) {
         _ if query.before.is_some() => back::read(&mut parts, query),
         (Some(cursor), _) => {
             let at = parts.iter().position(|part| part.inode == cursor.file);
-            // A file that is gone was the oldest: what is left comes after it.
+            // If the cursor's file was rotated away, all remaining files come after it.
             let offset = at.map_or(0, |_| cursor.offset);
             forward(&mut parts[at.unwrap_or(0)..], offset, query)
         }
@@ -196,7 +198,7 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     }
 }
 
-/// Whole lines of a file from an offset on, at most so many bytes.
+/// Reads the complete lines among the `most` bytes that start at `offset`.
 fn lines(part: &mut Part, offset: u64, most: u64) -> io::Result<Vec<u8>> {
     part.file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::DONE;
 
-/// The fields of an entry that select its share.
+/// The fields of an audit entry that decide whose share of the log it counts against.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Attribution {
@@ -22,8 +22,9 @@ struct Attribution {
     result: String,
 }
 
-/// An identity, or all anonymous clients, and whether the request succeeded. Failures have a share
-/// of their own, so they cannot displace the same caller's changes.
+/// The owner of a share of the log: an identity (`None` for all anonymous clients) and whether the
+/// request succeeded. Failures have their own share, so they cannot displace the same caller's
+/// successful changes.
 type Account = (Option<String>, bool);
 
 fn account_of(line: &[u8]) -> Account {

@@ -1,5 +1,5 @@
-//! How often: requests of an identity, failures to name one from an address, and refusals that are
-//! written down.
+//! Rate limits for requests per identity, failed authentications per address, and audit entries
+//! about denied requests.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::net::IpAddr;
@@ -9,26 +9,27 @@ use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 
 use crate::quota::network_of;
 
-/// Requests that an identity may make at once before its rate holds, as a multiple of the rate.
+/// The burst size of an identity's rate limit, as a multiple of its requests per second.
 const BURST: u32 = 2;
 
-/// Failures that an address may make at once.
+/// The number of failures that an address may cause in a burst.
 const FAILURES_AT_ONCE: NonZeroU32 = NonZeroU32::new(20).expect("above zero");
 
-/// Failures a second that an address may make after that.
+/// The number of failures per second that an address may cause after its burst is used up.
 const FAILURES_A_SECOND: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
-/// Counters of failures. Addresses share one by chance, so that no number of addresses takes
-/// memory; a share costs its innocent half nothing, because only failures are counted.
+/// The number of failure counters. Addresses are hashed onto them, so memory use does not grow with
+/// the number of addresses. A collision does not affect a client with a valid token, because only
+/// failures are counted.
 const COUNTERS: usize = 1_024;
 
-/// The limit of one identity.
+/// Creates the rate limiter for one identity.
 pub(super) fn of_identity(rate: NonZeroU32) -> DefaultDirectRateLimiter {
     let burst = rate.saturating_mul(NonZeroU32::MIN.saturating_add(BURST - 1));
     RateLimiter::direct(Quota::per_second(rate).allow_burst(burst))
 }
 
-/// Counts failures by address.
+/// Rate-limits failures by client address or identity name.
 pub(super) struct Failures {
     counters: Vec<DefaultDirectRateLimiter>,
     hasher: RandomState,
@@ -46,12 +47,12 @@ impl Default for Failures {
 }
 
 impl Failures {
-    /// Counts a failure; false when the address has made too many.
+    /// Counts a failure from an address. Returns false if the address has exceeded its limit.
     pub(super) fn count(&self, address: IpAddr) -> bool {
         self.count_of(network_of(address))
     }
 
-    /// The same of whoever has a name.
+    /// Counts a failure of a named identity. Returns false if the identity has exceeded its limit.
     pub(super) fn count_name(&self, name: &str) -> bool {
         self.count_of(name)
     }

@@ -1,8 +1,8 @@
 //! Turns a token or a console session into an identity, and limits each identity's request rate.
 //!
-//! A host without a tokens file is as open as its loopback address: every caller is `local` and
-//! has all rights. Once the file exists, every request needs an identity until the host stops. If
-//! the file disappears or cannot be read, all callers are refused.
+//! A host without a tokens file trusts every caller on its loopback address: the caller is `local`
+//! and has all rights. Once the file exists, every request needs an identity until the host stops.
+//! If the file disappears or cannot be read, all callers are refused.
 
 mod limits;
 mod reload;
@@ -32,12 +32,12 @@ use crate::tokens::{self, Tokens, TokensError, hash_of};
 /// Whether requests need a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// As soon as there is a tokens file.
+    /// Tokens are required as soon as a tokens file exists.
     #[default]
     Auto,
-    /// Always; a host without a token does not start.
+    /// Tokens are always required, and a host without any token does not start.
     Required,
-    /// Never.
+    /// Tokens are never required.
     Off,
 }
 
@@ -46,7 +46,7 @@ pub enum Mode {
 pub enum AccessError {
     #[error("{0} [invalid-configuration]")]
     Tokens(#[from] TokensError),
-    /// There are none.
+    /// Tokens are required, but the tokens file at this path is missing or empty.
     #[error(
         "setting \"auth\" is required and there is no token in \"{0}\"; make one with \"oncue \
          token create\" [invalid-configuration]"
@@ -54,20 +54,20 @@ pub enum AccessError {
     NoTokens(PathBuf),
 }
 
-/// Who may use a host. Cheap to clone.
+/// Authenticates and rate-limits the callers of a host. Cheap to clone.
 #[derive(Clone)]
 pub struct Access(Arc<AuthInner>);
 
 struct AuthInner {
     mode: Mode,
     path: Option<PathBuf>,
-    /// Set once and never unset.
+    /// Whether requests need a token. Once set, it stays set until the host stops.
     is_enforced: AtomicBool,
     held: ArcSwap<TokenTable>,
     stamp: Mutex<Option<Stamp>>,
-    /// Why the file could not be used when it was read last.
+    /// The error from the last attempt to load the tokens file, if that attempt failed.
     fault: ArcSwapOption<String>,
-    /// The tokens of a shared store, while the file is behind them.
+    /// The shared store's tokens, which apply while the local tokens file cannot be updated.
     shared: ArcSwapOption<tokens::shared::TokenSet>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,
@@ -75,14 +75,15 @@ struct AuthInner {
     local_limit: Option<DefaultDirectRateLimiter>,
     sessions: Sessions,
     failures: limits::Failures,
-    /// Refusals that are written down, and how many were not since the last that was.
+    /// Rate-limits the audit entries for denied requests. `unwritten` counts the entries that were
+    /// skipped since the last one was written.
     refusals: limits::Failures,
     unwritten: AtomicU64,
-    /// Told whenever somebody who was let in may have lost that.
+    /// Notifies waiting callers whenever a token or session may have become invalid.
     changes: watch::Sender<()>,
 }
 
-/// The tokens, and a limit for each if there is a rate.
+/// The tokens in effect, and a rate limiter for each if a rate limit is configured.
 #[derive(Default)]
 struct TokenTable {
     tokens: Tokens,
@@ -103,10 +104,10 @@ impl Default for Access {
     }
 }
 
-/// What a caller presents to prove its identity.
+/// The credential that a caller presents to prove its identity.
 #[derive(Clone, Copy)]
 pub enum Credential<'a> {
-    /// A token.
+    /// A bearer token.
     Token(&'a str),
     /// A console session.
     Session {
@@ -129,18 +130,19 @@ pub struct Principal {
     proof: Proof,
 }
 
-/// The monotonic clock in milliseconds, by which sessions end.
+/// Returns the monotonic time in milliseconds. Sessions expire by this clock.
 fn ran() -> u64 {
     SystemClock.ran()
 }
 
-/// The wall clock in milliseconds, by which tokens end: their file names a date.
+/// Returns the wall-clock time in milliseconds. Tokens expire by this clock, because their expiry
+/// is a date.
 fn now() -> u64 {
     SystemClock.now().0
 }
 
 impl Access {
-    /// Everyone who reaches the host may do everything.
+    /// Returns access control that grants every caller all rights.
     #[must_use]
     pub fn open() -> Self {
         Self::new(Mode::Off, None, None)
@@ -171,11 +173,11 @@ impl Access {
         }))
     }
 
-    /// Who the tokens file of a data directory names. `rate` is how many requests a second each
-    /// identity may make.
+    /// Loads the tokens file of a data directory. `rate` is the number of requests per second that
+    /// each identity may make.
     ///
     /// # Errors
-    /// The file cannot be used, or tokens are required and there is none.
+    /// Fails if the file cannot be used, or if tokens are required and none exists.
     pub fn load(data: &Path, mode: Mode, rate: Option<NonZeroU32>) -> Result<Self, AccessError> {
         let path = Tokens::path(data);
         let access = Self::new(mode, Some(path.clone()), rate);
@@ -196,13 +198,13 @@ impl Access {
         Ok(access)
     }
 
-    /// Whether every request needs an identity.
+    /// Returns whether requests must be authenticated.
     #[must_use]
     pub fn is_enforced(&self) -> bool {
         self.0.is_enforced.load(Ordering::Acquire)
     }
 
-    /// Names of all tokens with their roles, for the log and the audit log.
+    /// Returns the name and role of every token, for the log and the audit log.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let held = self.0.held.load();
@@ -212,18 +214,20 @@ impl Access {
             .collect()
     }
 
-    /// The tokens file and the tokens that hold, of a host that asks for them.
+    /// Returns the path of the tokens file and the tokens in effect, or `None` if tokens are not
+    /// required.
     pub fn tokens(&self) -> Option<(PathBuf, Vec<tokens::Token>)> {
         let path = self.0.path.clone().filter(|_| self.is_enforced())?;
         Some((path, self.0.held.load().tokens.all().to_vec()))
     }
 
-    /// How the file looks now.
+    /// Returns the current stamp of the tokens file.
     fn stamp(&self) -> Option<Stamp> {
         self.0.path.as_deref().and_then(Stamp::of)
     }
 
-    /// How the file looked when it was read last. Held while it is read.
+    /// Locks the stamp that the tokens file had when it was last read. The lock is held during a
+    /// reload.
     fn stamp_read(&self) -> MutexGuard<'_, Option<Stamp>> {
         self.0.stamp.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -254,7 +258,7 @@ impl Access {
         self.0.changes.send_replace(());
     }
 
-    /// Told whenever somebody who was let in may have lost that.
+    /// Returns a receiver that is notified whenever a token or session may have become invalid.
     fn changes(&self) -> watch::Receiver<()> {
         self.0.changes.subscribe()
     }
@@ -366,7 +370,8 @@ impl Access {
         Ok(Arc::clone(&token.identity))
     }
 
-    /// Counts a failure of an address; too many are answered otherwise, and not told.
+    /// Counts a failed authentication and returns the error for the caller. An address that has
+    /// failed too often gets `rate-limited` instead of the real reason.
     fn failed(&self, address: Option<IpAddr>, problem: ApiError) -> ApiError {
         if address.is_none_or(|address| self.0.failures.count(address)) {
             return self.why_closed().map_or(problem, refused);
@@ -375,8 +380,8 @@ impl Access {
         ApiError::new(Code::RateLimited, detail)
     }
 
-    /// Counts a refusal of somebody. `None` when that one has been refused so often that it is not
-    /// to be written down; else how many were not since the last that was.
+    /// Counts a denied request against the audit log's rate limit. Returns `None` if the entry must
+    /// be skipped, and otherwise the number of entries skipped since the last one was written.
     pub fn refused(&self, name: Option<&str>, address: Option<IpAddr>) -> Option<u64> {
         let is_written = match (name, address) {
             (Some(name), _) => self.0.refusals.count_name(name),
@@ -390,10 +395,10 @@ impl Access {
         None
     }
 
-    /// Holds an identity to its rate.
+    /// Counts a request against an identity's rate limit.
     ///
     /// # Errors
-    /// `rate-limited`.
+    /// Returns `rate-limited` if the limit is exceeded.
     pub fn check_rate(&self, identity: &Identity) -> Result<(), ApiError> {
         let Some(rate) = self.0.rate else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Following the tokens file while the host runs, and what holds when it cannot be used.
+//! Reloads the tokens file while the host runs, and decides what applies when the file is unusable.
 
 use std::sync::Arc;
 
@@ -26,8 +26,9 @@ impl Access {
         }
     }
 
-    /// Reads the file again if it has changed, or in any case. True when something was read. Costs
-    /// a look at the file's state; whoever comes while it is read waits, and sees what was read.
+    /// Reloads the tokens file if it has changed, or unconditionally if `always` is set. Returns
+    /// whether new tokens were applied. An unchanged file costs one `stat` call. Concurrent callers
+    /// wait for a reload in progress and then see its result.
     pub fn reload(&self, always: bool) -> bool {
         let Some(path) = self
             .0
@@ -42,7 +43,7 @@ impl Access {
         if *read == now && !always {
             return false;
         }
-        // Another may have read it meanwhile; what changes from here on is read the next time.
+        // Take the stamp again under the lock, so that any later change triggers another reload.
         let now = self.stamp();
         if *read == now && !always {
             return false;
@@ -75,7 +76,8 @@ impl Access {
                 true
             }
             Ok(None) => false,
-            // Running out of file descriptors does not close a host that has no such file.
+            // A transient error such as running out of file descriptors must not lock a host that
+            // has no tokens file.
             Err(_) if now.is_none() && !self.is_enforced() => false,
             Err(error) => {
                 self.cannot_use(&error);
@@ -84,8 +86,9 @@ impl Access {
         }
     }
 
-    /// A file that cannot be read may revoke any token, so none holds. A slip in its text or mode
-    /// leaves the tokens as they were. Either way an open host closes.
+    /// Handles a tokens file that cannot be used. An unreadable file might revoke any token, so all
+    /// tokens stop working. A syntax error or wrong file mode keeps the previous tokens in effect.
+    /// In both cases a host that required no tokens starts to require them.
     fn cannot_use(&self, error: &TokensError) {
         let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
         let closes = is_unreadable || self.has_no_tokens();
@@ -106,12 +109,12 @@ impl Access {
         self.0.held.load().tokens.all().is_empty()
     }
 
-    /// Why the file could not be used when it was read last, for operators.
+    /// Returns the error from the last attempt to load the tokens file, for operators.
     pub fn fault(&self) -> Option<String> {
         self.0.fault.load().as_deref().cloned()
     }
 
-    /// What anybody is told while a fault of the file keeps everybody out.
+    /// Returns the message for callers while an unusable tokens file locks everyone out.
     pub fn why_closed(&self) -> Option<&'static str> {
         let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
         is_closed.then_some("the host cannot use its tokens file and lets nobody in; see its log")

@@ -1,7 +1,8 @@
-//! Sessions of the console: a cookie that stands for a token, so that the browser keeps no token.
+//! Console sessions. A session cookie stands in for a token, so the browser never stores the token.
 //!
-//! In memory only: a restart ends them, though the owner of a shared store hands them to the next.
-//! A session is worth what its token is worth at each request: revoked or expired, it is nothing.
+//! Sessions are kept only in memory, so a restart ends them. The owner of a shared store passes
+//! them to its successor at a handover. The token is checked on every request, so a session stops
+//! working when its token is revoked or expires.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,40 +13,41 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::tokens::{Hash, hash_of};
 
-/// Sessions at a time. The token that has most gives up the one that was idle for longest.
+/// The maximum number of sessions. At the limit, the token with the most sessions loses the one
+/// that has been idle the longest.
 const MAX_SESSIONS: usize = 1_000;
 
-/// Longest life of a session, in milliseconds: 12 hours.
+/// The maximum lifetime of a session, in milliseconds (12 hours).
 pub const SESSION_LIFETIME: u64 = 12 * 3_600_000;
 
-/// How long a session may be idle, in milliseconds: an hour.
+/// How long a session may be idle before it expires, in milliseconds (one hour).
 const MAX_IDLE: u64 = 3_600_000;
 
-/// Random bytes of a session's id, and of its token against forgery.
+/// The number of random bytes in a session id and in a CSRF token.
 const RANDOM_BYTES: usize = 32;
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Session {
     token: Hash,
     csrf: String,
-    /// When it is over in any case.
+    /// The time at which the session expires even if it is in use.
     ends: u64,
-    /// When it is over unless it is used.
+    /// The time at which the session expires unless it is used again.
     idle: u64,
 }
 
-/// What a request's cookie stands for.
+/// The valid session that a request's cookie refers to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InSession {
-    /// The hash of its id.
+    /// The hash of the session id.
     pub(super) id: Hash,
-    /// The hash of the token that began it.
+    /// The hash of the token that was used to log in.
     pub(super) token: Hash,
-    /// What every change by this cookie must carry.
+    /// The CSRF token that every modifying request of this session must carry.
     pub(super) csrf: String,
 }
 
-/// All sessions of a host.
+/// All console sessions of a host, keyed by the hash of the session id.
 #[derive(Default)]
 pub(super) struct Sessions(Mutex<HashMap<Hash, Session>>);
 
@@ -58,11 +60,11 @@ pub fn random_id() -> String {
 
 impl Sessions {
     fn with<T>(&self, look: impl FnOnce(&mut HashMap<Hash, Session>) -> T) -> T {
-        // Nothing in here panics between two writes, so what is there is whole.
+        // No closure panics between two writes, so a poisoned map is still consistent.
         look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Begins a session of a token; returns its id, which is a secret.
+    /// Starts a session for a token, and returns the secret session id.
     pub(super) fn begin(&self, token: Hash, now: u64) -> String {
         let id = random_id();
         let session = Session {
@@ -85,7 +87,7 @@ impl Sessions {
                     sessions.remove(&id);
                 }
             }
-            // Whoever could read memory finds no cookie that works.
+            // Only the hash is stored, so a memory dump contains no usable cookie.
             sessions.insert(hash_of(&id), session);
         });
         id
@@ -109,7 +111,8 @@ impl Sessions {
         })
     }
 
-    /// When a session is over at the latest, if it is not; nothing is used by that.
+    /// Returns the time at which a session will expire, or `None` if it has ended. This does not
+    /// reset the idle timer.
     pub(super) fn ends(&self, id: &Hash, now: u64) -> Option<u64> {
         self.with(|sessions| {
             let session = sessions.get(id).filter(|session| is_alive(session, now))?;
@@ -123,15 +126,16 @@ impl Sessions {
 }
 
 impl super::Access {
-    /// Ends all sessions here, and answers them for another host if there are any. No cookie can
-    /// be made of that. `common` is the time, in milliseconds, by a clock that both hosts know.
+    /// Ends all sessions on this host and serialises them for another host, or returns `None` if
+    /// there are none. No cookie can be derived from the result. `common` is the current time in
+    /// milliseconds on a clock that both hosts share.
     #[must_use]
     pub fn take_sessions(&self, common: u64) -> Option<Vec<u8>> {
         let all = moved(self.0.sessions.with(std::mem::take), super::ran(), common);
         serde_json::to_vec(&all).ok().filter(|_| !all.is_empty())
     }
 
-    /// Goes on with what [`Self::take_sessions`] answered elsewhere.
+    /// Restores the sessions that [`Self::take_sessions`] returned on another host.
     pub fn resume_sessions(&self, taken: &[u8], common: u64) {
         let all: Vec<_> = serde_json::from_slice(taken).unwrap_or_default();
         let all = moved(all, common, super::ran());
@@ -141,7 +145,8 @@ impl super::Access {
     }
 }
 
-/// The living sessions, from a clock that shows `now` to one that shows `other`.
+/// Returns the unexpired sessions, with their deadlines converted from a clock that reads `now` to
+/// a clock that reads `other`.
 fn moved(
     all: impl IntoIterator<Item = (Hash, Session)>,
     now: u64,

@@ -1,7 +1,7 @@
-//! Whether somebody who was let in may stay: for answers that last longer than a moment.
+//! Ends long-running requests when the caller's credentials become invalid.
 //!
-//! A request is held to its token when it comes. A stream of events, or a get that waits, would
-//! outlive a token that is revoked or expires meanwhile; so it asks here, and ends with it.
+//! A token is checked when a request arrives. An event stream or a waiting get could outlive a
+//! token that is revoked or expires later, so those requests also watch a [`WaitingCaller`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +14,30 @@ use super::{Access, Principal, now, ran};
 use crate::identity::Identity;
 use crate::tokens::Hash;
 
-/// The longest time between two looks when nothing has changed: the system's clock may be set.
+/// The longest interval between two checks of a credential, in case the system clock is changed.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// What somebody was let in by.
+/// The credential with which a caller was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proof {
-    /// Nothing: the host asked nobody.
+    /// No credential, because the host did not require tokens.
     None,
     Token(Hash),
-    /// A session, and the token that began it.
+    /// A console session.
     Session {
-        /// The hash of its id.
+        /// The hash of the session id.
         id: Hash,
-        /// Of the token.
+        /// The hash of the token that was used to log in.
         token: Hash,
     },
 }
 
-/// Whoever waits, and by what right.
+/// Watches the credentials of a caller whose request is waiting.
 #[derive(Clone, Debug)]
 pub struct WaitingCaller {
     access: Access,
     proof: Proof,
-    /// With the rights that it had when it came.
+    /// The caller's identity and rights at the time the request arrived.
     identity: Arc<Identity>,
 }
 
@@ -51,8 +51,8 @@ impl WaitingCaller {
         }
     }
 
-    /// Resolves once it is over: the token was revoked, altered or has expired, the session was
-    /// ended, or the host began to ask for tokens.
+    /// Resolves when the caller must be disconnected: its token was revoked, altered or has
+    /// expired, its session ended, or the host began to require tokens.
     pub async fn lost(&self) {
         let mut changes = self.access.changes();
         loop {
@@ -64,12 +64,13 @@ impl WaitingCaller {
                 return;
             }
             let left = Duration::from_millis(end.saturating_sub(now)).min(LOOK);
-            // The sender lives as long as the access that is held here.
+            // `self.access` owns the sender, so the channel cannot close.
             let _ = timeout(left, changes.changed()).await;
         }
     }
 
-    /// Goes on with the rights of now, if the token still holds.
+    /// Adopts and returns the token's current rights. Returns `None` if the token is no longer
+    /// valid or the caller did not use a bearer token.
     pub fn renew(&mut self) -> Option<Arc<Identity>> {
         let Proof::Token(token) = &self.proof else {
             return None;
@@ -86,7 +87,7 @@ impl WaitingCaller {
         now.as_ref() != Some(&self.identity)
     }
 
-    /// What whoever waited is told.
+    /// Returns the error for a caller whose credentials became invalid while it waited.
     pub fn error() -> ApiError {
         let detail = "the token was altered, was revoked or has expired while the request waited";
         ApiError::new(Code::NotAuthorized, detail)
@@ -94,7 +95,7 @@ impl WaitingCaller {
 }
 
 impl Access {
-    /// Until when something is worth that somebody was let in by; `None` when it is over.
+    /// Returns the time until which a credential is valid, or `None` if it is no longer valid.
     fn stands_until(&self, proof: &Proof, now: u64) -> Option<u64> {
         let (token, until) = match proof {
             Proof::None if self.is_enforced() => return None,

@@ -1,8 +1,9 @@
-//! One set of tokens for all hosts of a shared store.
+//! Keeps one set of tokens for all hosts of a shared store.
 //!
-//! Each host merges its tokens file with a [`TokenSet`] in the database, and remembers the result
-//! beside the file. Only [`revoke`](super::revoke) takes a token out, and that for ever: a file
-//! that is old, cut short or missing neither brings one back nor shuts anybody out.
+//! Each host merges its tokens file with a [`TokenSet`] in the database, and saves the result in
+//! `tokens-shared.json`. Only [`revoke`](super::revoke) removes a token, and it does so
+//! permanently. An outdated, truncated or missing file can therefore neither restore a revoked
+//! token nor lock anyone out.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,21 +15,22 @@ use serde::{Deserialize, Serialize};
 use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, read_token, replace};
 use crate::files::Stamp;
 
-/// Time between two looks of a host at its file and at the database.
+/// The interval at which a host checks its tokens file and the database for changes.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// How long a change waits until this host has shared it and the others have confirmed it.
+/// How long a token change waits for this host to publish it and for the others to confirm it.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// After so many revocations no token is added, so that there is room to revoke all the others.
+/// The number of revocations after which no token can be added, which leaves room to revoke all
+/// existing tokens.
 const MAX_REVOKED: usize = 100_000;
 
 /// The tokens of a shared store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TokenSet {
-    /// `None` until some host has a tokens file.
+    /// The valid tokens, or `None` until some host has a tokens file.
     tokens: Option<Vec<Written>>,
-    /// The last digits of hashes.
+    /// The last 16 hexadecimal digits of the hash of each revoked token.
     revoked: BTreeSet<String>,
 }
 
@@ -73,20 +75,21 @@ fn remember(path: &Path, set: &TokenSet) -> Result<(), TokensError> {
     replace(&memory_of(path), &text)
 }
 
-/// Notes a revocation for the other hosts, if there are any. The caller holds the lock.
+/// Records a revocation for the other hosts, if the store is shared. The caller holds the lock.
 pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(), TokensError> {
     let Some(mut set) = remembered(path)? else {
         return Ok(());
     };
     for token in tokens.written().into_iter().filter(|it| it.name == name) {
         set.revoked.insert(mark(&token));
-        // Until the host has merged, what it remembers differs from the file.
+        // This makes the saved set differ from the file, which marks the change as pending.
         set.tokens.get_or_insert_default().push(token);
     }
     remember(path, &set)
 }
 
-/// Whether the host of this file follows a shared store, which lacks a change of the file.
+/// Returns whether the tokens file belongs to a host of a shared store and has a change that the
+/// store has not received yet.
 #[must_use]
 pub fn is_pending(path: &Path) -> bool {
     let tokens = Tokens::read(path).ok().flatten().map(|it| it.written());
@@ -108,7 +111,7 @@ fn is_of_shared_store(path: &Path) -> bool {
     memory_of(path).exists() && path.with_file_name("copy").exists()
 }
 
-/// Waits until the host has shared a change, and the others have had the time to see it.
+/// Waits until the host has published a change and the other hosts have had time to see it.
 pub(super) fn wait(path: &Path) {
     if !is_of_shared_store(path) {
         return;
@@ -120,7 +123,7 @@ pub(super) fn wait(path: &Path) {
     std::thread::sleep(POLL * 2);
 }
 
-/// A host's side, as of one moment.
+/// A snapshot of a host's tokens file and of the set that the host last merged.
 #[derive(Debug)]
 pub struct Local {
     path: PathBuf,
@@ -130,8 +133,10 @@ pub struct Local {
 }
 
 impl Local {
+    /// Reads the tokens file and the last merged set under the lock.
+    ///
     /// # Errors
-    /// What the host remembers cannot be read.
+    /// Fails if the last merged set cannot be read.
     pub fn read(path: &Path) -> Result<Self, TokensError> {
         let _lock = lock(path)?;
         Ok(Self {
@@ -139,14 +144,14 @@ impl Local {
             stamps: [Stamp::of(path), Stamp::of(&memory_of(path))],
             file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
             remembered: match remembered(path) {
-                // It is written anew: damage must not keep revocations from this host.
+                // A damaged file is rewritten, so that it cannot block revocations on this host.
                 Err(TokensError::Malformed(..)) => None,
                 read => read?,
             },
         })
     }
 
-    /// Whether the files are still what was read.
+    /// Returns whether both files are unchanged since this snapshot was taken.
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.stamps == [Stamp::of(&self.path), Stamp::of(&memory_of(&self.path))]
@@ -166,7 +171,7 @@ impl Local {
         self.file.as_ref().ok()?.as_ref()
     }
 
-    /// The store's set with this host's changes.
+    /// Returns the store's token set with this host's changes applied.
     #[must_use]
     pub fn merge(&self, shared: &TokenSet) -> TokenSet {
         let (mut set, before) = (shared.clone(), self.remembered.clone().unwrap_or_default());
@@ -196,14 +201,15 @@ impl Local {
         set
     }
 
-    /// Makes the files what the store has, unless they have changed meanwhile.
+    /// Updates the local files to match the store's set, unless they have changed since this
+    /// snapshot.
     ///
     /// # Errors
-    /// They cannot be written.
+    /// Fails if the files cannot be written.
     pub fn adopt(&self, set: &TokenSet) -> Result<(), TokensError> {
         let _lock = lock(&self.path)?;
         let is_news = self.remembered.as_ref() != Some(set);
-        // A faulty file is left to whoever edits it, until it keeps out a change.
+        // A malformed file is left for its editor to fix, until it would block a new change.
         if !self.is_current() || (self.file.is_err() && !is_news) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Channels and the managers that send to this one, each with series of its own.
+//! Metrics for each channel and for each queue manager that sends to this one.
 
 use std::fmt;
 

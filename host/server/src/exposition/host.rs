@@ -1,5 +1,6 @@
-//! The page about the whole host: sums over all queues. It has the same series however many queues
-//! there are; only processes, targets, channels and machines have their own, a bounded number.
+//! The host-wide metrics page, with totals over all queues. The number of series does not depend on
+//! the number of queues. Only processes, targets, channels and machines have their own series, and
+//! their number is bounded.
 
 use std::fmt;
 
@@ -15,10 +16,10 @@ use prometheus_client::metrics::MetricType;
 use super::machine::Machine;
 use super::{Labels, Membership, MetricsPage, seconds, unsigned};
 
-/// States of plugins that have a file.
+/// The values of the `state` label of `oncue_plugins`.
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
 
-/// Why a store does not write.
+/// The values of the `reason` label of `oncue_store_stopped`.
 const STOP_REASONS: [&str; 6] = [
     "full",
     "sync-failed",
@@ -28,14 +29,14 @@ const STOP_REASONS: [&str; 6] = [
     "moved",
 ];
 
-/// A count of messages: its name, what it tells, where it stands.
+/// A message counter's name, help text and accessor.
 type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);
 
-/// One look at the host.
+/// A snapshot of the host's metrics.
 #[derive(Debug)]
 pub(crate) struct HostPage {
     pub(crate) view: MetricsView,
-    /// `None` when the store cannot be read.
+    /// The channels, or `None` if the store cannot be read.
     pub(crate) channels: Option<ChannelsView>,
     pub(crate) alarms: Vec<AlarmCount>,
     pub(crate) membership: Membership,

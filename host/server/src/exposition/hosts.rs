@@ -1,4 +1,5 @@
-//! A host among the others. Each one tells of itself, so no name is a label.
+//! Metrics about a host's role in a shared store. Each host reports only on itself, so no label
+//! contains a host name.
 
 use std::fmt;
 
@@ -19,7 +20,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// `None` for a host whose store is its own.
+    /// Takes a snapshot of the host's membership. `member` is `None` for a host with a local store.
     pub(crate) fn of(member: Option<&Member>) -> Self {
         let Some(member) = member else {
             let view = HostsView::alone("");
@@ -106,7 +107,7 @@ struct FollowerPage {
     machine: Machine,
 }
 
-/// The page of a host that has no manager. It reads `/proc`.
+/// Returns the metrics page of a host that is not running a queue manager. This reads `/proc`.
 pub(crate) fn of_member(member: &Member) -> impl Collector + use<> {
     FollowerPage {
         membership: Membership::of(Some(member)),

@@ -1,14 +1,15 @@
-//! This process as the system sees it, under the names that all Prometheus clients use.
+//! Operating-system metrics of this process, under the standard Prometheus names.
 
 use std::fmt;
 use std::fs;
 
 use super::MetricsPage;
 
-/// Ticks of a second in which the system counts processor time, whatever the kernel's own clock is.
+/// The clock ticks per second in which `/proc` reports CPU time, regardless of the kernel's timer
+/// frequency.
 const TICKS: f64 = 100.0;
 
-/// The process. What cannot be read is left out.
+/// The resource usage of this process. Values that cannot be read are `None`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Machine {
     cpu: Option<f64>,
@@ -21,7 +22,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Reads it from `/proc`; a few files that are made up in memory.
+    /// Reads the values from `/proc`, which involves no disk access.
     pub(crate) fn read() -> Self {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).ok();
         let status = read("status").unwrap_or_default();
@@ -35,7 +36,7 @@ impl Machine {
             resident: kib("VmRSS:"),
             virtual_size: kib("VmSize:"),
             threads: field(&status, "Threads:"),
-            // The directory's own is open while it is read.
+            // Subtract the descriptor that is open for reading this directory.
             open_files: files.map(|files| (files.count() as u64).saturating_sub(1)),
             max_files: field(&read("limits").unwrap_or_default(), "Max open files"),
             started: stat.zip(boot).map(|(stat, boot)| {
@@ -87,18 +88,18 @@ impl Machine {
     }
 }
 
-/// What `/proc/self/stat` says.
+/// The fields that are used from `/proc/self/stat`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Stat {
-    /// Seconds.
+    /// The user and system CPU time, in seconds.
     cpu: f64,
-    /// Seconds after the system's start.
+    /// The start time of the process, in seconds since boot.
     started: f64,
 }
 
 impl Stat {
     fn parse(text: &str) -> Option<Self> {
-        // The program's name stands in parentheses and may have any character.
+        // The program's name is in parentheses and may contain any character.
         let (_, rest) = text.rsplit_once(')')?;
         let mut fields = rest.split_ascii_whitespace().skip(11);
         let mut ticks = || fields.next()?.parse::<f64>().ok();
@@ -112,7 +113,7 @@ impl Stat {
     }
 }
 
-/// The first number of the line that starts so.
+/// Returns the first number on the line that starts with `name`.
 fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()

@@ -1,9 +1,8 @@
-//! Metrics as monitoring systems read them: the Prometheus text format and OpenMetrics.
+//! Encodes metrics in the Prometheus text format and in OpenMetrics.
 //!
-//! A page is made from one look at the queue manager, at the time of a scrape; nothing is kept
-//! between two. Every name stands in `host/docs/operate/metrics.md`, which a test holds to. No
-//! label's value comes from outside: names of queues and process definitions have no character that
-//! would have to be escaped.
+//! Each scrape takes one snapshot of the queue manager, and nothing is kept between scrapes. A test
+//! checks that every metric is listed in `host/docs/operate/metrics.md`. Label values need no
+//! escaping, because names of queues and process definitions contain no special characters.
 
 use std::fmt;
 
@@ -32,17 +31,17 @@ pub(crate) use host::HostPage;
 pub(crate) use hosts::{Membership, of_member};
 pub(crate) use queues::{Family, QueuesPage};
 
-/// A text format.
+/// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// The Prometheus text format 0.0.4, for whoever asks for nothing else.
+    /// The Prometheus text format 0.0.4, which is the default.
     Prometheus,
     /// OpenMetrics 1.0.
     OpenMetrics,
 }
 
 impl Format {
-    /// The media type.
+    /// Returns the format's media type.
     pub(crate) const fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => prometheus_text::CONTENT_TYPE,
@@ -50,10 +49,10 @@ impl Format {
         }
     }
 
-    /// Writes a page.
+    /// Encodes a page of metrics in this format.
     ///
     /// # Errors
-    /// None that a page of ours can meet.
+    /// Fails only if the collector fails, which the collectors in this crate never do.
     pub(crate) fn write(self, page: impl Collector) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(page));
@@ -66,14 +65,14 @@ impl Format {
     }
 }
 
-/// Labels of one series: names and values.
+/// The labels of one series, as name-value pairs.
 pub(crate) type Labels<'a> = &'a [(&'static str, &'a str)];
 
-/// A page while it is written: families one after the other, each with all its series.
+/// Writes a metrics page, one metric family at a time.
 pub(crate) struct MetricsPage<'a>(pub(crate) DescriptorEncoder<'a>);
 
 impl MetricsPage<'_> {
-    /// Begins a family; its series must follow before the next one begins.
+    /// Writes a metric family's header, then calls `write` to add its series.
     fn family(
         &mut self,
         name: &str,
@@ -85,7 +84,7 @@ impl MetricsPage<'_> {
         write(&mut encoder)
     }
 
-    /// A gauge without labels.
+    /// Writes a gauge without labels.
     pub(crate) fn gauge(
         &mut self,
         name: &str,
@@ -97,7 +96,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// A gauge with one label.
+    /// Writes a gauge with one series for each value of `label`.
     pub(crate) fn gauges<'v, V: EncodeGaugeValue>(
         &mut self,
         name: &str,
@@ -114,7 +113,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// A counter without labels. The format adds `_total` to its name.
+    /// Writes a counter without labels. The encoder appends `_total` to its name.
     pub(crate) fn counter(
         &mut self,
         name: &str,
@@ -126,7 +125,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// A counter with one label.
+    /// Writes a counter with one series for each value of `label`.
     pub(crate) fn counters<'v, V: EncodeCounterValue>(
         &mut self,
         name: &str,
@@ -145,7 +144,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// A counter with any labels.
+    /// Writes a counter with one series for each set of labels.
     pub(crate) fn labelled_counters<'v>(
         &mut self,
         name: &str,
@@ -162,7 +161,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// A histogram of times, in seconds.
+    /// Writes a histogram of durations, in seconds.
     pub(crate) fn times(&mut self, name: &str, help: &str, times: &Distribution) -> fmt::Result {
         #[expect(
             clippy::cast_precision_loss,
@@ -178,7 +177,7 @@ impl MetricsPage<'_> {
         })
     }
 
-    /// Facts that are no numbers. The format adds `_info` to the name.
+    /// Writes an info metric, whose data is in its labels. The encoder appends `_info` to its name.
     pub(crate) fn info(&mut self, name: &str, help: &str, facts: Labels<'_>) -> fmt::Result {
         self.family(name, help, MetricType::Info, |family| {
             family.encode_info(&facts)
@@ -186,7 +185,7 @@ impl MetricsPage<'_> {
     }
 }
 
-/// Milliseconds as seconds.
+/// Converts milliseconds to seconds.
 #[expect(
     clippy::cast_precision_loss,
     reason = "an age of 285 000 years is exact"
@@ -195,7 +194,7 @@ pub(crate) fn seconds(millis: u64) -> f64 {
     millis as f64 / 1e3
 }
 
-/// A count that is never below zero; while changes are on their way a part of one may be.
+/// Clamps a count to zero. A partial count can be briefly negative while updates are in flight.
 pub(crate) fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }

@@ -1,22 +1,22 @@
-//! A strict reader of both text formats, for tests: what a lenient scraper would forgive is a
-//! fault here.
+//! A strict parser of both metrics formats, for tests. It rejects mistakes that a lenient scraper
+//! would accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Format;
 
-/// A family as it was written.
+/// A parsed metric family.
 #[derive(Debug, Default)]
 pub(crate) struct Parsed {
     pub(crate) kind: String,
-    /// Values by the sample's name and labels, as written.
+    /// The sample values, keyed by the sample's name and labels.
     pub(crate) samples: BTreeMap<String, f64>,
 }
 
-/// Reads a page; every family by its name.
+/// Parses a metrics page into its families, keyed by name.
 ///
 /// # Panics
-/// At the first line that breaks a rule of the format.
+/// Panics at the first line that violates the format.
 pub(crate) fn parse(format: Format, text: &str) -> BTreeMap<String, Parsed> {
     let mut families: BTreeMap<String, Parsed> = BTreeMap::new();
     let mut current = String::new();
@@ -92,7 +92,8 @@ fn sample(format: Format, name: &str, family: &mut Parsed, line: &str) {
     assert!(earlier.is_none(), "a second series {series}");
 }
 
-/// Classes grow, and the last one is the count. None of ours has further labels.
+/// Checks that a histogram's buckets are cumulative and that the last equals its count. No
+/// histogram here has labels other than `le`.
 fn check_histogram(family: &Parsed) {
     if family.kind != "histogram" {
         return;

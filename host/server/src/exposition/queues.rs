@@ -1,7 +1,7 @@
-//! The page about some queues, one by one.
+//! The per-queue metrics page.
 //!
-//! Its names begin with `oncue_detailed_`, so that a sum over what was scraped from both pages is
-//! never a double one. `oncue_queue_info` says what a queue is, to be joined by the label `queue`.
+//! Its metric names begin with `oncue_detailed_`, so a sum over both pages never counts anything
+//! twice. `oncue_queue_info` describes each queue and can be joined on the label `queue`.
 
 use std::fmt;
 
@@ -12,21 +12,21 @@ use prometheus_client::metrics::MetricType;
 
 use super::{Labels, MetricsPage, seconds, unsigned};
 
-/// A part of the page that can be asked for alone.
+/// A group of per-queue metrics that a scraper can request separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// What a queue is bound to and held by.
+    /// The queue's process, its trigger settings and the reason why it starts no task.
     Info,
-    /// Messages by state, bytes, the most that it takes.
+    /// The queue's message counts by state, size in bytes and maximum depth.
     Messages,
-    /// The age of the oldest message.
+    /// The age of the queue's oldest ready message.
     Age,
-    /// What the trigger sees.
+    /// The inputs and state of the queue's trigger.
     Trigger,
 }
 
 impl Family {
-    /// All of them with their words.
+    /// All metric groups, with their names in the `family` parameter.
     pub(crate) const ALL: [(Self, &str); 4] = [
         (Self::Info, "info"),
         (Self::Messages, "messages"),
@@ -35,10 +35,10 @@ impl Family {
     ];
 }
 
-/// A number of a queue: its name, what it tells, where it stands.
+/// A per-queue metric's name, help text and accessor.
 type Shown = (&'static str, &'static str, fn(&QueueNumbers) -> u64);
 
-/// One look at some queues.
+/// A snapshot of the metrics of selected queues.
 #[derive(Debug)]
 pub(crate) struct QueuesPage {
     pub(crate) view: QueuesView,

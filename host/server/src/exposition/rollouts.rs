@@ -1,4 +1,4 @@
-//! Both versions of each rollout. A plugin has these series only while its rollout lasts.
+//! Metrics for both versions of each rollout. A plugin has these series only during its rollout.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 
 use super::{Labels, MetricsPage};
 
-/// A counter of each version: its name, what it tells, its value.
+/// A per-version counter's name, help text and accessor.
 type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 
 const COUNTERS: [Counter; 4] = [

@@ -1,4 +1,4 @@
-//! The machines that run tasks. Only those that are connected have series of their own.
+//! Metrics for the machines that run tasks. Only connected machines have their own series.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use oncue_manager::contract::worker::{WorkerState, WorkerView};
 
 use super::MetricsPage;
 
-/// A family with a series for each machine: its name, what it tells, where it stands.
+/// A per-machine metric's name, help text and accessor.
 type Family = (&'static str, &'static str, fn(&WorkerView) -> u64);
 
 const GAUGES: [Family; 6] = [

@@ -1,4 +1,4 @@
-//! Bodies: bounded in bytes and in time.
+//! Reads request bodies within limits on size, memory and time.
 
 use std::borrow::BorrowMut;
 use std::pin::Pin;
@@ -23,25 +23,25 @@ use crate::app::App;
 use crate::error::Problem;
 use crate::options::ServerOptions;
 
-/// A body's buffer is at most so many times as large as what has arrived of it.
+/// The maximum ratio of a body's buffer capacity to the bytes received so far.
 const GROWTH: usize = 4;
 
-/// A longer body is not asked for until there is room for it, in bytes. A shorter one may have come
-/// with its head anyway.
+/// The size in bytes above which a body is not read until memory is available for it. A shorter
+/// body may already have arrived with the headers.
 const SHORT_BODY: usize = 8 << 10;
 
-/// Noted by whoever reads a request's body to its end.
+/// A flag that is set once a request's body has been read to its end.
 #[derive(Clone)]
 pub(crate) struct BodyRead(pub(crate) Arc<AtomicBool>);
 
-/// A whole body, and its share of the memory for bodies until it is dropped.
+/// A complete request body. It holds its share of the body memory pool until it is dropped.
 #[derive(Debug)]
 pub struct Payload {
     pub bytes: Bytes,
     share: Share,
 }
 
-/// The length that the request names, if it names one.
+/// Returns the request's `content-length`, if it has a valid one.
 pub(crate) fn named_length(headers: &HeaderMap) -> Option<u64> {
     headers
         .get(header::CONTENT_LENGTH)?
@@ -51,7 +51,8 @@ pub(crate) fn named_length(headers: &HeaderMap) -> Option<u64> {
         .ok()
 }
 
-/// Only chunks are decoded: any other coding would stay in the body unnoticed.
+/// Rejects transfer codings other than `chunked`, which would otherwise remain in the body
+/// undecoded.
 fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     if codings.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
@@ -74,7 +75,8 @@ impl Payload {
     /// Reads the body of a request.
     ///
     /// # Errors
-    /// `body-too-large`, `too-many-requests`, `timed-out`, or one that ends before its length.
+    /// Returns `body-too-large`, `too-many-requests` or `timed-out`, or `invalid-parameter` for a
+    /// truncated body.
     pub(crate) fn read(
         app: &App,
         holder: Holder,
@@ -85,8 +87,8 @@ impl Payload {
         Self::gather(&app.options, share, parts, body.into_data_stream(), None)
     }
 
-    /// Reads the few bytes that a client without a token may send. They are bounded by the number
-    /// of connections, and take nothing of the memory that puts need.
+    /// Reads a body of at most `most` bytes, which an unauthenticated client may send. The
+    /// connection limit bounds such bodies, so they do not use the memory pool that puts need.
     pub async fn read_small(
         app: &App,
         parts: &Parts,
@@ -104,12 +106,14 @@ impl Payload {
         .await
     }
 
-    /// Returns whether the request declares a body that [`Self::buffer`] does not charge.
+    /// Returns whether the declared body is short enough that [`Self::buffer`] does not count it
+    /// against the memory pool.
     pub(crate) fn is_short(parts: &Parts) -> bool {
         named_length(&parts.headers).is_some_and(|length| length <= SHORT_BODY as u64)
     }
 
-    /// Reads a body before its route is known. A short one is not charged, as it may be a login.
+    /// Reads a body before its route is known. A short body may be a login, so it does not count
+    /// against the memory pool.
     pub(crate) fn buffer(
         options: &ServerOptions,
         share: Share,
@@ -126,8 +130,9 @@ impl Payload {
         )
     }
 
-    /// Memory is charged as bytes arrive: declaring a length costs a client nothing. They are
-    /// copied to one buffer, since the connection's own would live as long as the message.
+    /// Reads a body, reserving memory as its bytes arrive, because a client can declare any length
+    /// for free. The bytes are copied, because the connection's buffer would otherwise stay
+    /// allocated as long as the message.
     async fn gather(
         options: &ServerOptions,
         mut share: Share,
@@ -154,7 +159,7 @@ impl Payload {
             if arrived > limit {
                 return Err(too_large(None, limit, options));
             }
-            // A body that does not say its length may be as long as the limit.
+            // A body without a declared length may be as long as the limit.
             let end = length.unwrap_or(limit).max(arrived);
             if small.is_none() {
                 share
@@ -175,7 +180,7 @@ impl Payload {
         })
     }
 
-    /// Who sent it.
+    /// Returns the holder whose quota the body counts against.
     pub(crate) fn holder(&self) -> Holder {
         self.share.holder()
     }
@@ -201,8 +206,8 @@ fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Prob
     Problem::new(Code::BodyTooLarge, detail)
 }
 
-/// The next bytes of a body. The timer `late` is for the whole body, and starts at the first wait:
-/// a body that came with its head needs none.
+/// Waits for the next chunk of a body. The timer `late` covers the whole body. It is created at the
+/// first wait, so a body that arrived with its headers needs no timer.
 fn next_part(
     stream: &mut BodyDataStream,
     late: &mut Option<Pin<Box<Sleep>>>,

@@ -1,5 +1,5 @@
-//! JSON bodies. A route gets at the content only inside [`Fields::parse`], so the work on a large
-//! one, and the memory of its tree, stay within the bounds of [`crate::parsing`].
+//! JSON request bodies. A route can access the content only inside [`Fields::parse`], so the time
+//! and memory for parsing a large body stay within the limits of [`crate::parsing`].
 
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderValue, header};
@@ -13,7 +13,7 @@ use crate::parsing;
 use crate::wire::cloud_event::is_json;
 use crate::wire::fields::{Faults, known_fields};
 
-/// A body that should be JSON. An empty body is an empty object.
+/// A request body that is expected to be JSON. An empty body counts as an empty object.
 pub(crate) struct Fields {
     app: App,
     content_type: Option<HeaderValue>,
@@ -33,10 +33,10 @@ impl FromRequest<App> for Fields {
 }
 
 impl Fields {
-    /// Parses the body and has `read` make sense of it.
+    /// Parses the body as JSON and passes the result to `read`.
     ///
     /// # Errors
-    /// `unsupported-media-type`, `invalid-json`, or what `read` says.
+    /// Returns `unsupported-media-type`, `invalid-json`, or the error from `read`.
     pub(crate) async fn parse<T: Send + 'static>(
         &self,
         read: impl FnOnce(Raw) -> Result<T, Problem> + Send + 'static,
@@ -56,12 +56,12 @@ impl Fields {
         .await?
     }
 
-    /// Reads the fields of those names from the body and the query: a small setting may stand in
-    /// either, and one that stands in both is refused. `read` is called for each one given and says
-    /// what is wrong with it.
+    /// Reads the `known` fields from the body and the query string. A field may appear in either,
+    /// but not in both. `read` is called for each field that is present, and returns its validation
+    /// error.
     ///
     /// # Errors
-    /// All faults, code `invalid-json`.
+    /// Returns `invalid-json` with all validation errors.
     pub(crate) async fn read<T: Default + Send + 'static>(
         &self,
         query: Query,
@@ -84,13 +84,13 @@ impl Fields {
     }
 }
 
-/// JSON without the byte order mark that Windows programs put before it (RFC 8259, section 8.1).
+/// Strips the byte order mark that some Windows programs put before JSON (RFC 8259, section 8.1).
 pub(crate) fn without_bom(json: &[u8]) -> &[u8] {
     json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
-/// Refuses what does not say that it is JSON. A form's content type is among it, so a page of
-/// another origin cannot send a definition without the browser's leave.
+/// Rejects a body whose content type is not JSON. This includes HTML forms, so a page from another
+/// origin cannot send a definition without a CORS preflight.
 fn check_json(content_type: Option<&[u8]>) -> Result<(), Problem> {
     let given = content_type.map(|value| String::from_utf8_lossy(value).into_owned());
     if given.as_deref().is_some_and(is_json) {

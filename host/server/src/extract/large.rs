@@ -1,4 +1,4 @@
-//! Bodies that may exceed `body-limit`, each kind with memory of its own.
+//! Reads request bodies that may exceed `body-limit`. Each kind has its own memory pool.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use super::body::{Payload, named_length};
 use crate::error::Problem;
 use crate::options::ServerOptions;
 
-/// Bytes a second at which a large batch must arrive.
+/// The minimum rate at which a large batch must arrive, in bytes per second.
 const MIN_PACE: u64 = 256 << 10;
 
-/// Memory for batches above `body-limit`. The sender has accepted their messages, so a refusal
-/// would block its channel for good. They take nothing of the memory that puts need.
+/// The memory pool for channel batches larger than `body-limit`. The sender has already accepted
+/// their messages, so rejecting such a batch would block its channel permanently. The pool is
+/// separate from the one for puts.
 pub(crate) struct LargeBatches(Arc<Pool>);
 
 impl LargeBatches {
@@ -30,7 +31,7 @@ impl LargeBatches {
         ))
     }
 
-    /// Returns whether a batch is that large, and from a caller that may send one.
+    /// Returns whether a batch exceeds `body-limit` and comes from a caller that may send batches.
     pub(crate) fn takes(options: &ServerOptions, parts: &Parts) -> bool {
         let is_large = |length| length > options.body_limit as u64 && length <= MAX_REQUEST_BYTES;
         let sender = || {
@@ -60,11 +61,12 @@ impl LargeBatches {
     }
 }
 
-/// Memory for the bodies of all exchanges, as a multiple of the longest.
+/// The size of the memory pool for worker exchanges, as a multiple of the largest exchange.
 const BODIES_AT_ONCE: usize = 64;
 
-/// Memory apart from that of puts: `body-limit` does not bound what a handler writes, and a flood
-/// of puts must not stop the work that empties the queues.
+/// The memory pool for requests from workers. It is separate from the pool for puts, because
+/// `body-limit` does not apply to a handler's output, and a flood of puts must not stop the workers
+/// that drain the queues.
 pub(crate) struct ExchangeBodies {
     options: ServerOptions,
     pool: Arc<Pool>,

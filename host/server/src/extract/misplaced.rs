@@ -1,5 +1,5 @@
-//! What a client says in a place that its route does not read. It is refused: passed over, it would
-//! have the host do something other than what was asked.
+//! Rejects parameters that a client sends in a place that the route does not read. Ignoring them
+//! would make the host do something other than what the client asked for.
 
 use axum::body::HttpBody as _;
 use axum::extract::{FromRequest, Request};
@@ -13,10 +13,10 @@ use crate::error::Problem;
 use crate::wire::fields::Faults;
 use crate::wire::header::{PREFIX, REQUEST_ID};
 
-/// Most bytes that are read of a body that should be empty.
+/// The maximum number of bytes read from a body that should be empty.
 const MAX_BODY: usize = 8 << 10;
 
-/// The names by which routes select messages.
+/// The names of the parameters with which routes select messages.
 const SELECTORS: [&str; 11] = [
     "wait",
     "max",
@@ -31,7 +31,8 @@ const SELECTORS: [&str; 11] = [
     "detail",
 ];
 
-/// A request whose body asks for nothing. Clients send fillers such as `{}` or `null` with a POST.
+/// An extractor that rejects a body with parameters. It accepts placeholders such as `{}` or
+/// `null`, which some clients send with every POST.
 pub(crate) struct NoBody;
 
 impl FromRequest<App> for NoBody {
@@ -52,7 +53,7 @@ impl FromRequest<App> for NoBody {
     }
 }
 
-/// Whether a body is a JSON object with a member, or a form that selects messages.
+/// Returns whether a body is a non-empty JSON object, or a form that selects messages.
 fn has_parameters(body: &[u8]) -> bool {
     let text = String::from_utf8_lossy(body);
     let mut pairs = text.split('&').filter_map(|pair| pair.split_once('='));
@@ -60,10 +61,10 @@ fn has_parameters(body: &[u8]) -> bool {
         || pairs.any(|(name, _)| SELECTORS.contains(&name))
 }
 
-/// Refuses the headers `oncue-FIELD` whose field `is_misplaced`.
+/// Rejects each header `oncue-FIELD` for which `is_misplaced(FIELD)` is true.
 ///
 /// # Errors
-/// `invalid-parameter`, with `cure` for each of them.
+/// Returns `invalid-parameter`, with `hint` as the suggested fix for each header.
 pub(crate) fn refuse_headers(
     headers: &HeaderMap,
     is_misplaced: impl Fn(&str) -> bool,

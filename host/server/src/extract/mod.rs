@@ -1,5 +1,5 @@
-//! Extractors of our own: each refuses with a [`Problem`](crate::error::Problem), never with plain
-//! text.
+//! Custom axum extractors. They reject a request with a [`Problem`](crate::error::Problem) instead
+//! of plain text.
 
 mod body;
 mod json;

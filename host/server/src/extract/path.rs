@@ -1,4 +1,4 @@
-//! Names and identities in paths.
+//! Extractors for the names and ids in URL paths.
 
 use std::str::FromStr;
 
@@ -15,7 +15,7 @@ use oncue_service::operations::Check;
 use crate::error::Problem;
 use crate::wire::lease;
 
-/// The raw text of one parameter of the path.
+/// Returns the text of one path parameter.
 async fn parameter<S: Send + Sync>(
     parts: &mut Parts,
     state: &S,
@@ -25,7 +25,7 @@ async fn parameter<S: Send + Sync>(
         .await
         .map_err(|error| Problem::new(Code::InvalidParameter, format!("the path: {error}")))?;
     let found = parameters.iter().find(|(key, _)| *key == name);
-    // A route that does not name the parameter is our own fault; a test visits every route.
+    // A route without this parameter is a bug, which a test of all routes would catch.
     found
         .map(|(_, value)| value.to_owned())
         .ok_or_else(Problem::internal)
@@ -53,31 +53,31 @@ macro_rules! name_path {
 }
 
 name_path!(
-    /// `{queue}`.
+    /// The queue name in the `{queue}` path parameter.
     QueuePath(QueueName) = "queue"
 );
 name_path!(
-    /// `{channel}`.
+    /// The channel name in the `{channel}` path parameter.
     ChannelPath(ManagerName) = "channel"
 );
 name_path!(
-    /// `{sender}`.
+    /// The sending queue manager's name in the `{sender}` path parameter.
     SenderPath(ManagerName) = "sender"
 );
 name_path!(
-    /// `{process}`.
+    /// The process name in the `{process}` path parameter.
     ProcessPath(ProcessName) = "process"
 );
 name_path!(
-    /// `{plugin}`.
+    /// The plugin name in the `{plugin}` path parameter.
     PluginPath(PluginName) = "plugin"
 );
 name_path!(
-    /// `{target}`.
+    /// The target name in the `{target}` path parameter.
     TargetPath(TargetName) = "target"
 );
 
-/// `{machine}`: the name of a worker, or of a host, which may have colons.
+/// The worker or host name in the `{machine}` path parameter. A host name may contain colons.
 #[derive(Debug)]
 pub(crate) struct MachinePath(pub(crate) String);
 
@@ -96,7 +96,7 @@ impl<S: Send + Sync> FromRequestParts<S> for MachinePath {
     }
 }
 
-/// `{check}`: a check of the host's health.
+/// The health check named in the `{check}` path parameter.
 #[derive(Debug)]
 pub(crate) struct CheckPath(pub(crate) Check);
 
@@ -116,7 +116,7 @@ impl<S: Send + Sync> FromRequestParts<S> for CheckPath {
     }
 }
 
-/// `{backup}`: a backup's id.
+/// The backup id in the `{backup}` path parameter.
 #[derive(Debug)]
 pub(crate) struct BackupPath(pub(crate) String);
 
@@ -128,7 +128,7 @@ impl<S: Send + Sync> FromRequestParts<S> for BackupPath {
     }
 }
 
-/// `{digest}`: a version of a plugin.
+/// The digest of a plugin version in the `{digest}` path parameter.
 #[derive(Debug)]
 pub(crate) struct DigestPath(pub(crate) String);
 
@@ -140,7 +140,7 @@ impl<S: Send + Sync> FromRequestParts<S> for DigestPath {
     }
 }
 
-/// `{id}`: a message.
+/// The message id in the `{id}` path parameter.
 #[derive(Debug)]
 pub struct IdPath(pub MessageId);
 
@@ -155,7 +155,7 @@ impl<S: Send + Sync> FromRequestParts<S> for IdPath {
     }
 }
 
-/// `{token}`: a lease.
+/// The lease token in the `{token}` path parameter.
 #[derive(Debug)]
 pub(crate) struct TokenPath(pub(crate) LeaseToken);
 
@@ -170,7 +170,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TokenPath {
     }
 }
 
-/// `{task}`: a task.
+/// The task id in the `{task}` path parameter.
 #[derive(Debug)]
 pub struct TaskPath(pub TaskId);
 

@@ -1,4 +1,5 @@
-//! Parameters of the query: known ones only, each once, all faults at once.
+//! Reads query parameters. Unknown and repeated parameters are rejected, and all errors are
+//! reported at once.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -8,10 +9,10 @@ use oncue_core::definition::Raw;
 use crate::error::Problem;
 use crate::wire::fields::{Faults, known_fields};
 
-/// Most parameters of one query.
+/// The maximum number of parameters in a query string.
 const MAX_PARAMETERS: usize = 100;
 
-/// The query, taken apart and not yet understood.
+/// A query string that is split into parameters but not validated yet.
 #[derive(Debug)]
 pub(crate) struct Query(pub(super) Raw);
 
@@ -39,7 +40,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
     }
 }
 
-/// A query without parameters. Any parameter is refused.
+/// An extractor that rejects any query parameter.
 pub(crate) struct NoQuery;
 
 impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
@@ -52,11 +53,11 @@ impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
 }
 
 impl Query {
-    /// Reads the parameters of those names. `read` is called for each one given and says what is
-    /// wrong with it.
+    /// Reads the `known` parameters. `read` is called for each parameter that is present, and
+    /// returns its validation error.
     ///
     /// # Errors
-    /// All faults, code `invalid-parameter`.
+    /// Returns `invalid-parameter` with all validation errors.
     pub(crate) fn read(
         &self,
         known: &[&'static str],
@@ -72,10 +73,10 @@ impl Query {
             .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))
     }
 
-    /// Refuses every parameter: for routes that know none.
+    /// Rejects every parameter, for routes that take none.
     ///
     /// # Errors
-    /// As [`read`](Self::read).
+    /// Returns `invalid-parameter` if the query string has a parameter.
     pub(crate) fn nothing(&self) -> Result<(), Problem> {
         self.read(&[], |_, _| Ok(()))
     }

@@ -1,4 +1,4 @@
-//! Bodies of answers that are sent in parts, and must not wait for ever for a host that is gone.
+//! Streamed response bodies that stop waiting when the host that produces them is gone.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,7 +13,8 @@ use tokio::time::Sleep;
 
 use super::request::Buffered;
 
-/// By its path: a message may have any content type.
+/// Returns whether a response is an event stream. This goes by the operation, because a message may
+/// have any content type.
 pub(super) fn is_event_stream(request: &Buffered, response: &Response) -> bool {
     response.status().is_success() && request.endpoint.operation == Operation::WatchEvents
 }
@@ -25,13 +26,14 @@ pub(super) struct Watched {
 }
 
 enum Bound {
-    /// The longest wait for a part, and the timer of the present one.
+    /// The longest allowed wait for a chunk, and the timer for the current wait.
     Stall(Duration, Option<Pin<Box<Sleep>>>),
     Until(Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
 impl Watched {
-    /// Fails when no part comes within `stall`. `at_end` is called only if all of it came.
+    /// Wraps a body so that it fails if no chunk arrives within `stall`. `at_end` is called only if
+    /// the whole body arrived.
     pub(super) fn finite(
         body: Body,
         stall: Duration,
@@ -44,7 +46,7 @@ impl Watched {
         })
     }
 
-    /// Ends without an error when `end` resolves.
+    /// Wraps a body so that it ends without an error when `end` resolves.
     pub(super) fn until(body: Body, end: impl Future<Output = ()> + Send + 'static) -> Body {
         Body::new(Self {
             body,

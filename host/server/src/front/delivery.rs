@@ -1,4 +1,5 @@
-//! Brings a request to the owner: holds it while there is none, repeats it where that is safe.
+//! Delivers a request to the store's owner. The request waits while there is no owner, and is
+//! retried where that is safe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,33 +17,34 @@ use super::request::{Buffered, millis};
 use super::{Front, RETRY, body, proof, service};
 use crate::error::Problem;
 
-/// The longest pause between two tries.
+/// The longest pause between two attempts.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// A forwarded put is remembered so many times as long as it may wait.
+/// How long the owner remembers a forwarded put to detect duplicates, as a multiple of the time
+/// that a request may wait for an owner.
 const REMEMBERED: u32 = 6;
 
-/// What became of one try.
+/// The outcome of one attempt to deliver a request to the owner.
 pub(super) enum Outcome {
-    /// Its [`Code`], if it is a refusal, is among the extensions.
+    /// The owner responded. An error response has its [`Code`] in the extensions.
     Answered(Response),
-    /// Surely not carried out, for this reason.
+    /// The request was definitely not carried out, for the given reason.
     NotDone(String),
-    /// A get has waited, with no message, until the owner's turn ended.
+    /// A get was still waiting for a message when the owner's term ended.
     Interrupted,
-    /// It was sent, and no answer came.
+    /// The request was sent but no response arrived, so it may have been carried out.
     InDoubt(String),
 }
 
-/// What the tries so far mean for the next.
+/// The state that is carried from one delivery attempt to the next.
 #[derive(Default)]
 struct Tries {
     id: Option<u128>,
-    /// When the first try began that may have made the puts.
+    /// The start time of the first attempt that may have committed the puts.
     doubt: Option<Instant>,
     deadline: Option<Instant>,
     count: u32,
-    /// Why the last try failed that had its full time.
+    /// The error of the last attempt that the deadline did not cut short.
     why: String,
 }
 
@@ -106,7 +108,7 @@ impl Front {
             }
             tries.count += 1;
             let next = Instant::now() + MAX_PAUSE.min(RETRY * tries.count);
-            // A host that stops learns of no new owner.
+            // A host that is stopping will not learn about a new owner.
             if next >= deadline || (is_stopping && self.look_at_owner().await.is_none()) {
                 return Err(self.give_up(&tries, is_stopping));
             }
@@ -114,7 +116,8 @@ impl Front {
         }
     }
 
-    /// The outcome, and whether the try was under a key: a put's, or a lease's token.
+    /// Makes one delivery attempt. Also returns whether an idempotency key or lease token makes a
+    /// retry safe.
     async fn try_once(
         self: &Arc<Self>,
         request: &Buffered,
@@ -122,7 +125,7 @@ impl Front {
         place: &mut Option<Share>,
     ) -> Result<(Outcome, bool), Problem> {
         if let Some(admitted) = self.admit(request.effect()) {
-            // No answer is lost within a process, so a first try here saves the key's rows.
+            // A local response cannot be lost, so a first attempt need not store a key.
             let puts = tries.doubt.is_some().then(|| tries.puts(self.patience()));
             let outcome = self.answer_here(admitted, request, puts).await;
             return Ok((outcome, tries.doubt.is_some()));
@@ -165,8 +168,8 @@ impl Front {
     }
 }
 
-/// Whether it is still open after this answer if a put was made. A host that is too busy for a
-/// repeat has not looked at its key.
+/// Returns whether it is still unknown after this response if a put was committed. A host that
+/// rejects a retry because of load has not checked its idempotency key.
 fn leaves_doubt(response: &Response, tries: &Tries) -> bool {
     let status = response.status();
     match response.extensions().get::<Code>() {
@@ -180,8 +183,8 @@ fn leaves_doubt(response: &Response, tries: &Tries) -> bool {
     }
 }
 
-/// Whether a put was refused before its key was looked at, for something that may have changed
-/// since an earlier try: its token, its queue, the owner's `body-limit`.
+/// Returns whether a put was rejected before its idempotency key was checked, for a reason that may
+/// have arisen since an earlier attempt: its token, its queue or the owner's `body-limit`.
 fn is_shut_out(response: &Response) -> bool {
     [
         StatusCode::UNAUTHORIZED,
@@ -200,12 +203,14 @@ fn unknown(why: &str) -> Problem {
     Problem::new(Code::CommitUnknown, detail)
 }
 
-/// An earlier try may have ended the lease, or its time.
+/// Returns whether the owner reports an unknown lease, which an earlier attempt may have settled or
+/// which may have expired.
 fn lacks_lease(response: &Response) -> bool {
     response.extensions().get::<Code>() == Some(&Code::UnknownLease)
 }
 
-/// An event stream keeps its place for as long as its connection lasts.
+/// Attaches the permit to the connection if the response is an event stream, so that it is held
+/// until the connection closes.
 fn occupying(response: Response, request: &Buffered, place: Option<Share>) -> Response {
     match place.filter(|_| body::is_event_stream(request, &response)) {
         Some(place) => {

@@ -1,4 +1,5 @@
-//! A request that counts on the newest plugin files must not overtake those copied to this host.
+//! Delays requests that depend on the newest plugin files until the files copied to this host have
+//! reached the database.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::Front;
 use crate::endpoints::Endpoint;
 use crate::error::Problem;
 
-/// Threads that may wait for files at a time.
+/// The maximum number of threads that wait for plugin files at the same time.
 const MAX_WAITS: usize = 8;
 
 type Wait = dyn Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync;
@@ -22,8 +23,9 @@ pub(super) struct Dropped {
 }
 
 impl Front {
-    /// `wait` blocks, within a bound, until this host's plugin files have reached the database.
-    /// It fails if those of the named plugin, or of any, have not.
+    /// Sets the function that blocks, for a limited time, until this host's plugin files have
+    /// reached the database. `wait` fails if the files of the named plugin, or of any plugin, have
+    /// not.
     pub fn await_files_with(
         &self,
         wait: impl Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync + 'static,
@@ -33,14 +35,15 @@ impl Front {
             .get_or_init(|| Arc::new(Dropped { wait, threads }));
     }
 
-    /// Why the request must not go on, if it would take the version before for the new one.
+    /// Waits for this host's plugin files. Returns an error if the request would otherwise act on
+    /// the previous version instead of the new one.
     pub(super) async fn await_files(&self, endpoint: Endpoint, request: &Parts) -> Option<Problem> {
         let operation = endpoint.operation;
         let is_change = matches!(
             operation,
             Operation::RedriveMessages | Operation::RollBackPlugin | Operation::PromotePlugin
         );
-        // The owner waits for its own files by itself, but only for those that it can read.
+        // The owner waits for its own files anyway, but only for those that it can read.
         if operation != Operation::AwaitPlugins && (!is_change || self.turn().is_some()) {
             return None;
         }
@@ -60,7 +63,7 @@ impl Front {
         let Ok(Ok(Err((code, why)))) = tokio::time::timeout(self.patience(), waited).await else {
             return None;
         };
-        // Whoever lacks the right hears that from the owner.
+        // An unauthorised caller gets its error from the owner instead.
         let who = self
             .options
             .security

@@ -1,4 +1,4 @@
-//! One request from a follower to the owner, at both ends. The owner never passes it on.
+//! Both ends of a request that a follower forwards to the owner. The owner never forwards it again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +19,22 @@ use super::process::Process;
 use super::proof::{FORWARDED, Forwarded, Greeting};
 use super::request::{Buffered, remove_hop_headers};
 
-/// Tells the follower what became of a request: the code of a refusal, or a word below.
+/// The response header that tells the follower the outcome: an error code, or one of the values
+/// below.
 const OUTCOME: &str = "oncue-outcome";
 const NOT_DONE: &str = "not-done";
 const INTERRUPTED: &str = "interrupted";
 const IN_DOUBT: &str = "in-doubt";
 
-/// How long the answer of a replaced owner is waited for: it may be on its way.
+/// How long to keep waiting for a response from an owner that was replaced, since the response may
+/// be in transit.
 const LAST_ANSWER: Duration = Duration::from_secs(1);
 
-/// An answer of up to so many bytes is read whole before the client sees any of it.
+/// The size in bytes up to which a response is read completely before it is sent to the client.
 const SHORT_ANSWER: usize = 64 << 10;
 
 impl Front {
-    /// The owner's end.
+    /// Handles a request that a follower has forwarded to this host.
     pub(super) async fn answer_follower(
         self: &Arc<Self>,
         request: &Buffered,
@@ -57,7 +59,7 @@ impl Front {
         }
     }
 
-    /// Whether requests can be forwarded now, or why not.
+    /// Checks that requests can be forwarded to the owner now, and returns the reason if not.
     pub(super) async fn check_owner(&self, owner: &Process) -> Result<(), String> {
         let greeted = self.links.greet(owner).await;
         let is_changing = greeted.as_ref().is_ok_and(|greeting| !greeting.serves);
@@ -78,7 +80,8 @@ impl Front {
         self.check_tokens(owner, greeting)
     }
 
-    /// An owner that asks for no token would let in everybody who reaches this host.
+    /// Refuses an owner that requires no tokens if this host does, because forwarding would then
+    /// admit every client of this host.
     pub(super) fn check_tokens(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
         if self.options.security.access.is_enforced() && !greeting.has_tokens {
             return Err(format!(
@@ -90,7 +93,7 @@ impl Front {
         Ok(())
     }
 
-    /// The follower's end. Nothing is sent after `deadline`.
+    /// Forwards a request to the owner. Nothing is sent after `deadline`.
     pub(super) async fn forward(
         self: &Arc<Self>,
         owner: Arc<Process>,
@@ -115,7 +118,7 @@ impl Front {
             return Outcome::NotDone(why);
         }
         *self.heard.lock() = Some(link.answered);
-        // A handover is answered only after the change.
+        // The old owner responds to a handover only after it has been replaced.
         let grace = if request.effect() == Effect::Handover {
             self.patience()
         } else {
@@ -172,7 +175,7 @@ impl Front {
         Outcome::Answered(Response::from_parts(parts, bytes.into()))
     }
 
-    /// Passes an answer on as fast as the client reads it.
+    /// Streams the owner's response to the client at the client's pace.
     fn streamed(
         self: &Arc<Self>,
         link: Link,
@@ -204,7 +207,7 @@ impl Front {
             .await;
     }
 
-    /// Resolves when no answer of the owner is to be expected.
+    /// Resolves when a response from the owner can no longer be expected.
     async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
         tokio::select! {
             () = self.replaced(owner) => tokio::time::sleep(grace).await,

@@ -1,4 +1,4 @@
-//! A planned change of owner: who can take over, and when that one serves.
+//! Planned changes of owner: chooses a successor and waits until it serves requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use super::process::Process;
 use super::{Front, RETRY, Turn};
 use crate::error::Problem;
 
-/// How long the database may take to say who is there.
+/// The timeout for reading the list of hosts from the database.
 const ROSTER_TIME: Duration = Duration::from_secs(3);
 
 impl Turn {
     fn drained_hosts(&self) -> BTreeSet<String> {
         let mut names = self.app.service.drained().borrow().clone();
-        // That one is about tasks, even where a host bears the name.
+        // The name `host` drains the owner's own tasks, even if a host has that name.
         names.remove(HOST);
         names
     }
 
-    /// False when the store is being handed to somebody already.
+    /// Records the successor. Returns false if a handover is already in progress.
     fn name_successor(&self, successor: &str) -> bool {
         self.successor.send_if_modified(|named| {
             let is_first = named.is_none();
@@ -36,11 +36,11 @@ impl Turn {
 }
 
 impl Front {
-    /// The follower that is best fit to take over from an owner that stops; a drained one only if
-    /// no other is fit, and an unfit one only if there is no other.
+    /// Returns the best follower to take over from an owner that is stopping. A drained follower is
+    /// chosen only if no other is fit, and an unfit follower only if there is no other.
     ///
     /// # Errors
-    /// Why there is none, in a sentence.
+    /// Returns a message that explains why no follower can take over.
     pub async fn choose_successor(&self, turn: &Turn) -> Result<String, String> {
         let drained = turn.drained_hosts();
         let found = match self.find_successor(None, &drained).await {
@@ -58,15 +58,16 @@ impl Front {
         found
     }
 
-    /// Resolves when this host is drained or unfit and another can take over, with that one's name.
+    /// Resolves to the successor's name once this host is drained or unfit and another host can
+    /// take over.
     pub async fn handover_due(&self, turn: &Turn) -> String {
         let name = &self.member.identity().name;
         let is_drained = || turn.drained_hosts().contains(name);
         let should_leave = || is_drained() || self.member.is_unfit();
         let (mut changes, mut logged) = (turn.app.service.drained(), String::new());
         loop {
-            // One that took over though drained or unfit serves for a lease first: its successor
-            // may be what failed.
+            // A host that took over while drained or unfit first serves for one lease period,
+            // because its successor may be the host that failed.
             tokio::select! {
                 _ = changes.changed() => {}
                 () = sleep(self.member.lease()) => {}
@@ -86,13 +87,13 @@ impl Front {
         }
     }
 
-    /// The follower that is best fit to take over, or the one of that name if it is fit.
+    /// Returns the best follower to take over, or the `wanted` follower if it can take over.
     async fn find_successor(
         &self,
         wanted: Option<&str>,
         drained: &BTreeSet<String>,
     ) -> Result<String, String> {
-        // A host that has just started or handed over reports that with its next beat.
+        // A host that has just started or handed over reports that with its next heartbeat.
         let deadline = Instant::now() + self.member.beat() * 2;
         let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
         loop {
@@ -146,7 +147,8 @@ impl Front {
         }
     }
 
-    /// The roster is up to a beat old, and does not say whether requests could be forwarded.
+    /// Contacts a candidate directly, because the roster may be one heartbeat old and does not show
+    /// whether requests can be forwarded to it.
     async fn check_successor(&self, host: &Process) -> Result<(), String> {
         let greeting = self.links.greet(host).await?;
         if greeting.is_leaving {
@@ -155,7 +157,8 @@ impl Front {
         self.check_tokens(host, greeting)
     }
 
-    /// Hands the store over. Answers the names of the old owner and of the new, once that serves.
+    /// Hands the store over to another host. Returns the names of the old and the new owner once
+    /// the new owner serves requests.
     pub(crate) async fn hand_over(&self, to: Option<&str>) -> Result<(String, String), Problem> {
         let refused =
             |why: &str| Problem::new(Code::NoSuccessor, format!("{why}; see \"oncue hosts\""));
@@ -191,8 +194,8 @@ impl Front {
         }
     }
 
-    /// For a host that has released the store and will not follow: resolves when the requests that
-    /// it holds have somewhere to go, and no follower would send it one without asking first.
+    /// Waits, on a host that has released the store and is exiting, until its pending requests have
+    /// a new owner to go to and no follower would send it a request without a handshake.
     pub async fn await_successor(&self) {
         let quiet = Instant::now() + FRESH * 2;
         let track = async {
@@ -216,7 +219,7 @@ impl Front {
         sleep_until(quiet).await;
     }
 
-    /// The name of the next owner that serves, if one does in time.
+    /// Waits until an owner serves requests and returns its name, or `None` after a timeout.
     async fn next_owner(&self) -> Option<String> {
         let found = async {
             loop {

@@ -1,7 +1,8 @@
 //! Connections to other hosts.
 //!
-//! A request that was written to a dead or closing connection is in doubt. So one is only sent
-//! where the right process has answered a moment ago; on any other connection a hello goes first.
+//! If a request is written to a dead or closing connection, its outcome is unknown. A request is
+//! therefore sent only on a connection on which the expected process has just responded. On any
+//! other connection, a hello handshake comes first.
 
 use std::io;
 use std::sync::Arc;
@@ -19,13 +20,14 @@ use tokio_rustls::rustls::RootCertStore;
 use super::process::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
 
-/// How long an answer vouches for its connection: less than a crowded host leaves one open.
+/// How long after a response a connection is used without a new handshake. It is shorter than the
+/// idle timeout of a host that is at its connection limit.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
 
 /// How long an unused connection is kept.
 const UNUSED: Duration = Duration::from_secs(10);
 
-/// For connecting, TLS and the hello together.
+/// The total timeout for connecting, the TLS handshake and the hello handshake.
 const GREETING_TIME: Duration = Duration::from_secs(3);
 
 /// A connection to another host.
@@ -52,12 +54,12 @@ impl Links {
         })
     }
 
-    /// Whether some other host has asked for tokens.
+    /// Returns whether any other host has reported that it requires tokens.
     pub(super) fn has_met_tokens(&self) -> bool {
         self.has_met_tokens.load(Ordering::Relaxed)
     }
 
-    /// Asks a process how it is now.
+    /// Asks another host's process for its current status.
     pub(super) async fn greet(&self, to: &Process) -> Result<Greeting, String> {
         let link = self.open(to, |_| false).await?;
         let greeting = link.state.greeting;
@@ -65,8 +67,8 @@ impl Links {
         Ok(greeting)
     }
 
-    /// A connection on which the process has just answered. One whose last greeting `will_do` is
-    /// not greeted again.
+    /// Returns a connection on which the process has just responded. The handshake is skipped on a
+    /// recently used connection if `will_do` accepts its last greeting.
     pub(super) async fn open(
         &self,
         to: &Process,
@@ -85,13 +87,14 @@ impl Links {
         in_words(to, tokio::time::timeout(GREETING_TIME, opened).await)
     }
 
-    /// Greets on a new connection: a kept one would hide a certificate that has expired.
+    /// Performs a handshake on a new connection, because a pooled connection would hide an expired
+    /// certificate.
     pub(super) async fn probe(&self, to: &Process) -> Result<Greeting, String> {
         let opened = tokio::time::timeout(GREETING_TIME, self.connect(to)).await;
         in_words(to, opened).map(|link| link.state.greeting)
     }
 
-    /// Opens a new connection and greets the process on it.
+    /// Opens a new connection and performs the hello handshake.
     async fn connect(&self, to: &Process) -> Result<Link, DialError> {
         let url: Uri = to.identity.url.parse()?;
         let remote = Remote {

@@ -1,19 +1,20 @@
-//! What stands between the listener and the routes on a host of a shared store. It outlives the
-//! host's turns as owner, so connections do too. `docs/operate/failover.md` has what clients see.
+//! The layer between the listener and the routes on a host of a shared store. It outlives the
+//! host's terms as owner, so client connections survive a change of owner.
+//! `docs/operate/failover.md` describes what clients see.
 //!
-//! | file | what it does |
+//! | File | Purpose |
 //! |---|---|
-//! | `service` | takes a request in |
-//! | `request` | keeps it, so that it can be sent again |
-//! | `delivery` | holds it until an owner serves, and repeats it where that is safe |
-//! | `dropped` | lets plugin files go first |
-//! | `turn` | the routes, while this host owns the store |
-//! | `forward`, `link`, `proof` | the way to another host |
-//! | `reach` | tries that way before it is needed |
-//! | `rivals` | asks before a claim whether another host still serves |
-//! | `body` | answers that are still being sent |
-//! | `own` | what each host answers for itself |
-//! | `handover` | a planned change of owner |
+//! | `service` | accepts a request and reads its body |
+//! | `request` | buffers a request so that it can be sent again |
+//! | `delivery` | waits for an owner, and retries where that is safe |
+//! | `plugin_files` | delays requests until new plugin files have reached the database |
+//! | `term` | runs the routes while this host owns the store |
+//! | `forward`, `link`, `proof` | forward authenticated requests to another host |
+//! | `reach` | tests the connections to other hosts before they are needed |
+//! | `rivals` | checks before claiming the store that no other host still serves |
+//! | `body` | streams response bodies |
+//! | `own` | handles the requests that each host answers itself |
+//! | `handover` | performs a planned change of owner |
 
 mod body;
 mod delivery;
@@ -57,39 +58,41 @@ use crate::listener::{self, Stopped};
 use crate::options::ServerOptions;
 use crate::routing::Site;
 
-/// A request waits so long for an owner, or two leases if that is longer.
+/// The minimum time that a request waits for an owner. It waits for two lease periods if that is
+/// longer.
 const LEAST_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The pause between two looks at an owner that does not serve yet.
+/// The interval between checks of an owner that is not serving yet.
 const RETRY: Duration = Duration::from_millis(25);
 
-/// Where requests go.
+/// The current destination of requests: this host's own routes, or another host.
 #[derive(Default)]
 struct Route {
     turn: Option<Arc<Turn>>,
-    /// The last that was known. It may serve on while this host is cut off from the database.
+    /// The last known owner. It may still be serving while this host cannot reach the database.
     owner: Option<Arc<Process>>,
     is_stopping: bool,
 }
 
-/// The listener's side of a host of a shared store.
+/// Accepts the HTTP requests of a shared store's host and routes them to the current owner.
 pub struct Front {
     member: Arc<Member>,
     options: ServerOptions,
-    /// Made once: their document takes a while.
+    /// The routes. They are built once, because generating the OpenAPI document is slow.
     site: Site<App>,
     secret: Secret,
     links: Links,
     route: watch::Sender<Route>,
-    /// When an owner, here or elsewhere, was last known to serve.
+    /// The last time at which an owner, on this host or another, was known to be serving.
     heard: Mutex<Option<Instant>>,
-    /// Why none did at the last look.
+    /// The reason why no owner was serving at the last failed check.
     trouble: Mutex<String>,
     is_leaving: AtomicBool,
     places: Arc<Pool>,
     bodies: Arc<Pool>,
     exchanges: ExchangeBodies,
-    /// For clients whose token this host does not know: they must not use up `bodies`.
+    /// The body memory for clients whose token this host does not know, so that they cannot exhaust
+    /// `bodies`.
     unknown_bodies: Arc<Pool>,
     large_batches: LargeBatches,
     ids: RequestIds,
@@ -98,10 +101,11 @@ pub struct Front {
 }
 
 impl Front {
-    /// `secret` is the store's; `roots` vouch for the certificates of other hosts.
+    /// Creates the front. `secret` is the store's shared secret, and `roots` are the certificate
+    /// authorities for verifying other hosts.
     ///
     /// # Errors
-    /// TLS cannot be set up.
+    /// Fails if TLS cannot be set up.
     pub fn new(
         member: Arc<Member>,
         secret: [u8; 32],
@@ -135,10 +139,10 @@ impl Front {
         }))
     }
 
-    /// As [`crate::serve`].
+    /// Serves HTTP until `shutdown` resolves, like [`crate::serve`].
     ///
     /// # Errors
-    /// The listener is where it may not be, or cannot be used.
+    /// Fails if the listener's address is not allowed or the listener cannot be used.
     pub async fn serve(
         self: Arc<Self>,
         listener: std::net::TcpListener,
@@ -167,24 +171,24 @@ impl Front {
         listener::run(listener, &self.options, service, upkeep, shutdown).await
     }
 
-    /// The queue manager, while this host has one that serves.
+    /// Returns this host's queue manager, or `None` if this host is not the owner.
     #[must_use]
     pub fn backend(&self) -> Option<Backend> {
         self.turn().map(|turn| turn.backend.clone())
     }
 
-    /// Returns the authorities that vouch for other hosts.
+    /// Returns the certificate authorities that are trusted for connections to other hosts.
     #[must_use]
     pub fn trust(&self) -> &Trust {
         self.links.pool.trust()
     }
 
-    /// Tells load balancers that this host is about to end. It goes on answering.
+    /// Tells load balancers that this host is about to stop. It continues to answer requests.
     pub fn announce_leaving(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that very process answers at its address.
+    /// Returns whether the reported process, and not a later one, responds at the host's address.
     pub async fn reaches(&self, host: &HostReport) -> bool {
         self.links.greet(&host.into()).await.is_ok()
     }
@@ -214,7 +218,8 @@ impl Front {
         LEAST_PATIENCE.max(self.member.lease() * 2)
     }
 
-    /// When a request that came at `arrived` has waited enough, unless an owner is heard of.
+    /// Returns the time at which a request stops waiting for an owner. The deadline moves whenever
+    /// an owner is seen serving.
     fn deadline(&self, arrived: Instant) -> Instant {
         self.heard
             .lock()
@@ -222,7 +227,7 @@ impl Front {
             + self.patience()
     }
 
-    /// Resolves at that deadline.
+    /// Resolves when the deadline of a request that arrived at `arrived` has passed.
     async fn silence(&self, arrived: Instant) {
         while Instant::now() < self.deadline(arrived) {
             tokio::time::sleep_until(self.deadline(arrived)).await;
@@ -257,7 +262,7 @@ impl Front {
         }
     }
 
-    /// Looks at the owner once a beat, and at each change.
+    /// Checks the owner once per heartbeat, and whenever the owner changes.
     async fn watch_owner(&self) {
         let mut route = self.route.subscribe();
         loop {
@@ -277,7 +282,7 @@ impl Front {
         }
     }
 
-    /// The name of the owner, if it serves.
+    /// Checks whether the owner is serving requests, and returns its name if so.
     async fn look_at_owner(&self) -> Option<String> {
         let found = match self.other_owner() {
             _ if self.serves() => Ok(self.member.identity().name.clone()),
@@ -294,7 +299,7 @@ impl Front {
         found.ok()
     }
 
-    /// Why this host's own routes take no request.
+    /// Returns the reason why this host's own routes are not accepting requests.
     fn why_unserved(&self) -> String {
         let role = self.member.role().borrow().clone();
         match role {

@@ -1,4 +1,5 @@
-//! What each host answers for itself, with or without an owner: probes, metrics, its own view.
+//! Handles the requests that each host answers itself, with or without an owner: health probes,
+//! metrics and its view of the hosts.
 
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl Front {
             return Ok(Json(json!({ "status": "ok" })).into_response());
         }
         if needs_owner || !self.is_surely_allowed(request)? {
-            // The owner decides, and writes a refusal down.
+            // The owner decides on access, and audits a denial.
             let answer = self.deliver(request, None).await?;
             if needs_owner || !answer.status().is_success() {
                 return Ok(answer);
@@ -75,8 +76,9 @@ impl Front {
         }
     }
 
-    /// It stays ready for as long as it would hold a request: if all hosts left the balancer at a
-    /// take-over, none could hold any. Anybody may ask, so the answer names no host.
+    /// Checks a follower's readiness. A follower stays ready as long as a request would wait for an
+    /// owner, because otherwise all hosts would leave the load balancer during a failover. The
+    /// probe needs no token, so its errors name no host.
     fn check_follower_is_ready(&self, any_role: bool) -> Result<(), Problem> {
         let is_heard = self
             .heard
@@ -90,7 +92,7 @@ impl Front {
         Err(Problem::new(Code::StoreMoved, detail))
     }
 
-    /// Whether this host can tell by itself that the request has the right.
+    /// Returns whether this host can confirm by itself that the caller has the required right.
     fn is_surely_allowed(&self, request: &Buffered) -> Result<bool, Problem> {
         let (security, parts) = (&self.options.security, &request.parts);
         security.look_at_tokens(false);

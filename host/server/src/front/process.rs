@@ -2,7 +2,7 @@
 
 use oncue_store::cluster::{HostReport, Identity};
 
-/// A process among the hosts.
+/// One run of a host, identified by the host's identity and a nonce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) identity: Identity,

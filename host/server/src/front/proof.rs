@@ -1,6 +1,8 @@
-//! Headers that only a host of the same store can write: `MAC WORD WORD ...`.
+//! Headers that are authenticated with the store's shared secret, in the form `MAC FIELD FIELD
+//! ...`.
 //!
-//! Hosts of two versions talk during an upgrade: add words at the end, and ignore unknown ones.
+//! Hosts of different versions communicate during an upgrade, so add new fields at the end and
+//! ignore unknown ones.
 
 use std::net::SocketAddr;
 
@@ -11,16 +13,16 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use oncue_manager::api::Repeatable;
 use sha2::Sha256;
 
-/// Asks a process how it is, and bears its answer.
+/// The header that carries a hello handshake's challenge and response.
 pub(super) const HELLO: &str = "oncue-hello";
 
-/// Says for whom a follower asks.
+/// The header that marks a forwarded request and names its original client.
 pub(super) const FORWARDED: &str = "oncue-forwarded";
 
 #[derive(Clone)]
 pub(super) struct Secret(Hmac<Sha256>);
 
-/// What a process says of itself.
+/// The status that a host reports in a hello handshake.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Greeting {
     pub(super) serves: bool,
@@ -28,7 +30,7 @@ pub(super) struct Greeting {
     pub(super) is_leaving: bool,
 }
 
-/// What a follower says of a request.
+/// The metadata that a follower attaches to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Forwarded {
     pub(super) client: SocketAddr,
@@ -61,7 +63,7 @@ impl Secret {
         verified.ok().map(|()| words)
     }
 
-    /// A question to the process `to`.
+    /// Returns a signed challenge for the process with nonce `to`.
     pub(super) fn hello(&self, to: u64, challenge: &str) -> HeaderValue {
         self.sign(&format!("hello {to}"), challenge)
     }
@@ -91,7 +93,8 @@ impl Secret {
         })
     }
 
-    /// Holds for that process, method and path only.
+    /// Returns the signed header for a forwarded request. It is valid only for the given process,
+    /// method and path.
     pub(super) fn forwarded(
         &self,
         (to, method, uri): (u64, &Method, &Uri),
@@ -122,7 +125,7 @@ impl Secret {
     }
 }
 
-/// A number that no other request has, and that nobody can guess.
+/// Returns a unique random number that cannot be guessed.
 pub(super) fn unique() -> u128 {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("the system gave random bytes when the host started");

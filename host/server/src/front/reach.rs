@@ -1,5 +1,5 @@
-//! Tries the way to every other host, so that a wrong address or certificate is seen before that
-//! host becomes the owner.
+//! Periodically tests the connection to every other host, so that a wrong address or certificate is
+//! noticed before that host becomes the owner.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use oncue_manager::contract::hosts::unreached_note;
 use super::Front;
 use super::process::Process;
 
-/// Between two rounds lies a lease, or this if it is shorter.
+/// The longest interval between two rounds of tests. The lease period is used if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long the note about a host that has gone is kept. Nobody shows it meanwhile.
+/// How long the record of an unreachable host is kept. It is not shown once that host has left.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
 impl Front {

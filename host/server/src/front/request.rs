@@ -42,7 +42,8 @@ impl Buffered {
         wait.filter(|wait| *wait > 0)
     }
 
-    /// The request as it is to be sent now.
+    /// Returns a copy of the request to send now, with a get's `wait` reduced by the time already
+    /// spent.
     pub(super) fn copy(&self) -> Request {
         let body = &self.payload.bytes;
         let mut request = Request::new(Body::from(body.clone()));
@@ -79,7 +80,7 @@ impl Buffered {
     }
 }
 
-/// Removes what speaks of one connection, not of the request or the answer.
+/// Removes hop-by-hop headers, which describe one connection rather than the request or response.
 pub(crate) fn remove_hop_headers(headers: &mut HeaderMap) {
     for name in [
         header::CONNECTION,

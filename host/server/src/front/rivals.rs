@@ -1,5 +1,5 @@
-//! Asks other hosts before a claim whether one of them still serves. The lease cannot tell that if
-//! the owner writes to another database server than the one that this host reads.
+//! Checks, before this host claims the store, whether another host is still serving it. The lease
+//! does not reveal that if the owner writes to a different database server than this host reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 use super::Front;
 use super::process::Process;
 
-/// Bounds for the wait, which is a beat. A silent host delays each failover by that much.
+/// The lower and upper bounds on the wait for responses, which is one heartbeat. An unresponsive
+/// host delays each failover by that long.
 const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(1));
 
 impl Front {

@@ -1,4 +1,5 @@
-//! Takes a request in: who sends it, its body within the bounds, and who answers it.
+//! Accepts a request: identifies the sender, reads the body within the limits, and decides which
+//! host responds.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -30,7 +31,7 @@ use crate::reply::protect;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
 
-/// The front, for one connection.
+/// The [`Front`] as a tower service for one connection.
 #[derive(Clone)]
 pub(super) struct FrontService {
     pub(super) front: Arc<Front>,
@@ -81,7 +82,8 @@ impl FrontService {
             Ok(received) => received,
             Err(problem) => {
                 if forwarded.is_some() {
-                    // A follower that cannot write to the end would not read the refusal.
+                    // Drain the body, because a follower reads the error only after it has sent it
+                    // all.
                     let rest = async { while let Some(Ok(_)) = body.frame().await {} };
                     let _ = tokio::time::timeout(front.options.body_time, rest).await;
                 }
@@ -119,7 +121,7 @@ impl FrontService {
         }
     }
 
-    /// The answer to another host's hello.
+    /// Returns the response header for a valid hello handshake from another host.
     fn greet(&self, parts: &mut Parts) -> Option<HeaderValue> {
         let (front, hello) = (&self.front, parts.headers.remove(HELLO)?);
         let greeting = Greeting {
@@ -130,19 +132,21 @@ impl FrontService {
         let answer = front
             .secret
             .answer_hello(front.member.nonce(), &hello, greeting)?;
-        // It speaks for many clients, and has held each of them to the bound itself.
+        // A host forwards for many clients, and has already applied the limit to each of them.
         self.connection.exempt_from_address_limit();
         Some(answer)
     }
 
-    /// What a follower says of the request. A header without the proof is dropped.
+    /// Removes and verifies the header of a forwarded request. A header with an invalid MAC is
+    /// ignored.
     fn forwarded(&self, parts: &mut Parts) -> Option<Forwarded> {
         let header = parts.headers.remove(FORWARDED)?;
         let request = (self.front.member.nonce(), &parts.method, &parts.uri);
         self.front.secret.read_forwarded(request, &header)
     }
 
-    /// Reads the body. Until then an unknown client counts as silent, and holds no place.
+    /// Reads the request's body. Meanwhile an unauthenticated client counts as idle and holds no
+    /// permit.
     async fn receive(
         &self,
         parts: &Parts,
@@ -224,7 +228,8 @@ impl FrontService {
 }
 
 impl Front {
-    /// Without an owner, a browser gets a page, and an unknown client no name or address.
+    /// Adapts the error for a store without an owner. A browser gets a page, and an unauthenticated
+    /// client is told no host name or address.
     fn refuse(
         &self,
         request: &Buffered,
@@ -255,7 +260,7 @@ impl Front {
             .ok_or(problem)
     }
 
-    /// Gives an answer that no route has made what the guard gives the others.
+    /// Adds the request id and security headers to a response that did not pass through the guard.
     fn finish(&self, asked: &HeaderMap, answer: Result<Response, Problem>) -> Response {
         let answer = match answer {
             Ok(response) if response.headers().contains_key(REQUEST_ID) => return response,

@@ -1,4 +1,4 @@
-//! One turn of this host as the owner: its routes, and the requests that they work on.
+//! One term of this host as the store's owner, with its routes and the requests in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,38 +24,38 @@ use crate::app::App;
 use crate::guard::Api;
 use crate::options::ServerOptions;
 
-/// How long requests under way may hold up the end of a turn, while new ones wait.
+/// How long requests in flight may delay the end of a term, while new requests wait.
 const LAST_REQUESTS: Duration = Duration::from_secs(4);
 
-/// A turn as the owner, from [`Front::begin_turn`] to [`Front::end_turn`].
+/// One period in which this host owns the store, from [`Front::begin_term`] to [`Front::end_term`].
 pub struct Turn {
     pub(super) app: App,
     pub(super) backend: Backend,
     api: Api,
-    /// Each request under way has a receiver of one of these two.
+    /// Tracks the requests in flight. Each holds a receiver of this sender or of `bulk_requests`.
     requests: watch::Sender<()>,
     bulk_requests: watch::Sender<()>,
-    /// Whom the store is being handed to.
+    /// The name of the host to which the store is being handed over, if any.
     pub(super) successor: watch::Sender<Option<String>>,
     upkeep: AbortHandle,
 }
 
-/// A request that the end of the turn waits for.
+/// A request in flight. The end of the term waits until it is dropped.
 pub(super) struct Admitted {
     turn: Arc<Turn>,
     counted: watch::Receiver<()>,
 }
 
 impl Turn {
-    /// Resolves when a handover is asked for, with the name of the successor.
+    /// Resolves to the successor's name when a handover is requested.
     pub async fn handover_asked(&self) -> String {
         let mut successor = self.successor.subscribe();
         let asked = successor.wait_for(Option::is_some).await;
         asked.ok().and_then(|name| name.clone()).unwrap_or_default()
     }
 
-    /// Starts no more tasks, and resolves when those that run have ended, and all work on whole
-    /// queues. Clients are served meanwhile.
+    /// Stops starting tasks, and resolves when the running tasks and bulk requests have finished.
+    /// Clients are still served meanwhile.
     pub async fn finish_work(&self) {
         self.app.service.finish_tasks().await;
         self.bulk_requests.closed().await;
@@ -84,14 +84,14 @@ impl Route {
 }
 
 impl Front {
-    /// From now on requests go to this queue manager.
+    /// Begins a term as owner, so that requests go to the given queue manager.
     pub fn begin_turn(&self, backend: impl Into<Backend>, doctor: Doctor) -> Arc<Turn> {
         let backend = backend.into();
         let options = ServerOptions {
             doctor: Some(doctor),
             ..self.options.clone()
         };
-        // A first token may have come with the store.
+        // The shared store may have supplied this host's first token.
         options.security.look_at_tokens(false);
         let app = App::new(backend.clone(), options);
         let upkeep = tokio::spawn(essential(app.upkeep()));
@@ -109,13 +109,14 @@ impl Front {
         turn
     }
 
-    /// From now on requests wait for the next owner. Resolves when those under way are answered.
+    /// Ends a term, so that new requests wait for the next owner. Resolves when the requests in
+    /// flight have finished or timed out.
     pub async fn end_turn(&self, turn: Arc<Turn>) {
         self.route.send_modify(|route| route.turn = None);
         let deadline = Instant::now() + LAST_REQUESTS;
-        // One that takes longer is ended by the drain, and says how far it came.
+        // The drain ends a bulk request that takes longer, which then reports its progress.
         let _ = timeout(LAST_REQUESTS / 2, turn.bulk_requests.closed()).await;
-        // Unlike the stop of the routes, this lets a get finish that has found a message.
+        // Unlike stopping the service, draining lets a get finish that has found a message.
         turn.app.service.drain();
         let answered = async { tokio::join!(turn.requests.closed(), turn.bulk_requests.closed()) };
         if timeout_at(deadline, answered).await.is_err() {
@@ -125,9 +126,10 @@ impl Front {
         turn.upkeep.abort();
     }
 
-    /// `None` unless this host is the owner for sure.
+    /// Admits a request to the current term, or returns `None` unless this host is the confirmed
+    /// owner.
     pub(super) fn admit(&self, kind: Effect) -> Option<Admitted> {
-        // Counted under the borrow, so that `end_turn` misses none.
+        // The request is counted while the route is borrowed, so that `end_term` cannot miss it.
         let route = self.route.borrow();
         let turn = route.turn.clone().filter(|_| self.member.is_confirmed())?;
         let counted = match kind {
@@ -148,7 +150,7 @@ impl Front {
             copy.extensions_mut().insert(puts);
         }
         if request.effect() == Effect::Handover {
-            // It outlasts the turn, and gets its audit line even if its client leaves.
+            // A handover outlasts the term, and must be audited even if its client disconnects.
             drop(counted);
             copy.extensions_mut().insert(Arc::clone(self));
             let ended = tokio::spawn(turn.call(request, copy)).await;
@@ -177,7 +179,7 @@ impl Front {
         {
             return Outcome::Answered(response);
         }
-        // Its parts are still read from the store.
+        // The body is still being read from the store, so the request stays in flight.
         let time = self.options.idle_time;
         Outcome::Answered(response.map(|body| Watched::finite(body, time, || drop(counted))))
     }

@@ -1,5 +1,5 @@
-//! One request to a queue's home. It is sent at most once, so the client learns whether it may have
-//! been done.
+//! Forwards one request to a queue's home. The request is sent at most once, so the client learns
+//! whether it may have been carried out.
 
 use std::fmt::Display;
 use std::pin::Pin;
@@ -58,15 +58,16 @@ impl HomeLink for Relay {
     }
 }
 
-/// One for each manager that has forwarded the request.
+/// The header that lists each queue manager that has forwarded the request.
 pub(super) const VIA: HeaderName = HeaderName::from_static("x-oncue-via");
 
-/// Managers that may forward one request.
+/// The maximum number of queue managers that may forward one request.
 const MAX_HOPS: usize = 8;
 
 const MAX_PROBLEM_BYTES: usize = 256 << 10;
 
-/// Headers that go along beside a message's own. A client's token and cookies never do.
+/// The request headers that are forwarded in addition to the message's fields. A client's token and
+/// cookies are never forwarded.
 const PASSED: [&str; 7] = [
     "accept",
     "content-type",
@@ -148,7 +149,8 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// `wait` is how long the request asks to wait for a message.
+    /// Sends the request to the home and returns its response. `wait` is how long a get may wait
+    /// for a message.
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
@@ -215,7 +217,7 @@ impl<'a> Forward<'a> {
 
     fn request(&self, body: &Bytes) -> Request {
         let mut request = Request::new(Body::from(body.clone()));
-        // The answer to a HEAD would not say why it is a refusal.
+        // HEAD is sent as GET, because an error response to HEAD has no body to explain it.
         if self.parts.method != Method::HEAD {
             *request.method_mut() = self.parts.method.clone();
         }
@@ -255,7 +257,7 @@ impl<'a> Forward<'a> {
         };
         let (queue, home) = (&self.to.queue, &self.to.manager);
         Err(match code {
-            // Passed on as they are, these would seem to be about the client or this host.
+            // Unchanged, these errors would seem to be about the client or this host.
             Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
                 self.not_done(format!("it refuses this manager's channel: {detail}"))
             }

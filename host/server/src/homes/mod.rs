@@ -26,23 +26,24 @@ use crate::wire::lease;
 
 pub(crate) mod forward;
 
-/// Set by a forwarding manager whose client may read a handler's text.
+/// The header that a forwarding manager sets if its client may read a handler's error message.
 const CAUSE: &str = "x-oncue-cause";
 
-/// Bytes of a home's explanation.
+/// The maximum size of an explanation from a queue's home, in bytes.
 const MAX_EXPLANATION: usize = 256 << 10;
 
-/// How long it is waited for: longer than connecting takes, and well within a client's patience.
+/// The timeout for an explanation from a queue's home. It is longer than the connect timeout and
+/// shorter than a client's timeout.
 const EXPLAIN_TIME: Duration = Duration::from_secs(8);
 
-/// Whether another manager asks for a client, whose rights are not known here. Anybody may claim
-/// it, since it only narrows what is answered.
+/// Returns whether another manager forwarded the request for a client whose rights are unknown
+/// here. The header needs no authentication, because it only restricts the response.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
-/// Names a message's reply-to as the client of a forwarded request must: it replies at the manager
-/// that it asked.
+/// Rewrites a message's `reply-to` for the client of a forwarded request, which will send its reply
+/// through the manager that it contacted.
 pub(crate) fn name_reply_for(session: &Session, request: &HeaderMap, header: &mut Header) {
     if let Some(queue) = &mut header.reply_to
         && let Some(Ok(via)) = request.get(VIA).map(HeaderValue::to_str)
@@ -68,7 +69,7 @@ pub(crate) async fn route(
     uri: Uri,
 ) -> Result<Option<Home>, ApiError> {
     let (operation, [object, message]) = (endpoint.operation, endpoint.names(uri.path()));
-    // No free text goes into a path under the channel's token: a proxy may resolve its dots.
+    // Unvalidated text must not be forwarded with the channel's token, as a proxy may resolve `..`.
     let is_malformed = message.is_some_and(|id| id.parse::<MessageId>().is_err());
     let Some(object) = object.filter(|_| !is_malformed) else {
         return Ok(None);
@@ -129,7 +130,8 @@ pub(crate) async fn put(
     forward.send(body, 0).await.map(Some)
 }
 
-/// The home's explanation, after a line on the way there; or `own`, with why the home gave none.
+/// Returns the explanation from a queue's home, with an added condition for reaching the home. If
+/// the home does not respond, returns `own` with the error.
 pub(crate) async fn explain(
     app: &App,
     session: &Session,

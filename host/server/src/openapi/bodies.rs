@@ -1,11 +1,11 @@
-//! Bodies of requests, and messages' own bodies in answers.
+//! Corrects the generated OpenAPI schemas of request and response bodies.
 
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::{
     Content, KnownFormat, ObjectBuilder, RefOr, Required, Schema, SchemaFormat, Type,
 };
 
-/// A body that may be left out is not `null` when it is there.
+/// Declares an optional request body as not required, instead of as nullable.
 pub(super) fn plain(operation: &mut Operation) {
     let Some(RefOr::T(body)) = &mut operation.request_body else {
         return;
@@ -47,7 +47,7 @@ pub(super) fn binary(operation: &mut Operation) {
     }
 }
 
-/// What a content is beside `null`, if it may be that.
+/// Returns the non-null alternative of a nullable content schema.
 fn without_null(content: &Content) -> Option<RefOr<Schema>> {
     let Some(RefOr::T(Schema::OneOf(choices))) = &content.schema else {
         return None;

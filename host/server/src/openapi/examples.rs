@@ -1,13 +1,12 @@
-//! Examples for the document: one for each parameter, by its name, and one for each body, by its
-//! route. A reader sees what to write, and a client that is tried against the document has
-//! something to begin with. A test sends each of them.
+//! Examples for the OpenAPI document, looked up by parameter name or by route. They show readers
+//! what to send and give generated clients a starting point. A test sends each of them.
 
 use serde_json::{Value, json};
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder};
 use utoipa::openapi::request_body::RequestBody;
 
-/// The example of a parameter.
+/// Returns the example value for a parameter.
 fn of_parameter(name: &str, path: &str) -> Option<Value> {
     Some(match name {
         "queue" if path.ends_with("/import") => json!("oncue.dead-letter"),
@@ -55,12 +54,12 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "tracestate" => json!("vendor=value"),
         "oncue-properties" => json!("region=eu&kind=credit%20note"),
         "oncue-property-NAME" => json!("any text"),
-        // A cursor is given out by an earlier answer, and by nothing else.
+        // Cursors have no example, because only an earlier response can supply a valid one.
         _ => return None,
     })
 }
 
-/// The example of a route's body.
+/// Returns the example request body for a route.
 fn of_body(method: &str, path: &str) -> Option<Value> {
     Some(match (method, path) {
         ("POST", "/v1/queues/{queue}/messages") => json!("any bytes"),
@@ -107,7 +106,7 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
     })
 }
 
-/// Adds the examples of an operation.
+/// Adds examples to an operation's parameters and request body.
 pub(super) fn add(operation: &mut Operation, method: &str, path: &str) {
     let parameters = operation.parameters.iter_mut().flatten();
     for parameter in parameters {

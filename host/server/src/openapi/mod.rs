@@ -1,4 +1,5 @@
-//! The OpenAPI 3.1 document: made from the handlers, with every answer that they can give.
+//! Generates the OpenAPI 3.1 document from the routes, including every response that they can
+//! return.
 
 mod bodies;
 mod examples;
@@ -56,12 +57,12 @@ use crate::wire::header::REQUEST_ID;
 )]
 struct Base;
 
-/// The document before the routes are added.
+/// Returns the OpenAPI document without any routes.
 pub(crate) fn base() -> OpenApi {
     Base::openapi()
 }
 
-/// The sentence of a status, for the answers that any route of a kind can give.
+/// Returns the description of an error status that many routes share.
 fn meaning(status: u16) -> &'static str {
     match status {
         401 => "The request has no token, or one that is unknown or has expired",
@@ -118,21 +119,22 @@ macro_rules! problem_sets {
 }
 
 problem_sets! {
-    /// Any route.
+    /// The error statuses that any route can return.
     Common = [400, 401, 403, 429, 500, 503];
-    /// Routes about one object.
+    /// The error status of routes that address one object.
     Absent = [404];
-    /// Routes that change an object.
+    /// The error status of routes that change an object.
     Conflict = [409];
-    /// Routes with a body.
+    /// The error statuses of routes that take a request body.
     WithBody = [408, 413, 415];
-    /// Routes that take definitions, or what cannot be honoured.
+    /// The error status of routes that can reject a well-formed request, such as an invalid
+    /// definition.
     Unprocessable = [422];
-    /// Routes that fill something up.
+    /// The error status of routes that can hit a capacity limit.
     Full = [429];
 }
 
-/// How a client names itself.
+/// Adds the bearer token security scheme to the OpenAPI document.
 struct Schemes;
 
 impl Modify for Schemes {
@@ -147,7 +149,7 @@ impl Modify for Schemes {
     }
 }
 
-/// Says which right an operation needs.
+/// Appends the required right to an operation's description.
 fn say_right(operation: &mut Operation, need: Need) {
     if need == Need::Nothing {
         operation.security = Some(Vec::new());
@@ -164,7 +166,8 @@ fn say_right(operation: &mut Operation, need: Need) {
     operation.description = Some(format!("{said}\n\n{needs}").trim_start().to_owned());
 }
 
-/// Adds what is the same for every answer, and what each operation needs.
+/// Completes the document with the required rights, parameter schemas, examples and common response
+/// headers.
 pub(crate) fn finish(mut document: OpenApi, endpoints: &Endpoints) -> OpenApi {
     let request_id = HeaderBuilder::new()
         .schema(Some(ObjectBuilder::new().schema_type(Type::String).build()))

@@ -1,5 +1,5 @@
-//! What parameters look like, by their names: the handlers read them as text, and say what is wrong
-//! with them when they do.
+//! OpenAPI schemas for parameters, looked up by name. They cannot be derived, because the routes
+//! read parameters as text and validate them by hand.
 
 use oncue_core::outcome::Outcome;
 use oncue_manager::contract::status::QueueSort;
@@ -7,16 +7,16 @@ use oncue_service::operations::Check;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::{Object, ObjectBuilder, RefOr, Schema, Type};
 
-/// Names of queues, perhaps with that of their manager.
+/// The regular expression for a queue name, optionally followed by `@MANAGER`.
 const QUEUE: &str = "^[A-Za-z0-9._-]{1,128}(@[A-Za-z0-9._-]{1,128})?$";
 
-/// All other names.
+/// The regular expression for the name of any object other than a queue.
 const NAME: &str = "^[A-Za-z0-9._-]{1,128}$";
 
-/// Most entries of a page, but where a route says otherwise.
+/// The maximum page size, unless a route has its own.
 const MAX_PAGE: f64 = 1_000.0;
 
-/// Most queues of a page of metrics.
+/// The maximum number of queues on a metrics page.
 const MAX_METRICS: f64 = 10_000.0;
 
 fn text(pattern: &str) -> Object {
@@ -36,7 +36,7 @@ fn number(least: f64, most: Option<f64>) -> Object {
 
 fn schema_of(name: &str, path: &str) -> Option<Object> {
     Some(match name {
-        // A list of patterns.
+        // Here the parameter is a list of patterns, not a name.
         "queue" if path.starts_with("/metrics") => return None,
         "queue" | "oncue-reply-to" => text(QUEUE),
         "process" | "plugin" | "target" | "channel" | "sender" => text(NAME),
@@ -65,7 +65,7 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
     })
 }
 
-/// Says what each parameter of an operation looks like.
+/// Sets the schema of each of an operation's parameters.
 pub(super) fn describe(operation: &mut Operation, path: &str) {
     let parameters = operation.parameters.iter_mut().flatten();
     for parameter in parameters {

@@ -15,7 +15,7 @@ use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, text};
 
-/// Entries of one answer when nothing else is asked for.
+/// The default number of audit entries in a page.
 const DEFAULT_MAX: usize = 100;
 
 const PARAMETERS: [&str; 8] = [
@@ -26,10 +26,11 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::ReadAudit, routes!(read_audit))
 }
 
-/// Who changed what, and who was refused: the last entries, or with `since` the first ones since a
-/// time, with `cursor` those that follow an earlier answer, with `before` those that precede one.
-/// One answer looks at 16 MiB of the log, so there may be more where it has few. Old entries are
-/// dropped when the log has taken 100 MiB.
+/// Reads the audit log.
+///
+/// Returns the newest entries by default. `since` selects the first entries from a given time, and
+/// `cursor` and `before` page forwards and backwards. One request scans at most 16 MiB, so a short
+/// page does not mean the end. Old entries are dropped when the log reaches 100 MiB.
 #[utoipa::path(
     get, path = "/v1/audit", tag = "host",
     params(

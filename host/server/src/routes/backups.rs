@@ -1,4 +1,4 @@
-//! Backups: hold a moment, read its file piece by piece, let it go.
+//! Routes that begin a backup, read it in chunks and end it.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -33,7 +33,7 @@ fn describe(summary: Summary, idle: u64) -> Backup {
     }
 }
 
-/// Lists the backups that were begun and have not ended.
+/// Lists the backups in progress.
 #[utoipa::path(
     get, path = "/v1/backups", tag = "host",
     responses((status = 200, description = "The backups", body = Backups), Common)
@@ -46,8 +46,10 @@ async fn list_backups(session: Session, _: NoQuery) -> RouteResult<Json<Backups>
     Ok(Json(Backups { backups }))
 }
 
-/// Begins a backup of everything that is durable now. The host goes on working. It holds two
-/// backups at most, each until it is ended or was not read for ten minutes.
+/// Begins a backup of everything that is durable now.
+///
+/// The host keeps working. At most two backups can be open, each until it is ended or has not been
+/// read for ten minutes.
 #[utoipa::path(
     post, path = "/v1/backups", tag = "host",
     responses(
@@ -59,8 +61,10 @@ async fn begin_backup(session: Session, _: NoQuery) -> RouteResult<(StatusCode, 
     Ok((StatusCode::CREATED, Json(describe(summary, 0))))
 }
 
-/// The next piece of a backup's file, about 2 MiB. Append pieces until one is empty. The same
-/// offset gives the same bytes again.
+/// Reads the next chunk of a backup file.
+///
+/// A chunk is about 2 MiB. Append chunks until one is empty. The same offset always returns the
+/// same bytes.
 #[utoipa::path(
     get, path = "/v1/backups/{backup}", tag = "host",
     params(
@@ -85,7 +89,9 @@ async fn read_backup(
     Ok(session.backups().read(id, offset).await?)
 }
 
-/// Ends a backup, so that the space of what was removed since it began can be used again.
+/// Ends a backup.
+///
+/// This frees the disk space of messages that were removed since the backup began.
 #[utoipa::path(
     delete, path = "/v1/backups/{backup}", tag = "host",
     params(("backup" = String, Path, description = "The backup's id")),

@@ -1,4 +1,4 @@
-//! Channels to other queue managers: define, watch, stop, start, reset, ping.
+//! Routes that define, inspect and operate channels to other queue managers.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -39,7 +39,9 @@ fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// The channels of this queue manager, and the managers that send to it; up to 1 000 of each.
+/// Lists the channels, and the queue managers that send to this one.
+///
+/// Returns up to 1 000 of each.
 #[utoipa::path(
     get, path = "/v1/channels", tag = "channels",
     responses((status = 200, description = "Both, by name", body = ChannelsView), Common)
@@ -48,7 +50,7 @@ async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>>
     json(&session.channels().list().await?)
 }
 
-/// Makes a channel with its transmission queue, or lays attributes over one that is there.
+/// Creates a channel with its transmission queue, or updates an existing channel.
 #[utoipa::path(
     put, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -73,7 +75,7 @@ async fn define_channel(
     defined(json(&view)?, made, &location)
 }
 
-/// One channel: its state, what waits, what is in doubt.
+/// Returns a channel's state, backlog and unconfirmed batch.
 #[utoipa::path(
     get, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -87,7 +89,7 @@ async fn show_channel(
     json(&session.channels().show(name).await?)
 }
 
-/// Alters a channel; null gives an attribute its default.
+/// Alters a channel. Null resets an attribute to its default.
 #[utoipa::path(
     patch, path = "/v1/channels/{channel}", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -123,7 +125,9 @@ async fn delete_channel(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Stops a channel until it is started, over restarts too. Puts go on, and wait.
+/// Stops a channel until it is started again, even across restarts.
+///
+/// Puts are still accepted, and wait in the transmission queue.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/stop", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -137,7 +141,9 @@ async fn stop_channel(
     json(&session.channels().stop(&name).await?)
 }
 
-/// Has a stopped or retrying channel try now. It stops again if the two ends still disagree.
+/// Starts a stopped or retrying channel immediately.
+///
+/// The channel stops again if the sequence numbers of its two ends still disagree.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/start", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -151,8 +157,9 @@ async fn start_channel(
     json(&session.channels().start(&name).await?)
 }
 
-/// Has a stopped channel go on from where the receiver stands. Read its `detail` first: that says
-/// what may be lost or doubled.
+/// Resumes a stopped channel from the receiver's sequence number.
+///
+/// Read the channel's `detail` first, because it explains which messages may be lost or duplicated.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/reset", tag = "channels",
     params(
@@ -188,8 +195,10 @@ async fn reset_channel(
     json(&session.channels().reset(&name, choice).await?)
 }
 
-/// Tries address, certificate, token, name and numbers. It sends no message. Numbers that disagree
-/// stop the channel.
+/// Tests a channel without sending a message.
+///
+/// Checks the address, certificate, token, manager name and sequence numbers. If the sequence
+/// numbers disagree, the channel stops.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/ping", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),
@@ -206,7 +215,9 @@ async fn ping_channel(
     json(&session.channels().ping(&name).await?)
 }
 
-/// Frees a sending manager's name from the token that it is bound to. Its numbers stay.
+/// Unbinds a sending queue manager's name from its token.
+///
+/// The sender's sequence numbers are kept.
 #[utoipa::path(
     post, path = "/v1/senders/{sender}/release", tag = "channels",
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),

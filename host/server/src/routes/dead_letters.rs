@@ -1,4 +1,4 @@
-//! Dead letters: what there is, back to where it came from, away for good.
+//! Routes that summarise, redrive and discard dead letters.
 
 use axum::{Extension, Json};
 use oncue_api_types::{DeadLettersView, Discarded, FilterRequest, Redriven};
@@ -18,7 +18,7 @@ use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, shown, text};
 use crate::wire::put;
 
-/// Most messages of one filter's list.
+/// The maximum number of message ids in a filter.
 const MAX_IDS: usize = 10_000;
 
 pub(super) fn routes() -> Routes {
@@ -28,8 +28,10 @@ pub(super) fn routes() -> Routes {
         .api(Operation::DiscardMessages, routes!(discard_messages))
 }
 
-/// The dead letters by groups: where they came from, why, and who failed on them. At most 10 000
-/// messages are looked at. What a handler said is empty for whoever may not browse the queue.
+/// Summarises dead letters by origin queue, reason and process.
+///
+/// At most 10 000 messages are scanned. Handlers' error messages are empty unless the caller may
+/// browse the queue.
 #[utoipa::path(
     get, path = "/v1/dead-letters", tag = "messages",
     params(("queue" = Option<String>, Query,
@@ -45,11 +47,11 @@ async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<V
     json(&session.dead_letters().summary(queue).await?)
 }
 
-/// Puts dead letters back on the queues they came from, with their attempts at zero.
+/// Moves dead letters back to their original queues and resets their attempt counts.
 ///
-/// Waits first, for 5 minutes at most, until new files of those queues' plugins serve or are
-/// refused; after that nothing is moved and the answer is `plugin-loading`. Nothing is moved
-/// either if the client leaves during that wait.
+/// The request first waits up to 5 minutes until any new files of those queues' plugins are active
+/// or rejected. If that times out, it fails with `plugin-loading`. Nothing is moved after a
+/// timeout, or if the client disconnects during the wait.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
@@ -83,7 +85,9 @@ async fn redrive_messages(
     Ok(Json(redriven))
 }
 
-/// Removes dead letters for good. Messages that have no dead-letter record are left alone.
+/// Deletes dead letters permanently.
+///
+/// Messages without a dead-letter record are not affected.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/discard", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),

@@ -1,4 +1,4 @@
-//! Many definitions in one request: all of them or none.
+//! Routes that apply or preview many definitions atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,24 +26,25 @@ pub(super) fn routes() -> Routes {
         .api(Operation::LookAtDefinitions, routes!(look_at_definitions))
 }
 
-/// The operator's values that definitions shall have, by name: exactly these.
+/// The complete set of operator-defined attributes for each named process, queue and channel.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Definitions)]
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(super) struct DefinitionsSchema {
-    /// Process definitions.
+    /// The process definitions, by name.
     process: Option<BTreeMap<String, ProcessAttributesJson>>,
-    /// Queues.
+    /// The queue definitions, by name.
     queue: Option<BTreeMap<String, QueueAttributesJson>>,
-    /// Channels. They need the right `admin`.
+    /// The channel definitions, by name. They need the right `admin`.
     channel: Option<BTreeMap<String, ChannelAttributesJson>>,
 }
 
-/// Gives each definition that is named exactly these values of the operator's: others of theirs
-/// are taken away, so that the manifest's or the default shows again. What is not named stays. All
-/// of it is checked first and made durable at once, or none of it. The form is that of
-/// `oncue export -o json`; up to 10 000 definitions.
+/// Applies a set of definitions atomically.
+///
+/// Each named definition gets exactly the given attributes. Other attributes that an operator had
+/// set revert to the manifest's value or the default. Definitions that are not named are unchanged.
+/// The format is that of `oncue export -o json`, with up to 10 000 definitions.
 #[utoipa::path(
     post, path = "/v1/definitions", tag = "queues",
     request_body(content = Option<DefinitionsSchema>, description = "Empty changes nothing"),
@@ -63,7 +64,9 @@ async fn apply_definitions(
     Ok(Json(Changes { changes }))
 }
 
-/// What `POST /v1/definitions` would change now, or why it would be refused. Nothing is changed.
+/// Previews a set of definitions without applying it.
+///
+/// Returns the changes that `POST /v1/definitions` would make, or the error that it would return.
 #[utoipa::path(
     post, path = "/v1/definitions/changes", tag = "queues",
     request_body(content = Option<DefinitionsSchema>, description = "Empty changes nothing"),
@@ -83,7 +86,7 @@ async fn look_at_definitions(
     Ok(Json(Changes { changes }))
 }
 
-/// Reads all definitions, and names all their faults at once.
+/// Parses a set of definitions, reporting all validation errors at once.
 fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
     let mut set = DefinitionSet::default();
     let mut faults = Vec::new();
@@ -144,7 +147,7 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
     }
 }
 
-/// Refuses too many definitions before any of them is read.
+/// Rejects a request with too many definitions before any of them is parsed.
 fn check_count(tables: &[(String, Raw)]) -> RouteResult<()> {
     let sizes = tables.iter().map(|(_, table)| match table {
         Raw::Table(definitions) => definitions.len(),

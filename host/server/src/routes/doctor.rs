@@ -1,4 +1,4 @@
-//! The host's look at its own process and machine.
+//! The route that runs diagnostic checks on the host's process and machine.
 
 use axum::Json;
 use oncue_service::{Finding, Operation, Session, Standing};
@@ -15,19 +15,21 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::AskDoctor, routes!(ask_doctor))
 }
 
-/// What the host found.
+/// The results of the host's diagnostic checks.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Findings {
     /// The worst state of all checks.
     worst: Standing,
-    /// Each thing that was looked at.
+    /// The result of each check.
     checks: Vec<Finding>,
 }
 
-/// Looks at the host's own process, its machine and its directories: limits, memory mappings, the
-/// pool of instances, how long syncs took, the clock, whether changes of the plugins directory are
-/// reported; each with what to do. One look at a time.
+/// Runs diagnostic checks on the host's process, machine and directories.
+///
+/// The checks cover resource limits, memory mappings, the instance pool, sync times, the clock, and
+/// change notifications for the plugins directory. Each problem comes with a suggested fix.
+/// Concurrent requests run one at a time.
 #[utoipa::path(
     get, path = "/v1/doctor", tag = "host",
     responses((status = 200, description = "What was found", body = Findings), Common, Absent)

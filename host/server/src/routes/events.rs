@@ -1,4 +1,4 @@
-//! What happens, as server-sent events.
+//! The route that streams the host's events as server-sent events.
 
 use std::convert::Infallible;
 
@@ -17,17 +17,18 @@ use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::stream;
 
-/// Events that wait for one slow client, beside the manager's own backlog.
+/// The number of events buffered for one slow client, in addition to the manager's own buffer.
 const WAITING_EVENTS: usize = 64;
 
 pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::WatchEvents, routes!(watch_events))
 }
 
-/// What happens from now on, as server-sent events: the event's name is its kind, its data JSON.
-/// Whoever sees some queues only is told of these. A client that lags behind gets an event `lagged`
-/// with `missed`, the number of events it did not get. The stream ends with the token that asked
-/// for it.
+/// Streams the host's events as server-sent events.
+///
+/// Each event's name is its kind, and its data is JSON. A caller receives events only for the
+/// queues that it may see. A client that falls behind receives a `lagged` event, whose field
+/// `missed` counts the lost events. The stream ends when the caller's token becomes invalid.
 #[utoipa::path(
     get, path = "/v1/events", tag = "host",
     responses(
@@ -52,7 +53,7 @@ async fn watch_events(session: Session, _: NoQuery) -> RouteResult<Response> {
     Ok(stream::events(receiver))
 }
 
-/// Passes events on until the manager ends or the client is gone.
+/// Forwards events until the manager stops or the client disconnects.
 async fn pass_on(mut events: Events, sender: &mpsc::Sender<Result<Event, Infallible>>) {
     loop {
         let event = match events.next().await {
@@ -75,7 +76,7 @@ async fn pass_on(mut events: Events, sender: &mpsc::Sender<Result<Event, Infalli
     }
 }
 
-/// An event of the stream: the name is the kind, the data all of it.
+/// Converts a JSON event to a server-sent event that is named after its `kind`.
 fn written(value: &Value) -> Option<Event> {
     let kind = value.get("kind")?.as_str()?;
     Some(Event::default().event(kind).data(value.to_string()))

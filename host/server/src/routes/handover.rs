@@ -20,8 +20,10 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::HandOver, routes!(hand_over))
 }
 
-/// Makes another host the owner of a shared store. Running tasks end first, within the shutdown
-/// deadline; requests wait through the change. Answered when the new owner serves.
+/// Makes another host the owner of a shared store.
+///
+/// Running tasks finish first, within the shutdown deadline. Other requests wait during the change.
+/// The response is sent once the new owner serves requests.
 #[utoipa::path(
     post, path = "/v1/handover", tag = "host",
     params(("to" = Option<String>, Query,

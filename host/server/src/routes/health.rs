@@ -1,7 +1,7 @@
-//! The host's health in parts: each check answers for one thing that a person can act on.
+//! Individual health checks, each for one problem that an operator can act on.
 //!
-//! `/livez` and `/readyz` are for whoever starts and stops the process; these are for whoever
-//! watches it. None of them writes.
+//! `/livez` and `/readyz` are for the process supervisor, while these checks are for monitoring.
+//! None of them writes to the store.
 
 use axum::Json;
 use oncue_service::{Operation, Session};
@@ -24,7 +24,9 @@ const OK: Health = Health {
     checks: None,
 };
 
-/// Whether the host has started: it listens only once everything is recovered.
+/// Reports that the host has started.
+///
+/// The host listens only after recovery is complete.
 #[utoipa::path(
     get, path = "/startupz", tag = "host",
     responses((status = 200, description = "Started", body = Health), Common)
@@ -33,8 +35,9 @@ async fn startupz() -> Json<Health> {
     Json(OK)
 }
 
-/// One check of the host's health: `disk`, `store`, `listeners`, `triggers`, `dlq`. What is wrong
-/// is a problem with the code `unhealthy`.
+/// Runs one health check: `disk`, `store`, `listeners`, `triggers` or `dlq`.
+///
+/// A failed check returns a problem with the code `unhealthy`.
 #[utoipa::path(
     get, path = "/v1/health/checks/{check}", tag = "host",
     params(("check" = String, Path, description = "disk, store, listeners, triggers or dlq")),

@@ -1,4 +1,4 @@
-//! A queue's home, and its move to another.
+//! Routes that show a queue's home and move the queue to another queue manager.
 
 use axum::Json;
 use oncue_api_types::{HomeView, MoveRequest};
@@ -23,7 +23,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::MoveQueue, routes!(move_queue))
 }
 
-/// Where a queue lives, and how far its move is.
+/// Returns a queue's home, and the progress of any move.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/home", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
@@ -37,7 +37,9 @@ async fn show_home(
     json(&session.queues().home(&queue).await?)
 }
 
-/// Begins to move a queue with its messages from this manager to another. Repeating it is harmless.
+/// Starts moving a queue and its messages to another queue manager.
+///
+/// The request is idempotent.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/move", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

@@ -1,4 +1,5 @@
-//! The host: pause and resume, status, ledger, health, the OpenAPI document.
+//! Routes for the host as a whole: pause, resume, status, ledger, alarms, probes and the OpenAPI
+//! document.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
@@ -20,7 +21,7 @@ use crate::reply::{RouteResult, json};
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, text};
 
-/// The document's path, which the document names too.
+/// The path of the OpenAPI document.
 const DOCUMENT_PATH: &str = "/openapi.json";
 
 pub(super) fn routes() -> Routes {
@@ -32,7 +33,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ShowAlarms, routes!(show_alarms))
         .api(Operation::Livez, routes!(livez))
         .api(Operation::Readyz, routes!(readyz));
-    // Only described here: the route needs the finished document.
+    // This route is only described here, because its handler needs the finished document.
     let mut paths = Paths::new();
     paths.add_path_operation(
         DOCUMENT_PATH,
@@ -44,7 +45,7 @@ pub(super) fn routes() -> Routes {
     routes
 }
 
-/// The route of the document itself.
+/// Returns the route that serves the OpenAPI document.
 pub(super) fn document_route(document: &OpenApi) -> Router<App> {
     let written = serde_json::to_vec(document).expect("the document has text keys only");
     let written = Written(written.into());
@@ -54,11 +55,11 @@ pub(super) fn document_route(document: &OpenApi) -> Router<App> {
     )
 }
 
-/// The document as it is sent.
+/// The serialised OpenAPI document.
 #[derive(Clone)]
 struct Written(Bytes);
 
-/// This document.
+/// Returns this OpenAPI document.
 #[utoipa::path(
     get, path = "/openapi.json", tag = "host",
     responses((status = 200, description = "OpenAPI 3.1", body = Object), Common)
@@ -68,7 +69,9 @@ async fn openapi_json(query: Query, Written(written): Written) -> RouteResult<Re
     Ok(([(header::CONTENT_TYPE, "application/json")], written).into_response())
 }
 
-/// Pauses the host: no task starts; running ones end at their next boundary. Puts and gets go on.
+/// Pauses the host, so that no task starts.
+///
+/// Running tasks end after their current unit of work. Puts and gets continue.
 #[utoipa::path(
     post, path = "/v1/pause", tag = "host",
     responses((status = 200, description = "Paused", body = StatusView), Common)
@@ -77,7 +80,7 @@ async fn pause_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(true).await?)
 }
 
-/// Lets the host start tasks again.
+/// Resumes the host, so that tasks start again.
 #[utoipa::path(
     post, path = "/v1/resume", tag = "host",
     responses((status = 200, description = "Resumed", body = StatusView), Common)
@@ -86,7 +89,7 @@ async fn resume_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().pause(false).await?)
 }
 
-/// The host in numbers.
+/// Returns the host's status and main counters.
 #[utoipa::path(
     get, path = "/v1/status", tag = "host",
     responses((status = 200, description = "The host in numbers", body = StatusView), Common)
@@ -95,7 +98,7 @@ async fn show_status(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().status().await?)
 }
 
-/// What the host may run, and what it runs.
+/// Returns the host's capacity for tasks, and how much of it is reserved.
 #[utoipa::path(
     get, path = "/v1/ledger", tag = "host",
     responses((status = 200, description = "The ledger", body = LedgerView), Common)
@@ -104,7 +107,7 @@ async fn show_ledger(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().ledger().await?)
 }
 
-/// What a person should know of, the newest first.
+/// Lists the active alarms, newest first.
 #[utoipa::path(
     get, path = "/v1/alarms", tag = "host",
     responses((status = 200, description = "Alarms raised now", body = AlarmsView), Common)
@@ -113,28 +116,30 @@ async fn show_alarms(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().alarms().await?)
 }
 
-/// How the host is.
+/// The response of a successful health probe.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Health {
-    /// `ok`.
+    /// Always `ok`.
     pub(super) status: &'static str,
-    /// Each check, when asked for.
+    /// The individual checks, if `verbose` was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) checks: Option<Vec<Check>>,
 }
 
-/// One check of the host's health.
+/// The result of one readiness check.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Check {
-    /// What was checked.
+    /// The name of the check.
     name: &'static str,
-    /// What it is.
+    /// The value that the check observed.
     value: String,
 }
 
-/// Whether the process answers. It says nothing of the store, so that a full disk restarts nothing.
+/// Reports that the process is alive.
+///
+/// The store is not checked, so that a full disk does not cause a restart.
 #[utoipa::path(
     get, path = "/livez", tag = "host",
     responses((status = 200, description = "Alive", body = Health), Common)
@@ -146,7 +151,7 @@ async fn livez() -> Json<Health> {
     })
 }
 
-/// What `/readyz` is asked.
+/// The query parameters of `/readyz`.
 #[derive(Default)]
 pub(crate) struct Readiness {
     verbose: bool,
@@ -168,7 +173,9 @@ impl Readiness {
     }
 }
 
-/// Whether the host takes work: recovered, writing, not stopping.
+/// Reports whether the host accepts work.
+///
+/// The host is ready if it has recovered, can write to its store, and is not stopping.
 #[utoipa::path(
     get, path = "/readyz", tag = "host",
     params(

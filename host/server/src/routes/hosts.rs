@@ -15,7 +15,9 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::ListHosts, routes!(list_hosts))
 }
 
-/// The owner of the store, its followers, and the last take-overs. Every host answers it itself.
+/// Lists the store's owner, its followers and recent changes of owner.
+///
+/// Every host answers this request itself.
 #[utoipa::path(
     get, path = "/v1/hosts", tag = "host",
     responses((status = 200, description = "The hosts", body = HostsView), Common)

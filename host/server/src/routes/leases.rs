@@ -1,4 +1,4 @@
-//! Gets by outside consumers: under leases, which they settle.
+//! Routes with which external consumers get messages under leases and settle them.
 
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
@@ -37,13 +37,16 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ExtendLease, routes!(extend_lease))
 }
 
-/// Gets messages under leases: each comes back when its lease ends unsettled, and that counts as a
-/// failed attempt.
+/// Gets messages under leases.
 ///
-/// With `max` 1, the default, the answer is the message: its body is the body, its fields are
-/// headers, its token is `oncue-lease`; with `accept: application/json` all of it is JSON. With a
-/// larger `max` the answer is a JSON list, also of one. Whoever may not browse the queue gets no
-/// more messages than have 16 MiB of bodies together. `204` when none came in time.
+/// If a lease expires before it is settled, the message is redelivered and the attempt counts as
+/// failed.
+///
+/// With `max` 1, the default, the response body is the message's body, its fields are headers, and
+/// its lease token is in `oncue-lease`. With `accept: application/json`, the whole message is JSON.
+/// With a larger `max`, the response is always a JSON list. For a caller that may not browse the
+/// queue, the list is limited to 16 MiB of bodies. The status is `204` if no message arrived in
+/// time.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/get", tag = "leases",
     params(
@@ -100,7 +103,7 @@ async fn get_messages(
     for one in &mut got.leased {
         crate::homes::name_reply_for(&session, &headers, &mut one.message.header);
     }
-    // So that any manager can pass its ack on.
+    // With the queue in the lease token, any manager can forward the ack.
     let names_queue = is_forwarded || got.has_home;
     let response = match got.leased.as_slice() {
         [] => StatusCode::NO_CONTENT.into_response(),
@@ -132,9 +135,9 @@ fn list(queue: &QueueName, leased: &[Leased], names_queue: bool) -> JsonAnswer {
     reason = "only describes; the answer is written from its parts"
 )]
 pub(super) enum GotSchema {
-    /// With `max` 1.
+    /// A single message, returned if `max` is 1.
     One(Box<MessageJson>),
-    /// With a larger `max`.
+    /// A list of messages, returned if `max` is greater than 1.
     Several(Vec<MessageJson>),
 }
 
@@ -185,7 +188,7 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
         Ok(())
     });
     match read {
-        // A code of its own only where it is the whole truth.
+        // Use the specific code only if the wait is the only error.
         Err(problem) if waits_too_long => Err(problem.or_if_alone(Code::WaitTooLong)),
         Err(problem) => Err(problem),
         Ok(()) => Ok(request),
@@ -204,15 +207,14 @@ fn lease(raw: &Raw) -> Result<Millis, String> {
     ))
 }
 
-/// The place in its own trace from which a caller asks. One that cannot be understood, or is given
-/// twice, is none.
+/// Returns the caller's trace context, or `None` if its header is missing, invalid or repeated.
 fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     let mut given = headers.get_all(PARENT).iter();
     let one = given.next().filter(|_| given.next().is_none())?;
     TraceContext::parse(one.to_str().ok()?)
 }
 
-/// Settles a leased message for good.
+/// Acknowledges a leased message, which removes it from its queue.
 #[utoipa::path(
     post, path = "/v1/leases/{token}/ack", tag = "leases",
     params(
@@ -232,8 +234,10 @@ async fn ack_lease(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Gives a leased message back: a failed attempt. At the backout threshold it moves to the backout
-/// queue. The fields may stand in the query instead.
+/// Returns a leased message to its queue as a failed attempt.
+///
+/// At the backout threshold, the message moves to the backout queue. The fields may also be given
+/// as query parameters.
 #[utoipa::path(
     post, path = "/v1/leases/{token}/nack", tag = "leases",
     params(
@@ -270,7 +274,9 @@ async fn nack_lease(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Makes a lease hold for longer, counted from now. The field may stand in the query instead.
+/// Extends a lease, counting from now.
+///
+/// The field may also be given as a query parameter.
 #[utoipa::path(
     post, path = "/v1/leases/{token}/extend", tag = "leases",
     params(("token" = String, Path, description = "The lease")),

@@ -1,4 +1,4 @@
-//! A message by its id alone: where it is, and its way from queue to queue.
+//! Routes that find a message by its id and show its lineage.
 
 use axum::Json;
 use oncue_api_types::{EventJson, LineageJson, MessageJson, RelativeJson};
@@ -19,7 +19,9 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ShowLineage, routes!(show_lineage))
 }
 
-/// Finds a message on whichever queue it is. Of its body only a preview is given.
+/// Finds a message by its id on any queue.
+///
+/// The response has only a preview of the body.
 #[utoipa::path(
     get, path = "/v1/messages/{id}", tag = "messages",
     params(("id" = String, Path, description = "The message")),
@@ -58,8 +60,10 @@ fn relative_json(relative: Relative) -> RelativeJson {
     }
 }
 
-/// A message's way from queue to queue: what led to it, and what came of it. Until it restarts, the
-/// host remembers the last 32 768 messages, and 8 192 that failed or led to a failure.
+/// Returns a message's ancestors and descendants across queues.
+///
+/// Until it restarts, the host remembers the last 32 768 messages, and 8 192 that failed or led to
+/// a failure.
 #[utoipa::path(
     get, path = "/v1/messages/{id}/lineage", tag = "messages",
     params(("id" = String, Path, description = "Any message of the lineage")),

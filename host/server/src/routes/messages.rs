@@ -1,4 +1,4 @@
-//! Messages: put, browse, show, remove, release.
+//! Routes that put, browse, show, remove and release messages.
 
 use axum::Json;
 use axum::extract::{Request, State};
@@ -28,10 +28,10 @@ use crate::wire::message::{MessageContext, listed};
 use crate::wire::{header as names, put};
 use crate::{content, parsing};
 
-/// Messages of one page when nothing else is asked for.
+/// The default number of messages in a page.
 pub(super) const DEFAULT_PAGE: usize = 100;
 
-/// Most messages of one page.
+/// The maximum number of messages in a page.
 const MAX_PAGE: u64 = 1_000;
 
 pub(super) fn routes() -> Routes {
@@ -43,13 +43,16 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ReleaseMessage, routes!(release_message))
 }
 
-/// Puts a message: the body is the body, the headers are its fields. Answered when it is durable. A
-/// repeat under an idempotency key answers `200` with the first one's id.
+/// Puts a message.
+///
+/// The request body is the message's body, and the headers are its fields. The response is sent
+/// once the message is durable. A retry with the same idempotency key returns `200` and the
+/// original id.
 ///
 /// CloudEvents 1.0 are accepted in binary mode (`ce-` headers) and in structured mode
-/// (`application/cloudevents+json`): the data becomes the body, `datacontenttype` the content type,
-/// every other attribute the property `ce-NAME`, and source and id the idempotency key unless the
-/// request has one of its own.
+/// (`application/cloudevents+json`). The data becomes the body, `datacontenttype` becomes the
+/// content type, and every other attribute becomes the property `ce-NAME`. The source and id form
+/// the idempotency key, unless the request has its own.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
@@ -101,8 +104,8 @@ async fn put_message(
     put_to(&app, &session, &queue, request).await
 }
 
-/// The queue of a put that needs nothing of the router: no query, and a name without escapes. The
-/// router's boxes and copies cost about as much as the put itself.
+/// Returns the target queue if the request is a put that can bypass the router: it has no query and
+/// no escapes in the name. The router's allocations cost about as much as the put itself.
 pub(crate) fn queue_of_plain_put(request: &Request) -> Option<QueueName> {
     if request.method() != Method::POST || request.uri().query().is_some() {
         return None;
@@ -141,7 +144,7 @@ pub(crate) async fn put_to(
         read_put(&parts.headers, std::mem::take(&mut payload.bytes), false)?
     };
     let repeatable = parts.extensions.get::<Repeatable>().copied();
-    // The head's buffer goes back to the connection while the put waits for the disk.
+    // Return the header buffer to the connection while the put waits for the disk.
     drop(parts);
     let puts = vec![PutRequest {
         queue: queue.clone(),
@@ -156,7 +159,8 @@ pub(crate) async fn put_to(
     put_response(queue, answer).ok_or_else(Problem::internal)
 }
 
-/// Always some: names and ids have no character that a path or a header could not bear.
+/// Builds the response to a put. It never returns `None`, because names and ids are valid in
+/// headers.
 fn put_response(queue: &QueueName, answer: &PutAnswer) -> Option<Response> {
     let (id, repeated) = (answer.id.to_string(), answer.repeated);
     let location = ["/v1/queues/", queue.as_str(), "/messages/", &id].concat();
@@ -179,7 +183,7 @@ fn put_response(queue: &QueueName, answer: &PutAnswer) -> Option<Response> {
     Some(response)
 }
 
-/// Whether the body is a CloudEvent in structured mode. Refuses a batch of them.
+/// Returns whether the body is a CloudEvent in structured mode. A batch of events is rejected.
 fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = content_type.unwrap_or_default();
@@ -192,7 +196,7 @@ fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     Ok(is_type(content_type, STRUCTURED))
 }
 
-/// Reads a put, a CloudEvent or not, and names all its faults at once.
+/// Parses a plain put or a CloudEvent, reporting all validation errors at once.
 fn read_put(
     headers: &HeaderMap,
     body: Bytes,
@@ -226,7 +230,8 @@ fn read_put(
     }
 }
 
-/// The code of faults in headers: of the event, if they are only in its attributes.
+/// Returns `invalid-event` if all errors are in CloudEvent headers, and otherwise
+/// `invalid-message`.
 fn put_code(faults: &[Fault]) -> Code {
     let of_event = |fault: &Fault| {
         fault
@@ -241,10 +246,11 @@ fn put_code(faults: &[Fault]) -> Code {
     }
 }
 
-/// Looks at messages without taking them. Bodies are left out.
+/// Lists a queue's messages without their bodies, leaving them on the queue.
 ///
 /// A page ends at 4 MiB of properties and dead-letter records, and one request reads no more than
-/// 10 000 messages or 32 MiB of bodies. So a page may be short or empty and still have a `next`.
+/// 10 000 messages or 32 MiB of bodies. A page may therefore be short or empty and still have a
+/// `next` cursor.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
@@ -305,8 +311,10 @@ async fn browse_messages(
         .await?)
 }
 
-/// One message, which stays where it is. The body is the body, its fields are headers; with
-/// `accept: application/json` all of it is JSON.
+/// Returns one message, leaving it on the queue.
+///
+/// The response body is the message's body, and its fields are headers. With `accept:
+/// application/json`, the whole message is JSON.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
     params(
@@ -342,7 +350,9 @@ async fn show_message(
     content::one(&session, &browsed.message, place, &headers).await
 }
 
-/// Removes a message for good. Refused while a task or a consumer has it.
+/// Deletes a message permanently.
+///
+/// The request fails while a task or consumer holds the message.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
     params(
@@ -361,7 +371,7 @@ async fn remove_message(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Frees a parked message, or one that waits: it may be taken at once.
+/// Makes a parked or waiting message available immediately.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages/{id}/release", tag = "messages",
     params(

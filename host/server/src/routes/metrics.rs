@@ -1,4 +1,4 @@
-//! Numbers for a monitoring system: the whole host, or some queues one by one.
+//! Routes that expose host-wide and per-queue metrics.
 
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
@@ -18,13 +18,13 @@ use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::{boolean, integer, shown, text};
 
-/// Queues of one page when nothing else is asked for.
+/// The default number of queues on the per-queue metrics page.
 const DEFAULT_QUEUES: usize = 1000;
 
-/// Patterns of one request.
+/// The maximum number of queue patterns in one request.
 const MAX_PATTERNS: usize = 100;
 
-/// The media type of OpenMetrics, which a scraper names when it knows it.
+/// The media type with which a scraper asks for OpenMetrics.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
 pub(super) fn routes() -> Routes {
@@ -33,8 +33,10 @@ pub(super) fn routes() -> Routes {
         .api(Operation::MetricsDetailed, routes!(metrics_detailed))
 }
 
-/// The host in numbers, for Prometheus: sums over all queues. As large with ten thousand queues as
-/// with one. OpenMetrics where the `accept` header names it.
+/// Returns host-wide metrics in the Prometheus format.
+///
+/// Queue metrics are totals, so the size does not depend on the number of queues. The format is
+/// OpenMetrics if the `accept` header asks for it.
 #[utoipa::path(
     get, path = "/metrics", tag = "host",
     responses(
@@ -58,8 +60,9 @@ async fn metrics(session: Session, _: NoQuery, headers: HeaderMap) -> RouteResul
     write(&headers, page.await?)
 }
 
-/// Queues in numbers, one by one. `queue` names them by patterns between commas, `family` the parts
-/// that are wanted.
+/// Returns per-queue metrics.
+///
+/// `queue` selects queues by comma-separated patterns, and `family` selects groups of metrics.
 #[utoipa::path(
     get, path = "/metrics/detailed", tag = "host",
     params(

@@ -43,7 +43,7 @@ mod workers;
 
 pub(crate) use host::Readiness;
 
-/// Every route with its description. A new resource is a new file and a line here.
+/// Returns all API routes with their OpenAPI descriptions. Add a line here for each new resource.
 fn all() -> Routes {
     let api = OpenApiRouter::with_openapi(crate::openapi::base());
     Routes {
@@ -81,25 +81,25 @@ fn all() -> Routes {
     .merge(audit::routes())
 }
 
-/// The OpenAPI document.
+/// Returns the OpenAPI document.
 #[must_use]
 pub fn openapi() -> OpenApi {
     let routes = all();
     crate::openapi::finish(routes.api.into_openapi(), &routes.declared.into())
 }
 
-/// Everything under `/v1` and the host's own paths, over a queue manager, with all bounds.
+/// Returns the tower service that serves all HTTP routes for a queue manager.
 pub fn api(backend: impl Into<Backend>, options: ServerOptions) -> Api {
     api_of(App::new(backend.into(), options))
 }
 
-/// The same over what the listener shares with it.
+/// Returns the tower service that serves all HTTP routes for an existing [`App`].
 pub(crate) fn api_of(app: App) -> Api {
     let site = site(&app.options);
     Api::new(app, site)
 }
 
-/// Returns all routes, the console's included, over no queue manager yet.
+/// Returns all routes, including the console's, not yet bound to a queue manager.
 pub(crate) fn site(options: &ServerOptions) -> Site<App> {
     let pages = options.pages.as_ref().map(|pages| pages.routes());
     let routes = all().merge(pages.unwrap_or_default());

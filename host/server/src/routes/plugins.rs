@@ -1,4 +1,4 @@
-//! Plugins: list, show, promote, roll back.
+//! Routes that list, show, promote and roll back plugins.
 
 use axum::Json;
 use oncue_api_types::{PluginView, PluginsPage, Promoted, RolledBack};
@@ -26,10 +26,10 @@ pub(super) fn routes() -> Routes {
         .api(Operation::PromotePlugin, routes!(promote_plugin))
 }
 
-/// What a cursor of the list belongs to.
+/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
 const LIST: [&str; 1] = ["plugins"];
 
-/// Plugins, by name, page by page.
+/// Lists plugins, sorted by name.
 #[utoipa::path(
     get, path = "/v1/plugins", tag = "plugins",
     params(
@@ -61,7 +61,7 @@ async fn list_plugins(session: Session, query: Query) -> RouteResult<Json<Value>
     })
 }
 
-/// One plugin.
+/// Returns one plugin.
 #[utoipa::path(
     get, path = "/v1/plugins/{plugin}", tag = "plugins",
     params(
@@ -84,8 +84,9 @@ async fn show_plugin(
     json(&session.plugins().show(plugin).await?)
 }
 
-/// Serves the version before the present one, until the plugin's file changes. During a rollout it
-/// takes back the next version, and the current one stays.
+/// Rolls a plugin back to its previous version, until the plugin's file changes.
+///
+/// During a rollout, this withdraws the new version and keeps the current one.
 #[utoipa::path(
     post, path = "/v1/plugins/{plugin}/rollback", tag = "plugins",
     params(("plugin" = String, Path, description = "The plugin")),
@@ -103,7 +104,9 @@ async fn roll_back_plugin(
     Ok(Json(RolledBack { digest }))
 }
 
-/// Gives all messages to the next version of a rollout, even if the host has taken it back.
+/// Completes a rollout by sending all messages to the new version.
+///
+/// This works even if the host has already rolled that version back.
 #[utoipa::path(
     post, path = "/v1/plugins/{plugin}/promote", tag = "plugins",
     params(

@@ -1,4 +1,4 @@
-//! Process definitions: list, define, show, alter, delete, pause, resume.
+//! Routes that list, define, show, alter, delete, pause and resume process definitions.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -34,10 +34,10 @@ fn patch(raw: Raw) -> RouteResult<ProcessPatch> {
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// What a cursor of the list belongs to.
+/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
 const LIST: [&str; 1] = ["processes"];
 
-/// Process definitions, by name, page by page.
+/// Lists process definitions, sorted by name.
 #[utoipa::path(
     get, path = "/v1/processes", tag = "processes",
     params(
@@ -57,8 +57,9 @@ async fn list_processes(session: Session, query: Query) -> RouteResult<Json<Valu
     json(&ProcessesPage { processes, next })
 }
 
-/// Makes a process definition, or lays the attributes over those of one that is there. Repeating it
-/// changes nothing.
+/// Creates a process definition, or updates the given attributes of an existing one.
+///
+/// The request is idempotent.
 #[utoipa::path(
     put, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
@@ -85,7 +86,7 @@ async fn define_process(
     defined(json(&view)?, made, &location)
 }
 
-/// One process definition.
+/// Returns one process definition.
 #[utoipa::path(
     get, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
@@ -99,8 +100,10 @@ async fn show_process(
     json(&session.processes().show(process).await?)
 }
 
-/// Alters a process definition: attributes that are given replace an operator's earlier values,
-/// null takes one away so that the manifest's value or the default shows again.
+/// Alters a process definition.
+///
+/// The given attributes replace the values that an operator had set. Null reverts an attribute to
+/// the manifest's value or the default.
 #[utoipa::path(
     patch, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
@@ -142,8 +145,9 @@ async fn delete_process(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Pauses a process: no task starts for the queues bound to it; running ones end at their next
-/// boundary.
+/// Pauses a process, so that no task starts for the queues bound to it.
+///
+/// Running tasks end after their current unit of work.
 #[utoipa::path(
     post, path = "/v1/processes/{process}/pause", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),

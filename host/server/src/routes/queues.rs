@@ -1,4 +1,4 @@
-//! Queues: list, define, show, alter, delete, clear.
+//! Routes that list, define, show, alter, delete and clear queues.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -21,7 +21,7 @@ use crate::routing::Routes;
 use crate::wire::fields::{boolean, text, word};
 use crate::wire::page::Paging;
 
-/// The words of the parameter `order`.
+/// A value of the `order` parameter.
 const ASCENDING: &str = "ascending";
 const DESCENDING: &str = "descending";
 
@@ -39,7 +39,7 @@ fn patch(raw: Raw) -> RouteResult<QueuePatch> {
     QueuePatch::parse(&raw).map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// What the list was asked for.
+/// The query parameters of a request to list queues.
 #[derive(Default)]
 struct ListRequest {
     search: String,
@@ -71,12 +71,13 @@ impl ListRequest {
         Ok(asked)
     }
 
-    /// Names in their order, the greatest of all else first.
+    /// Returns whether to sort in descending order, which is the default except for names.
     fn is_descending(&self) -> bool {
         self.descending.unwrap_or(self.sort != QueueSort::Name)
     }
 
-    /// The list that a cursor belongs to.
+    /// Returns the parameters that are sealed into a cursor, so that it is valid only for the same
+    /// query.
     fn list(&self) -> [&str; 5] {
         let flag = |is_set| if is_set { "1" } else { "" };
         [
@@ -89,7 +90,7 @@ impl ListRequest {
     }
 }
 
-/// A place as it stands in a cursor.
+/// Encodes a position in the sorted list of queues for use in a cursor.
 fn written(place: &QueuePlace) -> String {
     format!("{:x}.{}", place.key, place.name)
 }
@@ -102,8 +103,10 @@ fn read_place(text: &str) -> Option<QueuePlace> {
     })
 }
 
-/// The queues that the identity may see, page by page. In a list that is sorted by anything but the
-/// name, a queue that changes its place between two pages may be on both or on neither.
+/// Lists the queues that the caller may see.
+///
+/// Unless the list is sorted by name, a queue whose position changes between two requests may
+/// appear on both pages or on neither.
 #[utoipa::path(
     get, path = "/v1/queues", tag = "queues",
     params(
@@ -147,8 +150,9 @@ async fn list_queues(session: Session, query: Query) -> RouteResult<Json<Value>>
     })
 }
 
-/// Defines a queue, or lays the attributes over those of one that is there. Repeating it changes
-/// nothing.
+/// Creates a queue, or updates the given attributes of an existing one.
+///
+/// The request is idempotent.
 #[utoipa::path(
     put, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
@@ -173,7 +177,7 @@ async fn define_queue(
     defined(json(&view)?, made, &location)
 }
 
-/// One queue.
+/// Returns one queue.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
@@ -187,8 +191,10 @@ async fn show_queue(
     json(&session.queues().show(&queue).await?)
 }
 
-/// Alters a queue: attributes that are given replace an operator's earlier values, null takes one
-/// away so that the manifest's value or the default shows again.
+/// Alters a queue.
+///
+/// The given attributes replace the values that an operator had set. Null reverts an attribute to
+/// the manifest's value or the default.
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
@@ -209,7 +215,9 @@ async fn alter_queue(
     json(&session.definitions().alter_queue(&queue, patch).await?)
 }
 
-/// Deletes a queue. Refused while it holds messages, unless forced.
+/// Deletes a queue.
+///
+/// The request fails if the queue has messages, unless `force` is set.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}", tag = "queues",
     params(
@@ -232,8 +240,10 @@ async fn delete_queue(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes all messages of a queue, but for those in a task's or a consumer's hand and those
-/// put meanwhile. It goes on when the client leaves; the queue's depth shows its progress.
+/// Removes all messages from a queue.
+///
+/// Messages that are in flight or are put meanwhile remain. The operation continues if the client
+/// disconnects, and the queue's depth shows its progress.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/clear", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

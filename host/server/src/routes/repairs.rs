@@ -1,4 +1,5 @@
-//! What an operator does after a failure: retry now, send an edited copy, import dead letters.
+//! Routes for recovering from failures: retry immediately, resend an edited copy, and import dead
+//! letters.
 
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
@@ -24,8 +25,9 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ImportMessages, routes!(import_messages))
 }
 
-/// Ends the delay of every message that waits for a retry. Backout counts stay, and delayed,
-/// deferred and parked messages are left alone.
+/// Retries a queue's failed messages immediately.
+///
+/// Backout counts are kept. Delayed, deferred and parked messages are not affected.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/retry", tag = "messages",
     params(("queue" = String, Path, description = "The queue")),
@@ -42,9 +44,11 @@ async fn retry_messages(
     Ok(Json(Retried { retried }))
 }
 
-/// Puts an edited copy of a message. The copy names the original in the property
-/// `oncue-resent-from`. A dead letter stays and is marked as `resent`, so that a redrive skips it.
-/// Also needs the right `put` on the copy's queue.
+/// Puts an edited copy of a message.
+///
+/// The copy names the original in the property `oncue-resent-from`. A dead letter stays on its
+/// queue. It is marked as `resent`, so that a redrive skips it, if the copy goes to the queue where
+/// it failed or the caller has the right `operate`. Also needs the right `put` on the copy's queue.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages/{id}/resend", tag = "messages",
     params(
@@ -98,9 +102,11 @@ async fn resend_message(
     Ok((status, Json(resent)))
 }
 
-/// Brings exported dead letters back, with their records, in one unit of work. A repeat doubles
-/// none. Each gets a new id, and the old one as the property `oncue-imported-from`. Also needs the
-/// right `put` on this queue and on those to which a redrive would move them.
+/// Imports exported dead letters with their records, in one unit of work.
+///
+/// Repeating an import creates no duplicates. Each message gets a new id, and keeps the old one in
+/// the property `oncue-imported-from`. Also needs the right `put` on this queue and on the queues
+/// to which a redrive would move the messages.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/import", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),

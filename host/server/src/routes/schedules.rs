@@ -15,10 +15,10 @@ use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::page::{Paging, cut};
 
-/// Runs that are listed of each schedule.
+/// The number of upcoming runs that are listed for each schedule.
 const RUNS: usize = 3;
 
-/// What a cursor of the list belongs to.
+/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
 const LIST: [&str; 1] = ["schedules"];
 
 pub(super) fn routes() -> Routes {
@@ -27,7 +27,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::RunSchedule, routes!(run_schedule))
 }
 
-/// A schedule's runs from the `first` on.
+/// Returns a schedule's upcoming runs, starting with `first`.
 pub fn runs(schedule: &Schedule, first: Option<Timestamp>) -> Vec<ScheduledRun> {
     let timetable = schedule.timetable();
     let times = std::iter::successors(first, |time| timetable.next(*time));
@@ -82,7 +82,7 @@ pub async fn page_of(session: &Session, page: &Paging) -> RouteResult<SchedulesP
     })
 }
 
-/// The schedules of the queues that the identity may see, page by page.
+/// Lists the schedules of the queues that the caller may see.
 #[utoipa::path(
     get, path = "/v1/schedules", tag = "queues",
     params(
@@ -97,7 +97,9 @@ async fn list_schedules(session: Session, query: Query) -> RouteResult<Json<Sche
     page_of(&session, &page).await.map(Json)
 }
 
-/// Puts the schedule's message now, whatever `overlap` says. The next scheduled time stays.
+/// Puts a schedule's message now, regardless of `overlap`.
+///
+/// The next scheduled time does not change.
 #[utoipa::path(
     post, path = "/v1/schedules/{queue}/run", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

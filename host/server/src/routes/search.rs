@@ -21,11 +21,10 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::SearchMessages, routes!(search_messages))
 }
 
-/// Searches every queue of this queue manager that the caller may browse, in the order of their
-/// names.
+/// Searches the messages of all queues that the caller may browse.
 ///
-/// One request reads no more than 10 000 messages or 32 MiB, so a page may be short or empty and
-/// still have a `next`.
+/// The queues of this queue manager are searched in name order. One request reads no more than 10
+/// 000 messages or 32 MiB, so a page may be short or empty and still have a `next` cursor.
 #[utoipa::path(
     get, path = "/v1/messages", tag = "messages",
     params(

@@ -1,4 +1,4 @@
-//! Targets: list them, probe or close a circuit.
+//! Routes that list targets and probe or close their circuit breakers.
 
 use axum::Json;
 use oncue_api_types::{TargetView, TargetsView};
@@ -19,7 +19,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::CloseTarget, routes!(close_target))
 }
 
-/// The targets that queues name, with their limits and circuits.
+/// Lists the targets that queues use, with their limits and circuit breakers.
 #[utoipa::path(
     get, path = "/v1/targets", tag = "triggering",
     responses((status = 200, description = "The targets", body = TargetsView), Common)
@@ -28,7 +28,7 @@ async fn list_targets(session: Session, _: NoQuery) -> RouteResult<Json<Value>> 
     json(&session.host().targets().await?)
 }
 
-/// Ends the pause of an open circuit: the next message that is due probes the target.
+/// Lets the next available message probe a target whose circuit is open.
 #[utoipa::path(
     post, path = "/v1/targets/{target}/probe", tag = "triggering",
     params(("target" = String, Path, description = "The target")),
@@ -47,7 +47,9 @@ async fn probe_target(
     )
 }
 
-/// Closes a circuit without a probe. It opens again if messages go on failing.
+/// Closes a target's circuit without a probe.
+///
+/// The circuit opens again if messages keep failing.
 #[utoipa::path(
     post, path = "/v1/targets/{target}/close", tag = "triggering",
     params(("target" = String, Path, description = "The target")),

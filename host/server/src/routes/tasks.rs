@@ -19,7 +19,7 @@ use crate::wire::fields::{boolean, integer, text, word};
 use crate::wire::put::queue_name;
 use crate::wire::recording::RecordingSchema;
 
-/// Records of one answer when nothing else is asked for.
+/// The default number of task records in a response.
 const DEFAULT_MAX: usize = 100;
 
 pub(super) fn routes() -> Routes {
@@ -30,9 +30,10 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ShowRecording, routes!(show_recording))
 }
 
-/// Tasks of the queues that the identity may see, newest first: those that run, recent ones, and
-/// failed ones of earlier times. Fewer than `max` are all; what follows a page is `before` its last
-/// one.
+/// Lists the tasks of the queues that the caller may see, newest first.
+///
+/// The list has running tasks, recent tasks and older failed tasks. A page with fewer than `max`
+/// tasks is the last. To get the next page, pass the last task's id as `before`.
 #[utoipa::path(
     get, path = "/v1/tasks", tag = "tasks",
     params(
@@ -65,7 +66,7 @@ async fn list_tasks(session: Session, query: Query) -> RouteResult<Json<Value>> 
     json(&session.tasks().list(filter).await?)
 }
 
-/// One task.
+/// Returns one task.
 #[utoipa::path(
     get, path = "/v1/tasks/{task}", tag = "tasks",
     params(("task" = u64, Path, description = "The task")),
@@ -79,9 +80,11 @@ async fn show_task(
     json(&session.tasks().show(task).await?)
 }
 
-/// A golden case of a failed task: what its handler had in hand, read and put. The last failures
-/// are kept in memory. Secrets are masked, and what the identity may not browse is left out; the
-/// notes say so.
+/// Returns a failed task as a test case for `oncue test`.
+///
+/// The case has the messages and state that the handler read, and the messages that it put. Only
+/// recent failures are kept, in memory. Secrets are masked and anything that the caller may not
+/// browse is omitted, as the notes explain.
 #[utoipa::path(
     get, path = "/v1/tasks/{task}/case", tag = "tasks",
     params(
@@ -113,9 +116,11 @@ fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
     Ok(message)
 }
 
-/// The recording of a failed task, for `oncue replay`: its message, configuration, clock readings,
-/// random numbers, state and the answers to its calls, with secrets masked. A part of it would not
-/// replay, so it needs `browse` on all queues, and `observe`.
+/// Returns the recording of a failed task, for `oncue replay`.
+///
+/// The recording has the task's message, configuration, clock readings, random numbers, state and
+/// call results, with secrets masked. A partial recording could not be replayed, so this needs the
+/// right `observe` as well as `browse` on all queues.
 #[utoipa::path(
     get, path = "/v1/tasks/{task}/recording", tag = "tasks",
     params(

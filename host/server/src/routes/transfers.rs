@@ -1,4 +1,4 @@
-//! Where the channels of other queue managers deliver.
+//! The route to which the channels of other queue managers deliver messages.
 
 use axum::extract::{Request, State};
 use axum::http::header;
@@ -20,10 +20,11 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::ReceiveBatch, routes!(receive_batch))
 }
 
-/// Takes a numbered batch from another queue manager's channel. Only hosts call it.
+/// Receives a numbered batch from another queue manager's channel.
 ///
-/// Body and answer are binary and of the same media type. A repeat is harmless. Messages for a
-/// queue that the token does not cover become dead letters.
+/// Only hosts call this route. The request and response are binary and have the same media type.
+/// The request is idempotent. Messages for a queue that the token does not cover become dead
+/// letters.
 #[utoipa::path(
     post, path = "/v1/transfers", tag = "channels",
     responses(

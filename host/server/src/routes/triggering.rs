@@ -1,4 +1,4 @@
-//! Triggering: explain, turn on and off, pause and resume a queue.
+//! Routes that explain and control triggering, and pause and resume queues.
 
 use axum::Json;
 use axum::extract::State;
@@ -27,8 +27,9 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ResumeQueue, routes!(resume_queue))
 }
 
-/// Why a queue does or does not start a task now. For another manager's queue it explains the
-/// transmission queue, to those who see that.
+/// Explains why a queue does or does not start a task now.
+///
+/// For a queue of another manager, this explains the transmission queue if the caller may see it.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/explain", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
@@ -58,7 +59,9 @@ async fn explain_queue(
     }
 }
 
-/// Turns a queue's trigger on or off. On also re-arms a trigger that is off by depth.
+/// Turns a queue's trigger on or off.
+///
+/// Turning it on also re-arms a trigger that is `off by depth`.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/trigger", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
@@ -85,7 +88,9 @@ async fn trigger_queue(
     json(&session.queues().trigger(&queue, on).await?)
 }
 
-/// Pauses a queue: no task starts for it; running ones end at their next boundary.
+/// Pauses a queue, so that no task starts for it.
+///
+/// Running tasks end after their current unit of work.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/pause", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),

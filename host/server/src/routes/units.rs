@@ -1,4 +1,4 @@
-//! Units of work: puts to many queues, all or none.
+//! The route that puts messages to several queues atomically.
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
@@ -19,8 +19,10 @@ pub(super) fn routes() -> Routes {
     Routes::default().api(Operation::PutUnit, routes!(put_unit))
 }
 
-/// Puts messages to many queues, all or none. Answered when they are durable. A put under an
-/// idempotency key that was used before is not made again: it answers with the first one's id.
+/// Puts messages to several queues atomically.
+///
+/// The response is sent once the messages are durable. A put whose idempotency key was used before
+/// is not repeated, and returns the original id.
 #[utoipa::path(
     post, path = "/v1/units", tag = "messages",
     params(("idempotency-key" = Option<String>, Header,

@@ -1,4 +1,4 @@
-//! What workers call: the exchange, and the components of their tasks.
+//! Routes that workers call to exchange results for work and to download components.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -24,8 +24,9 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ReadSignatures, routes!(read_signatures))
 }
 
-/// Takes a worker's results and gives it work; waits a moment if there is none. Both bodies are
-/// `application/vnd.oncue.link`, which only `oncue worker` speaks.
+/// Accepts a worker's results and returns new work, waiting briefly if there is none.
+///
+/// Both bodies are `application/vnd.oncue.link`, which only `oncue worker` uses.
 #[utoipa::path(
     post, path = "/v1/workers/exchange", tag = "host",
     responses(
@@ -50,7 +51,9 @@ async fn exchange(
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE)], answer))
 }
 
-/// A piece of a plugin's file, as it was dropped. Append pieces until one is empty.
+/// Reads a chunk of a plugin's original file.
+///
+/// Append chunks until one is empty.
 #[utoipa::path(
     get, path = "/v1/components/{digest}", tag = "host",
     params(
@@ -78,7 +81,7 @@ async fn read_component(
     Ok(piece.await?.into())
 }
 
-/// The minisign signatures that the host has for a plugin's file.
+/// Returns the minisign signatures that the host has for a plugin's file.
 #[utoipa::path(
     get, path = "/v1/components/{digest}/signatures", tag = "host",
     params(("digest" = String, Path, description = "The whole SHA-256 of the file")),

@@ -1,4 +1,4 @@
-//! Workers as operators see them: the list, and taking a machine out.
+//! Routes with which operators list workers and drain machines.
 
 use axum::Json;
 use oncue_api_types::Drain;
@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::UndoDrain, routes!(undo_drain))
 }
 
-/// The host and its workers: their room, their versions, and what they run.
+/// Lists the host and its workers, with their capacity, versions and running tasks.
 #[utoipa::path(
     get, path = "/v1/workers", tag = "host",
     responses((status = 200, description = "The machines", body = WorkersView), Common)
@@ -27,8 +27,10 @@ async fn list_workers(session: Session, _: NoQuery) -> RouteResult<Json<WorkersV
     Ok(Json(session.workers().list().await?))
 }
 
-/// Takes a machine out, also over restarts. Its tasks end at their next boundary; the owner of a
-/// shared store hands over. Does not wait for that: `/v1/workers` and `/v1/hosts` show it.
+/// Takes a machine out of service, even across restarts.
+///
+/// Its tasks end after their current unit of work, and the owner of a shared store hands over. The
+/// request does not wait for this, so watch `/v1/workers` and `/v1/hosts`.
 #[utoipa::path(
     post, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path,
@@ -45,7 +47,7 @@ async fn drain_machine(
     set_drain(&session, machine, true).await
 }
 
-/// Takes a machine back in.
+/// Returns a drained machine to service.
 #[utoipa::path(
     delete, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path, description = "The machine")),

@@ -1,8 +1,8 @@
-//! A failed unit of work as a golden case: what `oncue test` takes in and what it expects, the
-//! same on the wire as in the files.
+//! Converts a failed unit of work to a test case for `oncue test`. The JSON is the same in the API
+//! and in case files.
 //!
-//! Nothing in `input` and `expected` changes from run to run: no id of a message, no time, no
-//! cost. What a case cannot say is said in `notes`, in a sentence each.
+//! `input` and `expected` contain nothing that varies between runs, such as message ids, times or
+//! costs. Anything that a case cannot express is described in `notes`.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use utoipa::ToSchema;
 
 use super::message::properties;
 
-/// Priority of a message when a case says nothing.
+/// The priority of a message for which a case specifies none.
 const USUAL_PRIORITY: u8 = 0;
 
-/// Longer values are expected by their digest, in bytes.
+/// The size in bytes above which an expected value is given by its digest instead of its content.
 const MAX_WHOLE: usize = 64 << 10;
 
 /// A failed unit of work, to be run again with `oncue test`.
@@ -33,52 +33,53 @@ const MAX_WHOLE: usize = 64 << 10;
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Case)]
 pub(crate) struct CaseJson {
-    /// The task.
+    /// The id of the failed task.
     task: u64,
-    /// The message that its handler failed on; null when it had none in hand.
+    /// The id of the message that the handler failed on, or null if it had no message.
     message: Option<String>,
-    /// The process definition.
+    /// The task's process definition.
     process: String,
-    /// The plugin whose version failed.
+    /// The name of the plugin that failed.
     plugin: String,
     /// Digest of the component that failed.
     digest: String,
-    /// When it failed.
+    /// The time of the failure.
     time: u64,
-    /// How it ended.
+    /// The outcome of the failed unit of work.
     #[schema(value_type = String)]
     outcome: &'static str,
-    /// Why, in a sentence.
+    /// A human-readable description of the failure.
     detail: String,
-    /// What it was given: the content of `input.json`.
+    /// The handler's input, which is the content of `input.json`.
     input: InputJson,
-    /// How it ended: the content of `expected.json`.
+    /// The expected result, which is the content of `expected.json`.
     expected: ExpectedJson,
-    /// What it had put before it failed, which was undone.
+    /// The messages that the handler had put before it failed, which were rolled back.
     undone: Vec<PutJson>,
-    /// What the case has not, or not whole.
+    /// Notes on anything that is missing from the case or truncated.
     notes: Vec<String>,
-    /// Messages of the task's other kept failures: ask for them with `message`.
+    /// The message ids of the task's other retained failures. Request one with the `message`
+    /// parameter.
     others: Vec<String>,
 }
 
-/// What a handler is given.
+/// The input of a handler in a test case.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseInput)]
 struct InputJson {
-    /// The triggered queue.
+    /// The queue whose trigger started the task.
     queue: String,
     /// The trigger type, or attributes of the queue.
     #[schema(value_type = CaseTriggerSchema)]
     trigger: TriggerJson,
-    /// The messages in hand.
+    /// The messages that the handler received.
     messages: Vec<InputMessageJson>,
-    /// The state that it read.
+    /// The state entries that the handler read.
     state: BTreeMap<String, BodyJson>,
-    /// Its configuration.
+    /// The handler's configuration values.
     config: BTreeMap<String, String>,
-    /// Answers to its requests.
+    /// The replies to the handler's requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     replies: Vec<ReplyJson>,
@@ -106,19 +107,20 @@ enum CaseTriggerSchema {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseTriggerAttributes)]
 struct TriggerAttributesJson {
-    /// `first`, `every` or `depth`.
+    /// The trigger type: `first`, `every` or `depth`.
     #[schema(value_type = String)]
     trigger: &'static str,
-    /// How many messages make a depth trigger fire: those of the case.
+    /// The number of messages at which a depth trigger fires. It equals the number of messages in
+    /// the case.
     #[serde(skip_serializing_if = "Option::is_none")]
     trigger_depth: Option<u64>,
-    /// The queue's text for its handler.
+    /// The queue's `trigger-data` attribute, which is passed to the handler.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     trigger_data: String,
 }
 
-/// A body: as text, or in base64 if it is not UTF-8.
+/// A body, given as text if it is UTF-8 and otherwise in base64.
 #[derive(Default, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseBody)]
@@ -126,102 +128,102 @@ struct BodyJson {
     /// The body, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
-    /// The body, if it is not.
+    /// The body in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
 }
 
-/// What is said of a message in a case.
+/// The header fields of a message in a test case.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseFields)]
 struct FieldsJson {
-    /// Ties a reply to its request.
+    /// An id that links a reply to its request.
     #[serde(skip_serializing_if = "Option::is_none")]
     correlation_id: Option<String>,
-    /// Where a reply is wanted.
+    /// The queue to which replies should be sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     reply_to: Option<String>,
-    /// Its group.
+    /// The message's group.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// The putter's own number within the group.
+    /// A sequence number within the group, chosen by the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     group_sequence: Option<u32>,
     /// The media type of the body.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
-    /// 0 to 9; 0 when left out.
+    /// The priority, from 0 to 9. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<u8>,
-    /// Free names and texts.
+    /// Application-defined properties.
     #[serde(skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = BTreeMap<String, Property>, required = false)]
     properties: Map<String, Value>,
 }
 
-/// A message to be handled.
+/// An input message of a test case.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseMessage)]
 struct InputMessageJson {
     #[serde(flatten)]
     body: BodyJson,
-    /// Where it was got, when not from the triggered queue.
+    /// The queue that the message came from, if it is not the triggered queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     queue: Option<String>,
     #[serde(flatten)]
     fields: FieldsJson,
 }
 
-/// The answer to a request.
+/// The reply to a request that the handler made.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseReply)]
 struct ReplyJson {
-    /// The queue that was asked.
+    /// The queue to which the request was sent.
     queue: String,
     #[serde(flatten)]
     body: BodyJson,
 }
 
-/// What is expected.
+/// The expected result of a test case.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseExpected)]
 struct ExpectedJson {
-    /// How each message ends.
+    /// The expected outcome of each message.
     messages: Vec<EndJson>,
-    /// What is put: nothing, since a failed unit is undone.
+    /// The expected puts. The list is empty, because a failed unit of work is rolled back.
     puts: Vec<PutJson>,
-    /// The state afterwards: as it was.
+    /// The expected state afterwards, which equals the state before.
     state: BTreeMap<String, WantedJson>,
 }
 
-/// Bytes as they are expected.
+/// An expected value, given by its content, or by its digest and size if it exceeds 64 KiB.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseWanted)]
 struct WantedJson {
     #[serde(flatten)]
     body: BodyJson,
-    /// Of more than 64 KiB, their digest.
+    /// The SHA-256 digest of a value larger than 64 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     sha256: Option<String>,
-    /// Of more than 64 KiB, their length.
+    /// The size in bytes of a value larger than 64 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
 }
 
-/// How a message ends.
+/// The expected outcome of one message.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CaseEnd)]
 struct EndJson {
-    /// The outcome.
+    /// The name of the outcome, such as `rejected`.
     #[schema(value_type = String)]
     outcome: &'static str,
-    /// The handler's own words, when it refused the message itself.
+    /// The handler's error message, if it returned retry or reject.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
 }
@@ -231,7 +233,7 @@ struct EndJson {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CasePut)]
 struct PutJson {
-    /// Where to.
+    /// The queue to which the message is put.
     queue: String,
     #[serde(flatten)]
     body: BodyJson,
@@ -298,10 +300,10 @@ impl PutJson {
 }
 
 impl CaseJson {
-    /// The case of a failure; `withheld` says what was taken out of it for this reader.
+    /// Builds the test case for a failure. `withheld` describes what was redacted for this caller.
     pub(crate) fn new(failure: &Failure, withheld: Vec<String>) -> Self {
         let unit = &failure.unit;
-        // A trap's words are the sandbox's, and not what a case holds a handler to.
+        // A trap's message comes from the sandbox, so a case does not assert it.
         let own_words = matches!(unit.outcome, Outcome::Retry | Outcome::Rejected);
         let ends = unit.messages.iter().map(|_| EndJson {
             outcome: unit.outcome.as_str(),
@@ -367,7 +369,7 @@ fn reply(kept: &KeptMessage) -> ReplyJson {
     }
 }
 
-/// The state that was there, each value made by `body`.
+/// Returns the state entries that existed, with each value converted by `body`.
 fn state<T>(unit: &FailedUnit, body: impl Fn(&[u8]) -> T) -> BTreeMap<String, T> {
     let kept = unit.state.iter();
     kept.filter_map(|kept| {
@@ -377,7 +379,7 @@ fn state<T>(unit: &FailedUnit, body: impl Fn(&[u8]) -> T) -> BTreeMap<String, T>
     .collect()
 }
 
-/// What the case has not, or not whole.
+/// Returns notes on anything that is missing from the case or truncated.
 fn notes(unit: &FailedUnit) -> Vec<String> {
     let mut notes = Vec::new();
     let mut cut = |what: String, body: &KeptBody| {

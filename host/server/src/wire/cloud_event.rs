@@ -1,4 +1,4 @@
-//! CloudEvents 1.0 over HTTP, binary and structured, to and from messages.
+//! Converts between messages and CloudEvents 1.0 over HTTP, in binary and structured mode.
 //!
 //! | Event | Message |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | `traceparent`, `tracestate` | the message's trace context too, unless the request has one |
 //! | `source` and `id` | the idempotency key, unless the request has one of its own |
 //!
-//! An answer writes the properties of such a message as `ce-NAME` headers again, so that it is an
-//! event in binary mode. Batches are refused: `POST /v1/units` puts many messages at once.
+//! A response returns the properties of such a message as `ce-NAME` headers, which makes it an
+//! event in binary mode. Batches are rejected; use `POST /v1/units` to put many messages at once.
 
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine as _;
@@ -31,19 +31,19 @@ use super::text::decode;
 
 /// The media type of an event in structured mode.
 pub(crate) const STRUCTURED: &str = "application/cloudevents+json";
-/// The media type of many events, which is refused.
+/// The media type of a batch of events, which is not supported.
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
-/// The property that makes a message an event.
+/// The property whose presence marks a message as a CloudEvent.
 pub(crate) const SPEC_VERSION: &str = "ce-specversion";
-/// The only version of the specification that is understood.
+/// The only supported version of the CloudEvents specification.
 const VERSION: &str = "1.0";
-/// Attributes that every event has.
+/// The attributes that every CloudEvent must have.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
-/// What `data` is when nothing else is said.
+/// The default content type of an event's `data`.
 const JSON: &str = "application/json";
 
-/// Takes the event's attributes from the headers of a request in binary mode. In structured mode
-/// headers may repeat attributes, and those of the event hold.
+/// Reads a binary-mode event's attributes from the request headers. In structured mode the headers
+/// are ignored, because the attributes in the body take precedence.
 pub(crate) fn from_headers(headers: &HeaderMap, options: &mut PutOptions, faults: &mut Faults) {
     if options
         .content_type
@@ -79,7 +79,7 @@ fn read_header(value: &HeaderValue) -> Result<String, String> {
     )
 }
 
-/// The content of a value that is one quoted string (RFC 9110, section 5.6.4).
+/// Returns the content of a header value that is a single quoted string (RFC 9110, section 5.6.4).
 fn unquoted(value: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter();
     let mut content = Vec::with_capacity(value.len());
@@ -100,7 +100,8 @@ pub(crate) fn write_header(text: &str) -> HeaderValue {
     HeaderValue::try_from(value).expect("only visible ASCII is written")
 }
 
-/// `SOURCE ID`; a digest where that is too long for a key, or could be another event's too.
+/// Returns the idempotency key `SOURCE ID` for an event, or a digest if that would be too long or
+/// ambiguous.
 fn idempotency_key(source: &str, id: &str) -> String {
     let key = format!("{source} {id}");
     if key.len() <= MAX_TEXT && !source.contains(' ') {
@@ -110,7 +111,7 @@ fn idempotency_key(source: &str, id: &str) -> String {
     format!("ce-sha256:{}", STANDARD.encode(digest))
 }
 
-/// Checks attributes and makes them properties and a key.
+/// Validates an event's attributes, and stores them as properties and an idempotency key.
 fn add_attributes(
     attributes: Vec<(String, String)>,
     prefix: &str,
@@ -151,7 +152,7 @@ fn add_attributes(
             let message = "is not an attribute's name; use a-z and 0-9".to_owned();
             faults.add(&format!("{prefix}{}", cut(&name)), message);
         }
-        // The distributed-tracing extension; the request's own context is nearer.
+        // The distributed tracing extension applies only if the request has no trace context.
         let is_trace = name == trace::PARENT || name == trace::STATE;
         if is_trace && !has_context {
             options.properties.push((name.clone(), value.clone()));
@@ -162,11 +163,11 @@ fn add_attributes(
     }
 }
 
-/// Reads an event in structured mode: its attributes into `options`, and its data as the body.
-/// JSON data loses the space between its tokens; binary mode keeps bytes as they are.
+/// Reads a structured-mode event's attributes into `options`, and returns its data as the body.
+/// Whitespace between JSON tokens is removed, whereas binary mode preserves the bytes.
 ///
 /// # Errors
-/// Every fault of the event, each under the attribute's name.
+/// Returns all validation errors, each under its attribute's name.
 pub(crate) fn from_structured(
     event: EventJson<'_>,
     options: &mut PutOptions,
@@ -235,13 +236,13 @@ fn body_of(
     }
 }
 
-/// Whether a media type says JSON.
+/// Returns whether a media type denotes JSON.
 pub(crate) fn is_json(content_type: &str) -> bool {
     let essence = essence(content_type);
     essence.ends_with("/json") || essence.ends_with("+json")
 }
 
-/// A media type without its parameters, in lower case.
+/// Returns a media type in lower case, without its parameters.
 pub fn essence(content_type: &str) -> String {
     content_type
         .split(';')
@@ -251,7 +252,8 @@ pub fn essence(content_type: &str) -> String {
         .to_ascii_lowercase()
 }
 
-/// Whether a content type has that [`essence`]. Most are told apart by their length alone.
+/// Returns whether a content type has the given [`essence`]. A length check avoids the allocation
+/// for most types.
 pub(crate) fn is_type(content_type: &[u8], wanted: &str) -> bool {
     content_type.len() >= wanted.len() && essence(&String::from_utf8_lossy(content_type)) == wanted
 }

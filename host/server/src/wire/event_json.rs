@@ -1,5 +1,5 @@
-//! A CloudEvent in the JSON format, taken apart without interpreting its data: a number that went
-//! through a float would lose digits.
+//! Parses a CloudEvent in the JSON format without interpreting its data, because converting a
+//! number to a float would lose digits.
 
 use std::fmt;
 
@@ -9,18 +9,20 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-/// Most members of an event: its attributes become properties, and null ones stand for nothing.
+/// The maximum number of members in an event. It exceeds the limit on properties, because null
+/// members do not become properties.
 const MAX_MEMBERS: usize = 4 * MAX_PROPERTIES;
 
-/// Members for which a number is a fault. In the others it becomes the text of its digits.
+/// The members that must not be numbers. In any other member, a number is converted to text.
 const TEXT_ONLY: [&str; 2] = ["data_base64", "datacontenttype"];
 
 /// The members of an event.
 #[derive(Debug, Default)]
 pub(crate) struct EventJson<'a> {
-    /// `data`, as it was written.
+    /// The event's `data` member, as unparsed JSON.
     pub(super) data: Option<&'a RawValue>,
-    /// All others but those that are null, which the format treats as absent.
+    /// The event's other members. Null members are dropped, because the format treats them as
+    /// absent.
     pub(super) members: Map<String, Value>,
 }
 
@@ -60,7 +62,7 @@ impl<'de> Visitor<'de> for EventJson<'de> {
     }
 }
 
-/// A JSON value without the white space between its tokens.
+/// Returns a JSON value without the whitespace between its tokens.
 pub(super) fn compact(json: &RawValue) -> Vec<u8> {
     let (mut in_string, mut escaped) = (false, false);
     let mut bytes = json.get().as_bytes().to_vec();

@@ -1,20 +1,22 @@
-//! Reading a request's fields, from JSON, the query and headers alike: all faults at once.
+//! Validates a request's fields from JSON, the query string or headers, and collects all errors.
 //!
-//! A [`Raw`] table is the common form; a value from the query or a header is a text in it. Fields
-//! that are not known are refused with the nearest name, never ignored.
+//! Every source is first converted to a [`Raw`] table, in which query and header values are
+//! strings. An unknown field is never ignored. It is rejected with a suggestion of the most similar
+//! name.
 
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, Raw, nearest};
 use oncue_core::quantity::{parse_millis, parse_millis_or_never};
 use oncue_core::time::Millis;
 
-/// How much of a refused value is repeated in a message, in characters.
+/// The maximum number of characters of an invalid value that an error message repeats.
 const SHOWN_LENGTH: usize = 60;
 
-/// Longest path of a fault, in bytes: its steps may be names that a client chose.
+/// The maximum length of a validation error's path in bytes, since a client can choose the names in
+/// it.
 pub(crate) const MAX_PATH: usize = 256;
 
-/// The faults of one request, up to a bound.
+/// A bounded list of the validation errors in one request.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     list: Vec<Fault>,
@@ -22,7 +24,7 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    /// Notes a fault of the field at `path`; dots separate the steps.
+    /// Records an error for the field at the dot-separated `path`.
     pub(crate) fn add(&mut self, path: &str, message: impl Into<String>) {
         if self.list.len() < MAX_FAULTS {
             let path = &path[..path.floor_char_boundary(MAX_PATH)];
@@ -32,15 +34,15 @@ impl Faults {
         }
     }
 
-    /// The value of a read, or its fault noted.
+    /// Returns the parsed value, or records its error and returns `None`.
     pub(crate) fn keep<T>(&mut self, path: &str, read: Result<T, String>) -> Option<T> {
         read.map_err(|message| self.add(path, message)).ok()
     }
 
-    /// Ends the reading.
+    /// Returns `value` if no error was recorded.
     ///
     /// # Errors
-    /// All faults, when there are any.
+    /// Returns all recorded errors.
     pub(crate) fn finish<T>(mut self, value: T) -> Result<T, Vec<Fault>> {
         if self.unlisted > 0 {
             let message = format!("has {} more faults; correct these first", self.unlisted);
@@ -54,7 +56,7 @@ impl Faults {
     }
 }
 
-/// Joins the steps of a path; an empty outer path is left out.
+/// Joins two field paths with a dot. An empty `outer` path is omitted.
 pub(crate) fn join(outer: &str, inner: &str) -> String {
     if outer.is_empty() {
         inner.to_owned()
@@ -63,7 +65,7 @@ pub(crate) fn join(outer: &str, inner: &str) -> String {
     }
 }
 
-/// Takes a table apart into the fields that are known, each once. Notes the others.
+/// Returns the known fields of a table, and records an error for each unknown or repeated field.
 pub(crate) fn known_fields<'a>(
     raw: &'a Raw,
     known: &[&'static str],
@@ -78,7 +80,7 @@ pub(crate) fn known_fields<'a>(
     let mut found: Vec<(&'static str, &Raw)> = Vec::new();
     for (name, value) in entries {
         match known.iter().find(|field| *field == name) {
-            // Looking for the nearest name is costly, and this fault would not be listed.
+            // Finding the most similar name is expensive, and this error would not be listed.
             None if faults.list.len() >= MAX_FAULTS => faults.unlisted += 1,
             None => faults.add(&join(path, &cut(name)), unknown(name, known)),
             Some(field) if found.iter().any(|(earlier, _)| earlier == field) => {
@@ -90,7 +92,7 @@ pub(crate) fn known_fields<'a>(
     found
 }
 
-/// The fact and cure for a field that is not known.
+/// Returns the error message for an unknown field, with a suggestion.
 pub(crate) fn unknown(name: &str, known: &[&'static str]) -> String {
     match nearest(name, known.iter().copied()) {
         Some(meant) => format!("is not known here; did you mean \"{meant}\"?"),
@@ -99,7 +101,7 @@ pub(crate) fn unknown(name: &str, known: &[&'static str]) -> String {
     }
 }
 
-/// A client's text, escaped and cut to a length that a message bears.
+/// Escapes and truncates a client's text for use in an error message.
 pub(crate) fn cut(text: &str) -> String {
     let mut shown: String = text
         .chars()
@@ -112,7 +114,7 @@ pub(crate) fn cut(text: &str) -> String {
     shown
 }
 
-/// A value as a message shows it.
+/// Formats a value for use in an error message.
 pub(crate) fn shown(raw: &Raw) -> String {
     match raw {
         Raw::Null => "null".to_owned(),
@@ -125,10 +127,10 @@ pub(crate) fn shown(raw: &Raw) -> String {
     }
 }
 
-/// Reads a text.
+/// Reads a string.
 ///
 /// # Errors
-/// The fact and the cure, as for all readers here.
+/// Returns a message that states the problem and the fix, like all readers in this module.
 pub(crate) fn text(raw: &Raw) -> Result<&str, String> {
     match raw {
         Raw::Text(text) => Ok(text),
@@ -136,8 +138,8 @@ pub(crate) fn text(raw: &Raw) -> Result<&str, String> {
     }
 }
 
-/// Reads a whole number from `min` to `max`. Digits in a text count: queries and headers have no
-/// other way.
+/// Reads an integer from `min` to `max`. A string of digits is accepted, because queries and
+/// headers have only strings.
 pub(crate) fn integer<T: TryFrom<u64>>(raw: &Raw, min: u64, max: u64) -> Result<T, String> {
     let number = match raw {
         Raw::Integer(number) => u64::try_from(*number).ok(),
@@ -160,7 +162,7 @@ pub(crate) fn boolean(raw: &Raw) -> Result<bool, String> {
     }
 }
 
-/// Reads one of some words.
+/// Reads one of the values in `all`, whose names `write` returns.
 pub(crate) fn word<T: Copy, const N: usize>(
     raw: &Raw,
     all: [T; N],
@@ -178,20 +180,21 @@ pub(crate) fn word<T: Copy, const N: usize>(
     })
 }
 
-/// Reads a time such as `20s`.
+/// Reads a duration such as `20s`.
 pub(crate) fn millis(raw: &Raw) -> Result<Millis, String> {
     let written = time_text(raw)?;
     parse_millis(&written).map_err(|error| format!("is {}, which {}", shown(raw), error.fact()))
 }
 
-/// Reads a time such as `20s`, or `never`, which is `None`.
+/// Reads a duration such as `20s`, or `never`, which is returned as `None`.
 pub(crate) fn millis_or_never(raw: &Raw) -> Result<Option<Millis>, String> {
     let written = time_text(raw)?;
     parse_millis_or_never(&written)
         .map_err(|error| format!("is {}, which {}", shown(raw), error.fact()))
 }
 
-/// A bare number goes to the parser too, which says that its unit is missing.
+/// Returns a duration's text. A bare number is passed on too, so that the parser reports its
+/// missing unit.
 fn time_text(raw: &Raw) -> Result<String, String> {
     match raw {
         Raw::Text(text) => Ok(text.clone()),

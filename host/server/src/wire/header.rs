@@ -1,42 +1,43 @@
-//! The names of headers, in one list.
+//! The names of the API's HTTP headers.
 
-/// Before every field of a message that HTTP does not know itself.
+/// The prefix of the headers for message fields that have no standard HTTP header.
 pub(crate) const PREFIX: &str = "oncue-";
-/// Before the name of a property.
+/// The prefix of a header that carries one message property.
 pub(crate) const PROPERTY_PREFIX: &str = "oncue-property-";
-/// Several properties in one header, written as a query is.
+/// The header that carries several properties, encoded like a query string.
 pub(crate) const PROPERTIES: &str = "oncue-properties";
-/// Before an attribute of a CloudEvent.
+/// The prefix of a header that carries a CloudEvent attribute.
 pub(crate) const EVENT_PREFIX: &str = "ce-";
-/// Names a request in logs and problems; taken from the request if it has one.
+/// The header that identifies a request in logs and errors. A client may supply its own value.
 pub(crate) const REQUEST_ID: &str = "oncue-request-id";
 
-/// The message's identity.
+/// The header with the message's id.
 pub(crate) const ID: &str = "oncue-id";
-/// How often a handler or consumer failed on it.
+/// The header with the number of failed attempts to process the message.
 pub(crate) const BACKOUT_COUNT: &str = "oncue-backout-count";
-/// When it was put, in milliseconds since the Unix epoch.
+/// The header with the message's put time, in milliseconds since the Unix epoch.
 pub(crate) const PUT_TIME: &str = "oncue-put-time";
-/// The token by which its lease is settled.
+/// The header with the token that settles the message's lease.
 pub(crate) const LEASE: &str = "oncue-lease";
-/// When the lease ends, in milliseconds since the Unix epoch.
+/// The header with the lease's expiry time, in milliseconds since the Unix epoch.
 pub(crate) const LEASE_UNTIL: &str = "oncue-lease-until";
-/// The queue it was got from.
+/// The header with the name of the message's queue.
 pub(crate) const QUEUE: &str = "oncue-queue";
-/// Handlers between it and an outside putter.
+/// The header with the number of handlers between the message and the application's original put.
 pub(crate) const HOP_COUNT: &str = "oncue-hop-count";
-/// Who put it.
+/// The header that names the message's producer.
 pub(crate) const PUT_BY: &str = "oncue-put-by";
-/// Whether it may be taken, and if not, why.
+/// The header with the message's state, such as `ready` or `delayed`.
 pub(crate) const STATE: &str = "oncue-state";
-/// When that state ends, in milliseconds since the Unix epoch.
+/// The header with the time at which the message's state ends, in milliseconds since the Unix
+/// epoch.
 pub(crate) const STATE_UNTIL: &str = "oncue-state-until";
-/// Why it was moved to a backout or dead-letter queue.
+/// The header with the reason why the message was moved to a backout or dead-letter queue.
 pub(crate) const DEAD_LETTER_REASON: &str = "oncue-dead-letter-reason";
-/// Where it was moved from.
+/// The header with a dead letter's original queue.
 pub(crate) const DEAD_LETTER_QUEUE: &str = "oncue-dead-letter-queue";
 
-/// Headers that only an answer carries.
+/// The headers that appear only in responses, and are rejected in a put.
 pub(crate) const ANSWER_ONLY: [&str; 11] = [
     BACKOUT_COUNT,
     PUT_TIME,
@@ -51,7 +52,7 @@ pub(crate) const ANSWER_ONLY: [&str; 11] = [
     DEAD_LETTER_QUEUE,
 ];
 
-/// The header of a field that a put may carry.
+/// Returns the header name for a field of a put.
 pub(crate) fn of(field: &str) -> String {
     match field {
         "idempotency-key" | "content-type" => field.to_owned(),

@@ -1,4 +1,4 @@
-//! Reading dead letters back from the JSON in which they were exported.
+//! Parses exported dead letters for an import.
 
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
@@ -14,13 +14,13 @@ use super::fields::{Faults, integer, join, known_fields, shown, text, word};
 use super::message_fields::{PROPERTY_ROOM, set_body};
 use super::put;
 
-/// Dead letters of one request.
+/// The maximum number of dead letters in one import request.
 const MAX_LETTERS: usize = 1_000;
 
-/// Longest label, in bytes.
+/// The maximum length of an import's label, in bytes.
 const MAX_LABEL: usize = 64;
 
-/// Fields that a put has too.
+/// The fields of an exported message that are parsed like those of a put.
 const PUT_FIELDS: &[&str] = &[
     "correlation-id",
     "reply-to",
@@ -31,7 +31,7 @@ const PUT_FIELDS: &[&str] = &[
     "content-type",
 ];
 
-/// The other fields that are read.
+/// The fields of an exported message that the import parses itself.
 const OWN_FIELDS: &[&str] = &[
     "id",
     "body",
@@ -43,7 +43,7 @@ const OWN_FIELDS: &[&str] = &[
     "dead-letter",
 ];
 
-/// Fields of an export that this host sets anew.
+/// The fields of an exported message that an import ignores, because this host assigns them.
 const IGNORED: &[&str] = &[
     "queue",
     "state",
@@ -74,22 +74,23 @@ const RECORD_FIELDS: &[&str] = &[
     "resent",
 ];
 
-/// Exported dead letters.
+/// A request to import exported dead letters.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Import)]
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(crate) struct ImportSchema {
-    /// Messages in the JSON that the host gives. Each needs `id`, `body` or `body-base64`, and a
-    /// `dead-letter` with `reason` and `queue`.
+    /// The messages, in the JSON format that the host returns. Each needs `id`, `body` or
+    /// `body-base64`, and a `dead-letter` with `reason` and `queue`.
     #[schema(value_type = Vec<Object>, max_items = 1_000)]
     messages: Vec<Raw>,
-    /// Under a new label, what was imported before is imported again.
+    /// The scope for duplicate detection. With a new label, previously imported messages are
+    /// imported again.
     #[schema(max_length = 64)]
     label: Option<String>,
 }
 
-/// The fields of one object, read by name.
+/// Reads the fields of one JSON object by name, and records validation errors.
 struct Reader<'a, 'f> {
     fields: Vec<(&'static str, &'a Raw)>,
     path: &'a str,
@@ -130,13 +131,13 @@ impl<'a, 'f> Reader<'a, 'f> {
         self.faults.add(&join(self.path, name), message);
     }
 
-    /// The first `max` bytes of a text.
+    /// Reads a string field, keeping only its first `max` bytes.
     fn head(&mut self, name: &str, max: usize) -> Option<String> {
         let whole = self.optional(name, text)?;
         Some(whole[..whole.floor_char_boundary(max)].to_owned())
     }
 
-    /// The last `max` bytes of a text.
+    /// Reads a string field, keeping only its last `max` bytes.
     fn tail(&mut self, name: &str, max: usize) -> Option<String> {
         let whole = self.optional(name, text)?;
         let start = whole.ceil_char_boundary(whole.len().saturating_sub(max));
@@ -152,7 +153,7 @@ impl<'a, 'f> Reader<'a, 'f> {
 /// Reads the dead letters and the label of an import.
 ///
 /// # Errors
-/// All faults at once, with paths such as `messages.3.priority`.
+/// Returns all validation errors, with paths such as `messages.3.priority`.
 pub(crate) fn read(raw: &Raw) -> Result<(Vec<ExportedLetter>, String), Vec<Fault>> {
     let mut faults = Faults::default();
     let mut fields = Reader::new(raw, &["messages", "label"], "", &mut faults);
@@ -250,7 +251,7 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         backtrace: fields.head("backtrace", MAX_RECORD_TEXT),
         log_tail: fields.tail("log-tail", MAX_RECORD_LOG),
         task: task.map(|task| task.to_string()),
-        // A time in the future becomes that of the import.
+        // The manager clamps a future time to the time of the import.
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
         expired: fields.optional("expired", super::fields::boolean) == Some(true),
         resent: fields.optional("resent", super::fields::boolean) == Some(true),

@@ -1,25 +1,25 @@
-//! Lease tokens as text.
+//! Formats and parses lease tokens.
 
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::LeaseToken;
 
-/// Digits of a token.
+/// The number of hexadecimal digits in a lease token.
 const DIGITS: usize = 32;
 
-/// Writes a token: 32 lower-case hexadecimal digits.
+/// Formats a lease token as 32 lower-case hexadecimal digits.
 pub(crate) fn write(token: LeaseToken) -> String {
     format!("{:032x}", token.0)
 }
 
-/// The queue that the token of a forwarded get names after a dot.
+/// Returns the queue name that follows the dot in the lease token of a forwarded get.
 pub(crate) fn queue_of(text: &str) -> Option<QueueName> {
     QueueName::new(text.split_once('.')?.1).ok()
 }
 
-/// Reads a token.
+/// Parses a lease token.
 ///
 /// # Errors
-/// The fact and the cure.
+/// Returns a message that states the problem and the fix.
 pub(crate) fn read(text: &str) -> Result<LeaseToken, String> {
     let named = text.split_once('.').filter(|_| queue_of(text).is_some());
     let text = named.map_or(text, |(digits, _)| digits);

@@ -1,4 +1,4 @@
-//! A message as an answer shows it: as headers around its body, or as JSON.
+//! Converts a message to response headers or to JSON.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use oncue_api_types::{DeadLetterJson, LeaseJson, MessageJson};
@@ -12,23 +12,24 @@ use serde_json::{Map, Value};
 
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
 
-/// A lifetime with no end, as a putter's `never` is kept.
+/// The stored expiry time of a message that was put with the expiry `never`.
 pub const NO_END: Timestamp = Timestamp(u64::MAX);
 
-/// What stands around a message: where it is, and what is known of it there.
+/// The queue, state and lease that a response reports together with a message.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageContext<'a> {
     pub queue: &'a QueueName,
-    /// Whether it may be taken. Not said of a message that was just got.
+    /// The message's state. It is `None` in the response to a get.
     pub state: Option<MessageState>,
-    /// The lease under which it was got.
+    /// The lease token and its expiry time, in the response to a get.
     pub lease: Option<(LeaseToken, Timestamp)>,
-    /// Its lease names the queue, by which another manager finds the home.
+    /// Whether the lease token includes the queue name, so that another manager can find the
+    /// queue's home.
     pub names_queue: bool,
 }
 
 impl MessageContext<'_> {
-    /// A forwarded token names its queue, so that any manager can find the home.
+    /// Formats a lease token, with the queue name appended if `names_queue` is set.
     fn token_text(&self, token: LeaseToken) -> String {
         match self.names_queue {
             true => format!("{}.{}", lease::write(token), self.queue),
@@ -37,7 +38,7 @@ impl MessageContext<'_> {
     }
 }
 
-/// The state's word and its end.
+/// Returns the name of a message state, and the time at which the state ends.
 pub fn state_words(state: MessageState) -> (&'static str, Option<u64>) {
     match state {
         MessageState::Ready => ("ready", None),
@@ -59,7 +60,7 @@ fn persistence(header: &Header) -> &'static str {
     }
 }
 
-/// Properties as an object: a name that stands for several values has a list of them.
+/// Returns a message's properties as a JSON object. A name with several values maps to a list.
 pub(super) fn properties(header: &Header) -> Map<String, Value> {
     let mut map: Map<String, Value> = Map::new();
     for (name, value) in &header.properties {
@@ -131,7 +132,7 @@ pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<Strin
     }
 }
 
-/// The message's fields as headers of an answer whose body is the message's body.
+/// Returns a message's fields as headers, for a response whose body is the message's body.
 pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap {
     let Message {
         header,
@@ -192,7 +193,8 @@ pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap
     map
 }
 
-/// The lifetime from the put on, so that a message put again with its headers lives as long.
+/// Returns the message's lifetime counted from its put, so that a put with the same headers gets
+/// the same lifetime.
 fn expiry(header: &Header) -> Option<HeaderValue> {
     let end = header.expires?;
     if end == NO_END {

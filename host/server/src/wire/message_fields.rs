@@ -10,7 +10,7 @@ use oncue_manager::contract::port::PutOptions;
 use super::fields::{Faults, join, known_fields, text};
 use super::put;
 
-/// Memory for the properties of one request, their values apart, in bytes.
+/// The memory limit for the properties of one request, excluding their values, in bytes.
 pub(super) const PROPERTY_ROOM: usize = 128 << 20;
 
 /// Describes an object with the given fields and [`put::FIELDS`]. A flattened struct would become
@@ -24,25 +24,25 @@ macro_rules! message_schema {
         #[expect(dead_code, reason = "only describes; the reader works on Raw")]
         pub(crate) struct $name {
             $($own)*
-            /// Ties a reply to its request.
+            /// An id that links a reply to its request.
             correlation_id: Option<String>,
-            /// The queue where a reply is wanted.
+            /// The queue to which replies should be sent.
             reply_to: Option<String>,
-            /// Members of a group are never handled two at once, and keep their order.
+            /// The message's group. Messages of one group are handled one at a time, in order.
             group: Option<String>,
-            /// Your own number within the group.
+            /// A sequence number within the group, chosen by the producer.
             group_sequence: Option<u32>,
-            /// 0 to 9; higher is got first.
+            /// The priority, from 0 to 9. Messages with a higher priority are delivered first.
             #[schema(maximum = 9)]
             priority: Option<u8>,
-            /// `persistent` or `non-persistent`.
+            /// Whether the message survives a restart: `persistent` or `non-persistent`.
             #[schema(pattern = "^(non-)?persistent$")]
             persistence: Option<String>,
-            /// How long it lives: a time such as `10m`, or `never`.
+            /// The message's lifetime, such as `10m`, or `never`.
             expiry: Option<String>,
-            /// How long it waits before it may be taken: a time such as `5s`.
+            /// The delay before the message can be delivered, such as `5s`.
             delay: Option<String>,
-            /// Makes a repeat harmless.
+            /// A key that prevents a retried put from creating a duplicate.
             idempotency_key: Option<String>,
             /// The media type of the body.
             content_type: Option<String>,
@@ -51,14 +51,14 @@ macro_rules! message_schema {
 }
 pub(super) use message_schema;
 
-/// What an object says of a message.
+/// The message fields that were parsed from a JSON object.
 #[derive(Default)]
 pub(super) struct MessageFields<'a> {
-    /// `Some(None)` when it is given and has a fault.
+    /// The target queue. It is `Some(None)` if the field is present but invalid.
     pub(super) queue: Option<Option<QueueName>>,
     pub(super) body: Option<Bytes>,
     pub(super) options: PutOptions,
-    /// As they are written, those without a value too.
+    /// The properties as they appear in the JSON, including those with an empty list of values.
     pub(super) properties: &'a [(String, Raw)],
 }
 
@@ -98,7 +98,7 @@ impl<'a> MessageFields<'a> {
     }
 }
 
-/// Reads the field `body` or `body-base64`, of which one may be given.
+/// Reads the field `body` or `body-base64`. Only one of them may be given.
 pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
     if body.replace(Bytes::new()).is_some() {
         return Err("stands beside the other form of the body; remove one".to_owned());

@@ -1,6 +1,6 @@
-//! The wire: fields of messages as headers and as JSON, both ways.
+//! Converts message fields to and from HTTP headers and JSON.
 //!
-//! Nothing here knows a route or a status. The types of responses are in `oncue-api-types`.
+//! This module knows no routes or statuses. The response types are in `oncue-api-types`.
 
 pub(crate) mod case;
 pub(crate) mod cloud_event;
@@ -19,7 +19,7 @@ pub(crate) mod resend;
 pub(crate) mod text;
 pub(crate) mod unit;
 
-/// The word for a message that survives a restart.
+/// The `persistence` value of a message that survives a restart.
 pub(crate) const PERSISTENT: &str = "persistent";
-/// The word for one that does not.
+/// The `persistence` value of a message that does not survive a restart.
 pub(crate) const NON_PERSISTENT: &str = "non-persistent";

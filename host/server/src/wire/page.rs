@@ -1,4 +1,4 @@
-//! Lists page by page: `max` and `cursor` in the query, `next` in the answer.
+//! Pagination, with `max` and `cursor` in the query and `next` in the response.
 
 use oncue_core::code::Code;
 use oncue_core::cursor;
@@ -7,17 +7,17 @@ use oncue_core::definition::Raw;
 use super::fields::{integer, text};
 use crate::error::Problem;
 
-/// Entries of one page when nothing else is asked for.
+/// The default number of entries in a page.
 const DEFAULT_MAX: usize = 100;
 
-/// Most entries of one page.
+/// The maximum number of entries in a page.
 const MAX: u64 = 1_000;
 
-/// The part of a list that is asked for.
+/// The pagination parameters of a list request.
 #[derive(Debug)]
 pub struct Paging {
     cursor: Option<String>,
-    /// At most so many entries.
+    /// The maximum number of entries to return.
     pub(crate) max: usize,
 }
 
@@ -31,7 +31,7 @@ impl Default for Paging {
 }
 
 impl Paging {
-    /// A page of the usual size, from that cursor on.
+    /// Returns the parameters for a page of the default size that starts at `cursor`.
     pub fn at(cursor: Option<&str>) -> Self {
         Self {
             cursor: cursor.map(str::to_owned),
@@ -39,10 +39,10 @@ impl Paging {
         }
     }
 
-    /// Reads one of the parameters `cursor` and `max`; any other name is read as `max`.
+    /// Reads the parameter `cursor`, or `max` for any other name.
     ///
     /// # Errors
-    /// The fact and the cure.
+    /// Returns a message that states the problem and the fix.
     pub(crate) fn read(&mut self, name: &str, value: &Raw) -> Result<(), String> {
         match name {
             "cursor" => self.cursor = Some(text(value)?.to_owned()),
@@ -51,11 +51,11 @@ impl Paging {
         Ok(())
     }
 
-    /// The place after which the page begins. `list` names the list and everything that was asked
-    /// of it but for `max`.
+    /// Decodes the cursor into the position after which the page begins. `list` holds the list's
+    /// name and all of the query's parameters except `max`.
     ///
     /// # Errors
-    /// `invalid-cursor`, if this list did not give the cursor out.
+    /// Returns `invalid-cursor` if the cursor was not issued for this list.
     pub(crate) fn after<T>(
         &self,
         list: &[&str],
@@ -73,7 +73,8 @@ impl Paging {
     }
 }
 
-/// Cuts a list that was asked for one entry more than a page has, and says where the page ends.
+/// Truncates a list that was fetched with one extra entry to `max`, and returns the next page's
+/// cursor if there is one.
 pub(crate) fn cut<T>(
     found: &mut Vec<T>,
     max: usize,

@@ -1,5 +1,6 @@
-//! Properties as headers, no more of them than common HTTP clients read. None is left out, however
-//! long: a consumer would acknowledge a message of which it has seen a part.
+//! Encodes message properties as headers, within the header count that common HTTP clients accept.
+//! No property is ever omitted, because a consumer would then acknowledge a message that it has
+//! seen only in part.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use oncue_core::trace;
@@ -8,7 +9,8 @@ use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use super::cloud_event::{self, SPEC_VERSION};
 use super::{header, text};
 
-/// Headers after which properties share one. Python reads 100, and server and proxies add theirs.
+/// The header count after which the remaining properties share one header. Python accepts 100
+/// headers, and the server and proxies add their own.
 const MAX_HEADERS: usize = 84;
 
 /// Adds a header for each property. Those past [`MAX_HEADERS`] share one.
@@ -56,7 +58,7 @@ fn is_trace(name: &str) -> bool {
 
 fn event_attribute(name: &str, is_event: bool) -> Option<&str> {
     let attribute = name.strip_prefix(header::EVENT_PREFIX)?;
-    // The binding forbids this header: `content-type` says it.
+    // The CloudEvents HTTP binding forbids this header, because `content-type` carries the value.
     (is_event && attribute != "datacontenttype").then_some(attribute)
 }
 
@@ -74,10 +76,10 @@ fn own_header(name: &str, value: &str, is_event: bool) -> Option<(HeaderName, He
     Some((HeaderName::try_from(name).ok()?, value))
 }
 
-/// Reads properties that share a header.
+/// Parses the properties in an `oncue-properties` header.
 ///
 /// # Errors
-/// The fact and the cure.
+/// Returns a message that states the problem and the fix.
 pub(super) fn unpack(packed: &HeaderValue) -> Result<Vec<(String, String)>, String> {
     let decode = |part: &str| {
         let part = part.replace('+', " ");

@@ -1,7 +1,7 @@
-//! What a putter says of a message, from headers or from JSON, into [`PutOptions`].
+//! Parses the fields of a put from headers or JSON into [`PutOptions`].
 //!
-//! The fields bear the same names in both; a header's name is the field's with `oncue-` before it,
-//! except for the two that HTTP knows itself. What only an answer carries is refused in a put.
+//! A header's name is the JSON field's name with the prefix `oncue-`, except for `content-type` and
+//! `idempotency-key`. Headers that belong only in responses are rejected.
 
 use std::str::FromStr;
 
@@ -17,7 +17,7 @@ use super::fields::{Faults, integer, join, millis, millis_or_never, shown, text}
 use super::text::decode;
 use super::{NON_PERSISTENT, PERSISTENT, cloud_event, header, property_headers};
 
-/// Fields of a put, by their names in JSON.
+/// The JSON names of a put's fields.
 pub(crate) const FIELDS: [&str; 10] = [
     "correlation-id",
     "reply-to",
@@ -31,13 +31,13 @@ pub(crate) const FIELDS: [&str; 10] = [
     "content-type",
 ];
 
-/// `expiry = "never"` in a put: it wins over the queue's default-expiry.
+/// The expiry value for `never` in a put, which overrides the queue's `default-expiry`.
 const NEVER: Millis = Millis::MAX;
 
-/// Sets one field.
+/// Parses one field of a put into `options`.
 ///
 /// # Errors
-/// The fact and the cure, without the field's name.
+/// Returns a message that states the problem and the fix, without the field's name.
 pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), String> {
     match field {
         "correlation-id" => options.correlation_id = Some(text(raw)?.to_owned()),
@@ -57,8 +57,7 @@ pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), Strin
     Ok(())
 }
 
-/// The keys of imports contain the digest of a body, so a put under one could confirm a guess at
-/// that body, or make a later import skip it.
+/// Reads an idempotency key, rejecting a reserved one together with the request's other errors.
 fn idempotency_key(raw: &Raw) -> Result<&str, String> {
     let key = text(raw)?;
     if key.starts_with("oncue-import:") {
@@ -84,10 +83,10 @@ fn persistence(raw: &Raw) -> Result<bool, String> {
     }
 }
 
-/// Reads properties from JSON: an object of texts; a name that stands for several has a list.
+/// Reads properties from a JSON object whose values are strings or lists of strings.
 ///
-/// A name is copied for each of its values, so a small body can stand for gigabytes: the copies are
-/// taken from `room`, in bytes.
+/// A name is copied for each of its values, so a small body could expand to gigabytes. The copies
+/// are therefore deducted from `room`, a budget in bytes.
 pub(crate) fn set_properties(
     options: &mut PutOptions,
     raw: &Raw,
@@ -121,11 +120,11 @@ pub(crate) fn set_properties(
     }
 }
 
-/// Reads the headers of a put. Headers that do not start with `oncue-` or `ce-` and are not known
-/// by name belong to HTTP and are passed over.
+/// Reads the headers of a put. Other HTTP headers, without the prefix `oncue-` or `ce-`, are
+/// ignored.
 ///
 /// # Errors
-/// All faults at once, each under the header's name.
+/// Returns all validation errors, each under its header's name.
 pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>> {
     let mut options = PutOptions::default();
     let mut faults = Faults::default();
@@ -148,13 +147,14 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
             continue;
         }
         if name == trace::PARENT || name == trace::STATE {
-            // Only carried: the manager drops what it cannot understand.
+            // Not validated here, because the manager drops an invalid trace context.
             let texts: Vec<&str> = values.iter().filter_map(|it| it.to_str().ok()).collect();
             let given = (name.to_owned(), texts.join(","));
             options.properties.push(given);
             continue;
         }
-        // As a header of the answer it would have HTTP libraries unpack the body unasked.
+        // Stored as a property, because in a response this header makes clients decompress the
+        // body.
         if name == "content-encoding" && !headers.contains_key("oncue-property-content-encoding") {
             let codings = values.iter().filter_map(|value| value.to_str().ok());
             let codings = codings.filter(|coding| !coding.eq_ignore_ascii_case("identity"));
@@ -221,7 +221,7 @@ pub(crate) fn to_headers(options: &PutOptions) -> HeaderMap {
     headers
 }
 
-/// The field that a header stands for. Notes a header of ours that stands for none.
+/// Returns the put field that a header carries. An unknown `oncue-` header is recorded as an error.
 fn field_of(name: &str, faults: &mut Faults) -> Option<&'static str> {
     let written = match name {
         "idempotency-key" => return Some("idempotency-key"),

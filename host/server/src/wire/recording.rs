@@ -1,42 +1,42 @@
-//! Describes a recording for OpenAPI. Its inner parts are for `oncue replay` to read.
+//! The OpenAPI schema of a recording. Its nested parts are meant only for `oncue replay`.
 
 use serde_json::Value;
 use utoipa::ToSchema;
 
-/// Everything that reached a handler during a call that failed.
+/// All inputs that a handler received during a failed call.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Recording)]
 #[expect(dead_code, reason = "only describes; the value is the manager's")]
 pub(crate) struct RecordingSchema {
-    /// The version of the format.
+    /// The version of the recording format.
     oncue_recording: u32,
-    /// The task.
+    /// The id of the failed task.
     task: u64,
-    /// Plugin, digest and style of what ran.
+    /// The plugin name, digest and style of the component that ran.
     component: Value,
-    /// When it failed.
+    /// The time of the failure.
     time: u64,
-    /// How it ended.
+    /// The outcome of the failed call.
     outcome: String,
-    /// Why, in a sentence.
+    /// A human-readable description of the failure.
     detail: String,
-    /// The messages of the failed unit of work.
+    /// The ids of the messages in the failed unit of work.
     failed_on: Vec<String>,
-    /// Why a replay may differ.
+    /// Reasons why a replay may behave differently.
     notes: Vec<String>,
-    /// The attributes of its process.
+    /// The attributes of the task's process definition.
     process: Value,
     /// The trigger message.
     trigger: Value,
-    /// The message that it was called for; null in trigger style.
+    /// The message that the handler was called with, or null for a trigger-style handler.
     message: Value,
-    /// The longest output that its queue took, in bytes.
+    /// The maximum output size that the queue accepted, in bytes.
     max_output: Option<u64>,
-    /// Its calls to the host with their answers, in order.
+    /// The handler's calls to the host and their results, in order.
     calls: Vec<Value>,
-    /// The readings of each clock.
+    /// The values that the handler read from each clock.
     clocks: Value,
-    /// The random bytes that it drew.
+    /// The random bytes that the handler received.
     random: Value,
 }

@@ -1,4 +1,4 @@
-//! The edit of a message that is sent again, in JSON.
+//! Parses the JSON that describes how a resent copy differs from its original.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,23 @@ use super::fields::Faults;
 use super::message_fields::{MessageFields, PROPERTY_ROOM, message_schema};
 
 message_schema! {
-    /// How the copy differs. Fields mean what they do in a put. Those that are left out are the
-    /// original's, except for `expiry`, `delay` and `idempotency-key`.
+    /// The changes to make in a resent copy. The fields have the same meaning as in a put. Omitted
+    /// fields are copied from the original, except for `expiry`, `delay` and `idempotency-key`.
     EditSchema as Edit {
-        /// The queue for the copy: by default the one a dead letter came from, else the original's.
+        /// The queue for the copy. Defaults to a dead letter's original queue, or to the current
+        /// queue of any other message.
         to: Option<String>,
         body: Option<String>,
         body_base64: Option<String>,
-        /// They replace those of the same name; an empty list removes one.
+        /// Properties that replace those of the same name. An empty list removes a property.
         properties: Option<BTreeMap<String, Property>>,
     }
 }
 
-/// Reads an edit.
+/// Parses the changes for a resent copy.
 ///
 /// # Errors
-/// All faults at once.
+/// Returns all validation errors.
 pub(crate) fn read(raw: &Raw) -> Result<Edit, Vec<Fault>> {
     let (mut faults, mut room) = (Faults::default(), PROPERTY_ROOM);
     let read = MessageFields::read(raw, "to", "", &mut room, &mut faults);

@@ -1,4 +1,4 @@
-//! A unit of work in JSON: puts to many queues, all or none.
+//! Parses a unit of work from JSON: a list of puts that are committed atomically.
 
 use axum::http::HeaderMap;
 use base64::Engine as _;
@@ -12,16 +12,16 @@ use utoipa::ToSchema;
 use super::fields::{Faults, join, known_fields, shown};
 use super::message_fields::{MessageFields, PROPERTY_ROOM, message_schema};
 
-/// Puts of one unit. A unit's own bound in bytes is the manager's.
+/// The maximum number of puts in a unit of work. The manager separately limits its size in bytes.
 pub(crate) const MAX_PUTS: usize = 10_000;
 
-/// Puts that are made together or not at all.
+/// A list of puts that are committed atomically.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schema(as = Unit)]
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(crate) struct UnitSchema {
-    /// At least one, at most 10 000.
+    /// The puts, from 1 to 10 000.
     #[schema(min_items = 1, max_items = 10_000)]
     puts: Vec<PutSchema>,
 }
@@ -29,21 +29,21 @@ pub(crate) struct UnitSchema {
 message_schema! {
     /// One put. Fields that are left out take the queue's defaults.
     PutSchema as Put {
-        /// The queue.
+        /// The queue to put the message to.
         queue: String,
-        /// The body as text. Without it and `body-base64` the body is empty.
+        /// The body as text. If neither this nor `body-base64` is given, the body is empty.
         body: Option<String>,
         /// The body in base64.
         body_base64: Option<String>,
-        /// Free names and texts; a name given several times has a list of texts.
+        /// Application-defined properties. A name may have a list of values.
         properties: Option<std::collections::BTreeMap<String, Property>>,
     }
 }
 
-/// Reads a unit.
+/// Parses a unit of work into its puts.
 ///
 /// # Errors
-/// All faults at once, with paths such as `puts.3.priority`.
+/// Returns all validation errors, with paths such as `puts.3.priority`.
 pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
     let mut faults = Faults::default();
     let found = known_fields(raw, &["puts"], "", &mut faults);
@@ -74,10 +74,11 @@ pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
     faults.finish(requests)
 }
 
-/// Gives each put without an idempotency key one made of the request's key and the put's position.
+/// Derives an idempotency key for each put that has none, from the request's key and the put's
+/// position.
 ///
 /// # Errors
-/// The request's key is empty, or given twice.
+/// Fails if the request's key is empty or given twice.
 pub(crate) fn with_key(
     mut puts: Vec<PutRequest>,
     headers: &HeaderMap,

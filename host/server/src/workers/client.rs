@@ -1,4 +1,4 @@
-//! A worker's way to its owner, by one of several hosts.
+//! The HTTP client with which a worker reaches the store's owner through one of several hosts.
 
 use std::time::{Duration, Instant};
 
@@ -14,22 +14,23 @@ use tokio::sync::watch;
 
 use super::EXCHANGE;
 
-/// For one piece of a component, or one list.
+/// The timeout for downloading one chunk of a component, or its signatures.
 const FETCH_TIME: Duration = Duration::from_secs(20);
 
-/// Bytes of such an answer.
+/// The maximum size of a downloaded chunk or list of signatures, in bytes.
 const MAX_FETCH_BYTES: usize = 16 << 20;
 
-/// The longest that a host is left alone after a mistake.
+/// The longest pause before a host is contacted again after a configuration error.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// A fault that waiting does not cure.
+/// A configuration error, such as a wrong token or URL, that retrying does not fix.
 #[derive(Clone)]
 struct Mistake {
     code: Code,
     why: String,
     since: Instant,
-    /// The pause grows with the mistake's age: each refusal is a line in the host's audit log.
+    /// The earliest time of the next attempt. The pause grows with the error's age, because each
+    /// rejection adds an entry to the host's audit log.
     ask_again: Instant,
 }
 
@@ -42,16 +43,16 @@ impl Mistake {
     }
 }
 
-/// The hosts of one queue manager.
+/// A worker's HTTP client for the hosts of one queue manager.
 pub struct OwnerClient {
     hosts: Failover,
     token: Mutex<Option<String>>,
-    /// What each host's last exchange showed.
+    /// The configuration error, if any, from the last exchange with each host.
     mistakes: watch::Sender<Vec<Option<Mistake>>>,
 }
 
 impl OwnerClient {
-    /// `None` without a host.
+    /// Creates a client, or returns `None` if `hosts` is empty.
     #[must_use]
     pub fn new(hosts: Vec<Peer>, token: Option<String>) -> Option<Self> {
         (!hosts.is_empty()).then(|| Self {
@@ -67,13 +68,13 @@ impl OwnerClient {
         }
     }
 
-    /// The host that is asked now.
+    /// Returns the host that currently receives the requests.
     #[must_use]
     pub fn host(&self) -> &Peer {
         self.hosts.host(self.hosts.current())
     }
 
-    /// Resolves when every host has shown a fault that waiting does not cure.
+    /// Resolves to the first error once every host has returned a configuration error.
     pub async fn shut_out(&self) -> (Code, String) {
         let mut mistakes = self.mistakes.subscribe();
         let all = mistakes
@@ -84,10 +85,10 @@ impl OwnerClient {
         (first.code, first.why)
     }
 
-    /// What the owner sends as the file of a digest, and its signatures. Nothing is checked here.
+    /// Downloads the component with the given digest, and its signatures. Neither is verified here.
     ///
     /// # Errors
-    /// A request failed, or there are more than `max_bytes`.
+    /// Fails if a request fails or the component exceeds `max_bytes`.
     pub async fn component(
         &self,
         digest: &str,
@@ -191,8 +192,8 @@ fn mistake(url: &str, error: &LinkError) -> Option<(Code, String)> {
     };
     Some(match code {
         Code::NotFound | Code::MethodNotAllowed => no_route(),
-        // A host keeps the routes that it does not know for administrators. Only released
-        // hosts lack this route, so the text that is matched here cannot change.
+        // A host requires the right `admin` for unknown routes. Only released hosts lack this
+        // route, so the text that is matched here cannot change.
         Code::NotPermitted if fact.contains("right \"admin\"") => no_route(),
         Code::NotAuthorized | Code::NotPermitted => {
             let cause = fact.split(';').next().unwrap_or(fact);

@@ -6,5 +6,5 @@ pub use self::client::OwnerClient;
 
 pub(crate) const EXCHANGE: &str = "/v1/workers/exchange";
 
-/// Bytes of a component in one answer.
+/// The number of bytes of a component that one response carries.
 pub(crate) const PIECE_BYTES: usize = 512 << 10;
