@@ -52,6 +52,6 @@ pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
 pub use queues::QueueFlow;
 pub use repeatable::Repeatable;
-pub use resend::{Edit, resend_target};
+pub use resend::{Edit, OriginalAction, resend_target};
 pub use search::{Search, SearchPage};
 pub use tasks::{MAX_TASKS, TaskFilter};

@@ -30,6 +30,17 @@ pub struct Edit {
     pub remove: bool,
 }
 
+/// The effect of a resend on the original message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OriginalAction {
+    /// Leaves the original unchanged.
+    Keep,
+    /// Marks the original as resent if it is a dead letter.
+    Mark,
+    /// Removes the original.
+    Remove,
+}
+
 /// Where a copy goes by default: a dead letter's to where it failed, any other's to its own queue.
 #[must_use]
 pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a QueueName {
@@ -82,8 +93,7 @@ impl Messages<'_> {
     }
 
     /// Puts what [`Messages::copy_of`] made, as a child of `original` in its lineage. The same unit
-    /// of work removes the original if `remove` is set, and otherwise marks it if it is a dead
-    /// letter.
+    /// of work applies `action` to the original.
     ///
     /// # Errors
     /// As [`crate::Handle::put`]; `message-in-use` if the original must change and is in flight.
@@ -92,13 +102,13 @@ impl Messages<'_> {
         queue: &QueueName,
         original: &Message,
         copy: PutRequest,
-        remove: bool,
+        action: OriginalAction,
         putter: Option<String>,
     ) -> Result<PutAnswer, ApiError> {
-        let id = original.header.id;
+        let (id, remove) = (original.header.id, action == OriginalAction::Remove);
         let mut held = ClaimedMessages::new(self.handle);
         let mut settle = None;
-        if remove || original.dead_letter.is_some() {
+        if remove || (action == OriginalAction::Mark && original.dead_letter.is_some()) {
             let taken = self.claim_original(&mut held, queue, id)?;
             let disposition = match remove {
                 true => Some(Disposition::Remove),

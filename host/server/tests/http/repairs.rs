@@ -306,6 +306,30 @@ async fn with_a_secret_dead_letter() -> (Guarded, Value, Vec<String>) {
     (host, page.json()["messages"][0]["id"].take(), made)
 }
 
+#[tokio::test]
+async fn a_reader_who_copies_a_dead_letter_elsewhere_does_not_keep_it_from_redrives() {
+    let reader = grants(&["a", "b"], &[], &["oncue.dead-letter"]);
+    let (host, admin, made) = Guarded::with(&[("reader", Role::Application, reader)]).await;
+    for (number, token, to, is_marked) in [
+        ("1", &made[0], "a", false),
+        ("2", &made[0], "b", true),
+        ("3", &admin, "a", true),
+    ] {
+        let exported = letter(&json!(number.repeat(24)), "b", "payment");
+        let (import, list) = (format!("{DEAD}/import"), format!("{DEAD}/messages"));
+        host.json(&admin, "POST", &import, exported).await.is(200);
+        let first = async || host.call(&admin, "GET", &list).await.json()["messages"][0].take();
+        let id = first().await["id"].take();
+        let resend = format!("{list}/{}/resend", id.as_str().expect("an id"));
+        let copy = host.json(token, "POST", &resend, json!({"to": to})).await;
+        copy.is(201);
+        let mark = first().await["dead-letter"]["resent"].take();
+        assert_eq!(mark == true, is_marked, "{number}");
+        let discard = format!("{DEAD}/discard");
+        host.call(&admin, "POST", &discard).await.is(200);
+    }
+}
+
 fn letter(id: &Value, origin: &str, body: &str) -> Value {
     let record = json!({"reason": "rejected", "queue": origin, "detail": "card 4711 is blocked"});
     json!({"messages": [{"id": id, "body": body, "dead-letter": record}]})

@@ -10,7 +10,8 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::Handle;
 use oncue_manager::api::{
-    Browsed, Edit, Lineage, MessageState, Repeatable, Search, SearchPage, resend_target,
+    Browsed, Edit, Lineage, MessageState, OriginalAction, Repeatable, Search, SearchPage,
+    resend_target,
 };
 use oncue_manager::contract::failures::LastFailure;
 use oncue_manager::contract::port::PutRequest;
@@ -249,10 +250,20 @@ impl Messages<'_> {
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
         let to = copy.queue.clone();
+        // A caller that may only browse must not make redrives skip a message by copying it
+        // to a queue of its own.
+        let is_redelivery = to == *resend_target(queue, &original);
+        let action = if remove {
+            OriginalAction::Remove
+        } else if is_redelivery || self.identity().may_on(Right::Operate, queue) {
+            OriginalAction::Mark
+        } else {
+            OriginalAction::Keep
+        };
         let answer = self
             .handle()
             .messages()
-            .resend(queue, &original, copy, remove, self.putter());
+            .resend(queue, &original, copy, action, self.putter());
         Ok((to, answer.await?))
     }
 
