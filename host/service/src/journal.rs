@@ -1,10 +1,11 @@
-//! Which audit entries are written, and the entries that wait for the end of their request.
+//! Decides which audit entries are written, and holds them until their request ends.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use oncue_access::audit::{DONE, Entry, new_entry};
 use oncue_core::code::{Class, Code};
+use oncue_manager::ApiError;
 use parking_lot::Mutex;
 
 use crate::service::Service;
@@ -21,20 +22,35 @@ impl Record {
         Self { entry, failure }
     }
 
+    /// Returns the record of an operation that was performed. If it failed partway, the entry
+    /// counts the messages that it had changed.
+    pub(crate) fn of_result(action: &str, object: &str, error: Option<&ApiError>) -> Self {
+        let mut record = Self::new(action, object, error.map(|error| error.code));
+        let changed = error.map(|error| u64::from(error.changed_messages));
+        record.entry.messages = changed.filter(|count| *count > 0);
+        record
+    }
+
+    /// Returns the error code, unless the operation succeeded at least in part. A record of a
+    /// change is never subject to a rate limit.
+    fn failure_without_change(&self) -> Option<Code> {
+        self.failure.filter(|_| self.entry.messages.is_none())
+    }
+
     /// Writes the entry, unless the caller has caused too many of its kind.
     pub(crate) fn write(mut self, service: &Service, name: Option<&str>, address: Option<IpAddr>) {
         let config = &service.0.config;
         let Some(audit) = &config.audit else {
             return;
         };
-        let unwritten = match self.failure {
+        let unwritten = match self.failure_without_change() {
             Some(code) if is_refusal(code) => config.access.refused(name, address),
             Some(Code::RateLimited) => None,
             Some(code) if is_callers_fault(code) => {
                 service.0.failed_changes.check(name.unwrap_or_default())
             }
-            // A fault of the host is always recorded, because part of the change may have been
-            // made.
+            // A failure of the host is also always recorded, because part of the change may have
+            // been made.
             _ => Some(0),
         };
         if let Some(unwritten) = unwritten {
@@ -70,4 +86,23 @@ fn is_callers_fault(code: Code) -> bool {
             code.class(),
             Class::Unavailable | Class::Corrupt | Class::Internal
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bulk_operation_that_fails_partway_is_always_recorded_with_its_count() {
+        let mut error = ApiError::new(Code::StoreBusy, "busy");
+        let unchanged = Record::of_result("queue-clear", "orders", Some(&error));
+        assert_eq!(unchanged.failure_without_change(), Some(Code::StoreBusy));
+        assert_eq!(unchanged.entry.messages, None);
+
+        error.changed_messages = 1_000;
+        let partial = Record::of_result("queue-clear", "orders", Some(&error));
+        assert_eq!(partial.failure_without_change(), None);
+        assert_eq!(partial.entry.messages, Some(1_000));
+        assert_eq!(partial.entry.result, "store-busy");
+    }
 }

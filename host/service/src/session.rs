@@ -206,8 +206,7 @@ impl Session {
                 Subject::OnQueue(queue) | Subject::OnMessage(queue, _) => queue.as_str(),
                 Subject::OnObject(name) => name,
             };
-            let failure = result.as_ref().err().map(|error| error.code);
-            let mut record = Record::new(action, &printable(object), failure);
+            let mut record = Record::of_result(action, &printable(object), result.as_ref().err());
             if let Subject::OnMessage(_, id) = subject {
                 record.entry.message = Some(id.to_string());
             }

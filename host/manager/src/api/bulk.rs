@@ -127,6 +127,8 @@ fn marks(message: &Message) -> Option<(bool, bool)> {
 /// The error of work that got part of the way. Logged too: whoever asked may have left.
 pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> ApiError {
     if done > 0 {
+        // A delete passes on the error of its last clear, which has a count of its own.
+        let changed = done.saturating_add(error.changed_messages.into());
         if error.code == Code::StoreMoved {
             // That code would have the whole request repeated.
             let fact = "the store has moved to another host; ask again for the rest";
@@ -134,6 +136,7 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
         }
         let done = number_of(done, "message");
         error.advice = None;
+        error.changed_messages = u32::try_from(changed).unwrap_or(u32::MAX);
         error.message = format!("the work on queue \"{queue}\" ended after {done}: {error}");
         tracing::warn!("{error}");
     }
@@ -327,5 +330,21 @@ impl<'a> BulkUnit<'a> {
             held.settled();
         }
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_operation_reports_how_many_messages_it_changed() {
+        let queue = QueueName::dead_letter();
+        for code in [Code::StoreBusy, Code::StoreMoved] {
+            let after = |done| interrupted(ApiError::new(code, "failed"), &queue, done);
+            assert_eq!(after(0).changed_messages, 0);
+            assert_eq!(after(3).changed_messages, 3);
+            assert_eq!(interrupted(after(3), &queue, 4).changed_messages, 7);
+        }
     }
 }

@@ -21,6 +21,8 @@ pub struct ApiError {
     pub faults: Vec<Fault>,
     /// The parts of `message`, from which a front end renders it again with a suggestion.
     pub advice: Option<Box<Advice>>,
+    /// The number of messages that a bulk operation had already changed when it failed.
+    pub changed_messages: u32,
 }
 
 /// An existing object whose name is close to one that was not found.
@@ -67,6 +69,7 @@ impl ApiError {
             message,
             faults: Vec::new(),
             advice: None,
+            changed_messages: 0,
         }
     }
 
