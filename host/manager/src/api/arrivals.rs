@@ -69,10 +69,12 @@ fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
         &mut options.correlation_id,
         &mut options.group,
         &mut options.content_type,
-        &mut options.idempotency_key,
     ] {
         text.take_if(|text| text.is_empty() || text.len() > put::MAX_TEXT);
     }
+    options
+        .idempotency_key
+        .take_if(|key| !put::is_valid_key(key));
     options.priority = options.priority.map(|it| it.min(MAX_PRIORITY));
     let mut properties = std::mem::take(&mut options.properties);
     let mut bytes = 0;

@@ -15,6 +15,7 @@ use super::handle::DeadLetters;
 use super::resend::resend_target;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::put::IMPORT_KEY_PREFIX;
 use crate::contract::status::VisibleQueues;
 
 /// The property that holds the id under which a dead letter was exported.
@@ -50,7 +51,7 @@ impl ExportedLetter {
     fn key(&self, label: &str) -> String {
         let digest = Sha256::digest(&self.body);
         let digest = Vec::from_iter(digest.iter().take(8).map(|byte| format!("{byte:02x}")));
-        format!("oncue-import:{}:{}:{label}", self.id, digest.concat())
+        format!("{IMPORT_KEY_PREFIX}{}:{}:{label}", self.id, digest.concat())
     }
 }
 

@@ -165,7 +165,7 @@ impl Handle {
     ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
         let store = &self.shared.store;
         if let Some(key) = &request.options.idempotency_key
-            && key.len() <= put::MAX_TEXT
+            && put::is_valid_key(key)
             && put::is_refused_by(request, &route.attributes)
             && store
                 .key(&route.queue.name, &route.key(key), self.shared.now())?

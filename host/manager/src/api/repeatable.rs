@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 use super::handle::Handle;
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
-use crate::contract::put::MAX_TEXT;
+use crate::contract::put::is_valid_key;
 
 /// A key is not relied on so shortly before it is forgotten: two hosts' times differ a little.
 const MARGIN: Millis = 2000;
@@ -79,7 +79,7 @@ impl Handle {
         };
         let is_repeat = request.in_doubt_for.is_some();
         // A bad key is still refused, and equal keys within a unit stay equal.
-        if !(1..=MAX_TEXT).contains(&own.len()) || (of_queue > 0 && !is_repeat) {
+        if !is_valid_key(own) || (of_queue > 0 && !is_repeat) {
             return Ok(None);
         }
         let digest = Sha256::digest(own.as_bytes());

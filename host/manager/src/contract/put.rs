@@ -18,6 +18,15 @@ use super::port::{PutOptions, PutRequest};
 /// Longest correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
 
+/// The prefix of the idempotency keys that imports generate. Such a key contains a body's digest,
+/// so any other put under it could confirm a guess at that body, or make a later import skip it.
+pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
+
+/// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.
+pub(crate) fn is_valid_key(key: &str) -> bool {
+    (1..=MAX_TEXT).contains(&key.len()) && !key.starts_with(IMPORT_KEY_PREFIX)
+}
+
 /// Most properties of one message.
 pub const MAX_PROPERTIES: usize = 256;
 
@@ -145,6 +154,14 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
             );
         }
     }
+    if let Some(key) = &options.idempotency_key
+        && key.starts_with(IMPORT_KEY_PREFIX)
+    {
+        fault(
+            "idempotency-key",
+            format!("starts with \"{IMPORT_KEY_PREFIX}\", which is reserved; use another key"),
+        );
+    }
     if let Some(priority) = options.priority.filter(|priority| *priority > MAX_PRIORITY) {
         fault(
             "priority",
@@ -193,6 +210,18 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_producer_may_use_the_key_of_an_import() {
+        for (key, is_valid) in [("oncue-import:1", false), ("my-oncue-import:1", true)] {
+            let options = PutOptions {
+                idempotency_key: Some(key.to_owned()),
+                ..PutOptions::default()
+            };
+            assert_eq!(is_valid_key(key), is_valid, "{key}");
+            assert_eq!(faults(&options).is_empty(), is_valid, "{key}");
+        }
+    }
 
     #[test]
     fn a_trace_context_counts_among_no_properties() {

@@ -12,6 +12,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_core::trace;
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::put::IMPORT_KEY_PREFIX;
 
 use super::fields::{Faults, integer, join, millis, millis_or_never, shown, text};
 use super::text::decode;
@@ -60,8 +61,10 @@ pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), Strin
 /// Reads an idempotency key, rejecting a reserved one together with the request's other errors.
 fn idempotency_key(raw: &Raw) -> Result<&str, String> {
     let key = text(raw)?;
-    if key.starts_with("oncue-import:") {
-        return Err("starts with \"oncue-import:\", which is reserved; use another key".to_owned());
+    if key.starts_with(IMPORT_KEY_PREFIX) {
+        return Err(format!(
+            "starts with \"{IMPORT_KEY_PREFIX}\", which is reserved; use another key"
+        ));
     }
     Ok(key)
 }
