@@ -174,6 +174,12 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
             format!("is {delay} ms; at most {MAX_DELAY} (a year) is allowed"),
         );
     }
+    check_properties(options, fault);
+    faults
+}
+
+/// Reports each limit that a message's properties violate.
+fn check_properties(options: &PutOptions, mut fault: impl FnMut(&str, String)) {
     // A trace context is bounded by itself, and may have been added here.
     let own = |(name, _): &&(String, String)| !super::trace_headers::is_ours(name);
     let count = options.properties.iter().filter(own).count();
@@ -204,7 +210,6 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
         Some(_) => fault("properties", format!("{TARGET} is reserved; remove it")),
         None => {}
     }
-    faults
 }
 
 #[cfg(test)]
