@@ -107,8 +107,8 @@ impl Endpoints {
         } else {
             method
         };
-        let methods = self.0.at(path).map_or(&[][..], |found| found.value);
-        let Some((_, mut endpoint)) = methods.iter().find(|(its, _)| its == method).cloned() else {
+        let found = self.declared(method, path);
+        let Some(mut endpoint) = found.or_else(|| self.without_prefix(method, path)) else {
             let operation = match *method {
                 Method::GET => Operation::UnknownRead,
                 _ => Operation::UnknownChange,
@@ -127,6 +127,23 @@ impl Endpoints {
             endpoint.operation = Operation::AwaitPlugins;
         }
         endpoint
+    }
+
+    fn declared(&self, method: &Method, path: &str) -> Option<Endpoint> {
+        let methods = self.0.at(path).ok()?.value;
+        let (_, endpoint) = methods.iter().find(|(its, _)| its == method)?;
+        Some(*endpoint)
+    }
+
+    /// Returns the endpoint for a path of the API that lacks `/v1`. No route serves that path, but
+    /// a caller with the operation's right gets a 404, as for a missing page, instead of a 403.
+    fn without_prefix(&self, method: &Method, path: &str) -> Option<Endpoint> {
+        let found = self.declared(method, &["/v1", path].concat())?;
+        Some(Endpoint {
+            operation: found.operation,
+            is_page: true,
+            segments: found.segments.map(|position| position?.checked_sub(1)),
+        })
     }
 }
 

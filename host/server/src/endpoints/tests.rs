@@ -42,6 +42,10 @@ fn a_route_is_found_as_the_router_finds_it() {
     check(Method::TRACE, "/v1/queues", UnknownChange, None);
     check(Method::GET, "/livez", Livez, None);
     check(Method::GET, "/v1", UnknownRead, None);
+    check(Method::GET, "/status", ShowStatus, None);
+    check(Method::GET, "/queues/a/explain", ExplainQueue, Some("a"));
+    check(Method::GET, "/v1/v1/status", UnknownRead, None);
+    check(Method::GET, "/nowhere", UnknownRead, None);
     assert_eq!(
         endpoints.find(&Method::POST, "/v1/queues/a/messages", None),
         Endpoint::PUT
