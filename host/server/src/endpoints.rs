@@ -30,6 +30,17 @@ impl Endpoint {
         segments: [Some(3), None],
     };
 
+    /// Returns the effect that decides whether a host may send the request to an owner again.
+    ///
+    /// A put from a form is never repeated. An owner of an earlier release does not recognise the
+    /// repeat, and would put the message twice.
+    pub(crate) fn effect(self) -> Effect {
+        match self.operation.effect() {
+            Effect::Put if self.is_page => Effect::Change,
+            effect => effect,
+        }
+    }
+
     /// Returns the names of the object and the message in a request's path, decoded.
     pub(crate) fn names(self, path: &str) -> [Option<Cow<'_, str>>; 2] {
         self.segments.map(|position| {

@@ -53,6 +53,16 @@ fn a_route_is_found_as_the_router_finds_it() {
 }
 
 #[test]
+fn a_put_from_a_form_is_not_repeated() {
+    let form = Endpoint {
+        is_page: true,
+        ..Endpoint::PUT
+    };
+    assert_eq!(Endpoint::PUT.effect(), oncue_service::Effect::Put);
+    assert_eq!(form.effect(), oncue_service::Effect::Change);
+}
+
+#[test]
 fn only_a_queues_own_get_waits() {
     let endpoints = crate::routes::site(&ServerOptions::default()).endpoints;
     for (path, waits) in [

@@ -29,7 +29,7 @@ pub(super) struct Buffered {
 
 impl Buffered {
     pub(super) fn effect(&self) -> Effect {
-        self.endpoint.operation.effect()
+        self.endpoint.effect()
     }
 
     pub(super) fn is_waiting_get(&self) -> bool {
