@@ -1,8 +1,8 @@
-//! The world `message-handler`, bound for Rust once for all samples of that style.
+//! Rust bindings for the world `message-handler`, shared by all message-style samples.
 //!
-//! A plugin of your own needs no such crate: put the `generate!` below, without its last two
-//! lines and with the path of your copy of `wit/`, in your `lib.rs`. This adds nothing to
-//! the world but defaults and `?`. Its twin for the other style is `../trigger`.
+//! Your own plugin does not need this crate. Copy the `generate!` call below into your `lib.rs`,
+//! remove its last two options, and point `path` at your copy of `wit/`. This crate only adds
+//! default options and error conversions for `?`. The trigger-style bindings are in `../trigger`.
 
 wit_bindgen::generate!({
     path: "../../../wit",
@@ -17,7 +17,7 @@ pub use oncue::handler::types::{Content, Error, Failure, Message, Metadata, PutO
 pub use oncue::handler::{budget, queues};
 pub use wasi::keyvalue::{atomics, store};
 
-/// Each option `none`: the queue's own defaults.
+/// Leaves every option unset, so that the queue's defaults apply.
 impl Default for PutOptions {
     fn default() -> Self {
         Self {
@@ -36,7 +36,7 @@ impl Default for PutOptions {
     }
 }
 
-/// Each option `none`: the served queue, any message, no waiting.
+/// Gets the next message from the handler's own queue, without waiting.
 impl Default for queues::GetOptions {
     fn default() -> Self {
         Self {
@@ -48,7 +48,7 @@ impl Default for queues::GetOptions {
     }
 }
 
-/// A refused call, met with `?`: try the whole message again later, the sentence as the reason.
+/// Lets `?` turn a failed queue call into a retry of the message, with the error as the reason.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let reason = match error {
@@ -63,14 +63,14 @@ impl From<Error> for Failure {
     }
 }
 
-/// A failed operation on state, met with `?`.
+/// Lets `?` turn a failed state operation into a retry of the message.
 impl From<store::Error> for Failure {
     fn from(error: store::Error) -> Self {
         retry(format!("state: {error:?}"))
     }
 }
 
-/// "Try again when the queue's retry times say so."
+/// Returns a failure that retries the message after the queue's configured retry delay.
 pub fn retry(reason: impl Into<String>) -> Failure {
     Failure::Retry(Retry {
         reason: reason.into(),

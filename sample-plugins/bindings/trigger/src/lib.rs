@@ -1,8 +1,8 @@
-//! The world `trigger-handler`, bound for Rust once for all samples of that style.
+//! Rust bindings for the world `trigger-handler`, shared by all trigger-style samples.
 //!
-//! A plugin of your own needs no such crate: put the `generate!` below, without its last two
-//! lines and with the path of your copy of `wit/`, in your `lib.rs`. This adds nothing to
-//! the world but defaults and `?`. Its twin for the other style is `../message`.
+//! Your own plugin does not need this crate. Copy the `generate!` call below into your `lib.rs`,
+//! remove its last two options, and point `path` at your copy of `wit/`. This crate only adds
+//! default options and error conversions for `?`. The message-style bindings are in `../message`.
 
 wit_bindgen::generate!({
     path: "../../../wit",
@@ -18,7 +18,7 @@ pub use oncue::handler::types::{
 };
 pub use oncue::handler::{budget, queues, unit_of_work};
 
-/// Each option `none`: the triggered queue, any message, no waiting.
+/// Gets the next message from the triggered queue, without waiting.
 impl Default for queues::GetOptions {
     fn default() -> Self {
         Self {
@@ -30,7 +30,7 @@ impl Default for queues::GetOptions {
     }
 }
 
-/// Each option `none`: the queue's own defaults.
+/// Leaves every option unset, so that the queue's defaults apply.
 impl Default for PutOptions {
     fn default() -> Self {
         Self {
@@ -49,7 +49,8 @@ impl Default for PutOptions {
     }
 }
 
-/// A refused call, met with `?`: undo this unit and try again later, the sentence as the reason.
+/// Lets `?` turn a failed queue call into a rollback and a later retry of the unit of work, with
+/// the error as the reason.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let reason = match error {

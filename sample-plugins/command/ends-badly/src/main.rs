@@ -1,11 +1,11 @@
-//! A program that ends in the way that the first word of its message names: each way once, with
-//! its outcome beside it. What follows the first word is written to standard error before.
+//! Demonstrates each way in which a command-style handler can end. The first word of the message
+//! selects the way, and the rest is written to standard error first. Comments give the outcomes.
 
 use std::hint::black_box;
 use std::io::{Read, Write, stderr, stdin, stdout};
 use std::process::{ExitCode, abort, exit};
 
-/// A piece of output: 64 KiB.
+/// A 64 KiB chunk of output.
 static PIECE: [u8; 64 << 10] = [b'x'; 64 << 10];
 
 fn main() -> ExitCode {
@@ -13,7 +13,7 @@ fn main() -> ExitCode {
     let read = stdin().read(&mut first).unwrap_or(0);
     let (way, words) = cut(&first[..read]);
     if way == "unread" {
-        // The rest of the body stays where it is. `committed`.
+        // `committed`, although the rest of the body is never read.
         println!("done");
         return ExitCode::SUCCESS;
     }
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     end(&way)
 }
 
-/// The first word, and what follows after one space.
+/// Splits `bytes` at the first space into the first word and the rest.
 fn cut(bytes: &[u8]) -> (String, &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == b' ');
     let way = String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
@@ -39,7 +39,7 @@ fn end(way: &str) -> ExitCode {
     match way {
         // `committed`
         "zero" => exit(0),
-        // `retry`, or `rejected` by the last line
+        // `retry`, or `rejected` if the last line of standard error starts with `oncue-reject:`
         "fails" => ExitCode::FAILURE,
         "three" => exit(3),
         // `trapped`, or `rejected`
@@ -65,7 +65,7 @@ fn end(way: &str) -> ExitCode {
         "flood" => loop {
             let _ = stdout().write_all(&PIECE);
         },
-        // `rejected`: the tail of a long last text is the reason.
+        // `rejected`, with the end of the long error output as the reason.
         "long" => {
             let _ = stderr().write_all("é".repeat(100_000).as_bytes());
             ExitCode::FAILURE

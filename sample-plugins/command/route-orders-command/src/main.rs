@@ -1,9 +1,9 @@
-//! An order on standard input, the same order on standard output: a plain program that knows
-//! nothing of queues.
+//! Validates the order on standard input and copies it to standard output. This is an ordinary
+//! program that uses no queue API. The manifest names the queue that receives its output.
 //!
-//! What can never succeed (a body that is no order, or no invoice) ends with a failure and the last
-//! line `oncue-reject: REASON`, and goes straight to the backout queue. Its manifest says where
-//! standard output goes.
+//! An invalid order can never succeed, so the program prints `oncue-reject: REASON` as the last
+//! line of standard error and exits with a failure. The message then goes straight to the backout
+//! queue.
 
 use std::io::{Read, Write, stdin, stdout};
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ fn main() -> ExitCode {
     let mut body = Vec::new();
     let done = match stdin().read_to_end(&mut body) {
         Err(error) => Err(format!("standard input cannot be read: {error}")),
-        // Nothing is written before the order is found good: what is written is put.
+        // Validate before writing, because the output becomes a message.
         Ok(_) => check(&body).map_err(|reason| format!("oncue-reject: {reason}")),
     };
     let done = done.and_then(|()| {
@@ -30,7 +30,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether a body is an invoice: `{"order":"o-1","kind":"invoice","amount":12.5}`.
+/// Checks that `body` is a valid order, such as `{"order":"o-1","kind":"invoice","amount":12.5}`.
 fn check(body: &[u8]) -> Result<(), String> {
     let fields: Map<String, Value> = serde_json::from_slice(body)
         .map_err(|_| "not an order: the body is no JSON object".to_owned())?;

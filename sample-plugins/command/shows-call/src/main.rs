@@ -1,5 +1,5 @@
-//! Writes the arguments, the environment and the length of the body to standard output, a line
-//! each: what a program is told of its message.
+//! Shows how a command-style handler receives its message. Prints each argument, each environment
+//! variable and the length of the body on a separate line.
 
 use std::io::{Read, stdin};
 

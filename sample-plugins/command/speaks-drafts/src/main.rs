@@ -1,16 +1,17 @@
-//! A program that keeps state, reads its configuration and writes log lines through every version
-//! of those interfaces that is in use, and tells what each call answered.
+//! Calls every supported version of the WASI key-value, configuration and logging interfaces, and
+//! prints the result of each call.
 
 use std::fmt::Debug;
 
 wit_bindgen::generate!({ path: "wit", generate_all });
 
-/// Writes what a call answered, a line each.
+/// Prints the name and result of a call on one line.
 fn tell(call: &str, answer: impl Debug) {
     println!("{call} {answer:?}");
 }
 
-/// The second draft: cursors are texts, counters have a sign, and there is compare-and-swap.
+/// Uses the second draft of `wasi:keyvalue`, which has string cursors, signed counters and
+/// compare-and-swap.
 mod second {
     use super::tell;
     use super::wasi::keyvalue0_2_0_draft2::{atomics, batch, store};
@@ -49,7 +50,7 @@ mod second {
         tell("swap", atomics::swap(cas, b"one").is_ok());
         let late = atomics::Cas::new(bucket, "swapped").expect("a swap");
         tell("set", bucket.set("swapped", b"two"));
-        // It was written since: the swap fails and gives another chance.
+        // The key has changed since `late` read it, so the swap fails and returns a new handle.
         let again = match atomics::swap(late, b"three") {
             Err(atomics::CasError::CasFailed(again)) => again,
             other => panic!("{other:?}"),
@@ -60,24 +61,24 @@ mod second {
     }
 }
 
-/// The first draft: cursors are numbers, counters have no sign.
+/// Uses the first draft of `wasi:keyvalue`, which has numeric cursors and unsigned counters.
 mod first {
     use super::tell;
     use super::wasi::keyvalue0_2_0_draft::{atomics, batch, store};
 
-    /// More keys than one page has.
+    /// A number of keys that does not fit on one page of `list_keys`.
     const MANY: usize = 1500;
 
     pub fn speak() {
         tell("open", store::open("another").err());
         let bucket = store::open("default").expect("the bucket");
-        // The state is one, whichever version looks at it.
+        // Both versions of the interface access the same state.
         tell("get", bucket.get("swapped"));
         tell("set", bucket.set("color", b"blue"));
         tell("exists", bucket.exists("color"));
         tell("delete", bucket.delete("color"));
         tell("exists", bucket.exists("color"));
-        // The second draft left -2 in it.
+        // The calls to the second draft left this counter at -2.
         tell("increment", atomics::increment(&bucket, "count", 1));
         tell("get", bucket.get("count"));
         tell("increment", atomics::increment(&bucket, "count", 10));
@@ -91,7 +92,7 @@ mod first {
         many(&bucket);
     }
 
-    /// Keys that are there from the message before, page by page.
+    /// Lists the existing keys page by page, then writes `MANY` keys for the next message to list.
     fn many(bucket: &store::Bucket) {
         let (mut found, mut pages, mut cursor) = (Vec::new(), 0, None);
         loop {

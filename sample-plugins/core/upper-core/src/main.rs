@@ -1,5 +1,5 @@
-//! A core module for preview 1, as many compilers emit: the host makes a component of it when it
-//! is dropped. Standard input to standard output, in upper case.
+//! Copies standard input to standard output in upper case. This is a core module for WASI preview
+//! 1, as many compilers emit. The host converts it to a component when it loads the file.
 
 use std::io::{Read, Write, stdin, stdout};
 use std::process::ExitCode;

@@ -1,9 +1,12 @@
-//! HTTP client: each message names a request, and what came of it is put to `http-client.out`.
+//! Sends the HTTP request that each message describes, and puts the result to `http-client.out`.
 //!
-//! A message is a line of words: the URL, then `post=TEXT`, `times=N` requests that are all open
-//! before the first is read, `connect=MILLIS`, `first-byte=MILLIS`, `between=MILLIS`,
-//! `sends=BYTES` of body. The result is a line for each request: `200 SIZE BEGINNING`, or
-//! `error NAME`.
+//! A message is a URL followed by options, separated by spaces:
+//!
+//! - `post=TEXT` posts TEXT, and `sends=BYTES` posts a body of that size.
+//! - `times=N` opens N requests before it reads the first response.
+//! - `connect=MILLIS`, `first-byte=MILLIS` and `between=MILLIS` set the timeouts.
+//!
+//! The result has one line per request: `STATUS SIZE START_OF_BODY`, or `error NAME`.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues, retry};
 use wasi::http::outgoing_handler::handle;
@@ -13,9 +16,9 @@ use wasi::http::types::{
 };
 use wasi::io::streams::{OutputStream, StreamError};
 
-/// Bytes of an answer that are told.
+/// The number of bytes of a response body that the result includes.
 const SHOWN: usize = 80;
-/// Bytes that one call may write.
+/// The maximum number of bytes that one blocking write accepts.
 const MAX_WRITE: usize = 4096;
 
 struct Client;
@@ -32,7 +35,7 @@ impl Guest for Client {
     }
 }
 
-/// One message, read.
+/// The HTTP request that a message describes.
 struct Asked<'a> {
     scheme: Scheme,
     authority: &'a str,
@@ -85,7 +88,7 @@ impl<'a> Asked<'a> {
         options
     }
 
-    /// Sends the request and does not wait for its answer.
+    /// Sends the request without waiting for the response.
     fn send(&self) -> Result<FutureIncomingResponse, ErrorCode> {
         let request = OutgoingRequest::new(Fields::new());
         let invalid = |()| ErrorCode::HttpRequestUriInvalid;
@@ -103,7 +106,7 @@ impl<'a> Asked<'a> {
         let body = request.body().expect("taken once");
         let answer = handle(request, Some(self.options()))?;
         {
-            // A host that has refused the request does not read its body.
+            // Write errors are ignored, because the host does not read a refused request's body.
             let stream = body.write().expect("taken once");
             let _ = bytes
                 .chunks(MAX_WRITE)
@@ -118,7 +121,7 @@ fn write(stream: &OutputStream, piece: &[u8]) -> Result<(), StreamError> {
     stream.blocking_write_and_flush(piece)
 }
 
-/// An answer: status, size and beginning.
+/// A response's status code, body size and first bytes.
 type Told = (u16, usize, String);
 
 fn answer(sent: Result<FutureIncomingResponse, ErrorCode>) -> Result<Told, ErrorCode> {
@@ -130,7 +133,7 @@ fn answer(sent: Result<FutureIncomingResponse, ErrorCode>) -> Result<Told, Error
     Ok((status, size, shown))
 }
 
-/// Reads a body and keeps its beginning.
+/// Reads the response body, and returns its size and its first `SHOWN` bytes.
 fn read(response: &IncomingResponse) -> Result<(usize, String), ErrorCode> {
     let body = response.consume().expect("taken once");
     let stream = body.stream().expect("taken once");

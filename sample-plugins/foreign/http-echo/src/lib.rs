@@ -1,7 +1,7 @@
-//! HTTP echo: a program for any server of `wasi:http`, answering each request with its own body.
+//! An ordinary `wasi:http` component that responds to each request with the request's body.
 //!
-//! It knows nothing of queues; a host that gives it messages as requests gets a handler. A body
-//! that begins with `!` asks for another answer than the usual one, see [`answer`].
+//! The component uses no queue API. It works as a handler because the host delivers each message as
+//! a request. A body that starts with `!` selects a special response; see [`answer`].
 
 use wasi::exports::http::incoming_handler::Guest;
 use wasi::http::proxy;
@@ -10,9 +10,9 @@ use wasi::http::types::{
 };
 use wasi::io::streams::{OutputStream, StreamError};
 
-/// Bytes that one call may write.
+/// The maximum number of bytes that one blocking write accepts.
 const MAX_WRITE: usize = 4096;
-/// Bytes of an answer that is too large for any host that counts them.
+/// A response size, in bytes, that exceeds the host's limit.
 const HUGE: usize = 65 << 20;
 
 struct Echo;
@@ -36,11 +36,11 @@ impl Guest for Echo {
     }
 }
 
-/// Answers as it is asked to.
+/// Sends the special response that the command `word` selects.
 fn answer(out: ResponseOutparam, word: &str, rest: &str, path: &str, headers: Headers) {
     let plain = || vec![("content-type".to_owned(), b"text/plain".to_vec())];
     match word {
-        // What the host made of the message.
+        // Shows the path and headers that the host derived from the message.
         "shows" => {
             let mut lines = vec![format!("path: {path}")];
             let line = |(name, value): &(String, Vec<u8>)| {
@@ -82,13 +82,13 @@ fn answer(out: ResponseOutparam, word: &str, rest: &str, path: &str, headers: He
     }
 }
 
-/// Begins an answer and does not end it well.
+/// Writes part of a response body, then misbehaves in the way that `word` selects.
 fn partly(body: OutgoingBody, word: &str) {
     let stream = body.write().expect("taken once");
     write(&stream, b"half of it");
     match word {
         "panics-within" => panic!("within the answer"),
-        // Both live on after the return, in a host that does not end the program with it.
+        // Leaks both handles, so that the response is still open when the handler returns.
         "leaves-open" => std::mem::forget((stream, body)),
         "gives-up" => {}
         "endless" => {
@@ -101,7 +101,7 @@ fn partly(body: OutgoingBody, word: &str) {
 
 type Headers = Vec<(String, Vec<u8>)>;
 
-/// The whole body of a request.
+/// Reads the whole request body.
 fn read(request: &IncomingRequest) -> Vec<u8> {
     let body = request.consume().expect("taken once");
     let stream = body.stream().expect("taken once");
@@ -115,7 +115,7 @@ fn read(request: &IncomingRequest) -> Vec<u8> {
     }
 }
 
-/// Sends status and headers, and opens the body.
+/// Sends the status and headers, and returns the response body for writing.
 fn begin(out: ResponseOutparam, status: u16, headers: Headers) -> OutgoingBody {
     let fields = Fields::from_list(&headers).expect("headers");
     let response = OutgoingResponse::new(fields);
@@ -132,7 +132,7 @@ fn write(stream: &OutputStream, bytes: &[u8]) {
     }
 }
 
-/// Answers all at once.
+/// Sends a complete response.
 fn whole(out: ResponseOutparam, status: u16, headers: Headers, bytes: &[u8]) {
     let body = begin(out, status, headers);
     {

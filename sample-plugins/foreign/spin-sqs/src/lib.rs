@@ -1,6 +1,6 @@
-//! Spin SQS: a handler for Spin's SQS trigger, which deletes a message, leaves it, or fails.
+//! A handler written for Spin's SQS trigger. It prints the message's id and attributes.
 //!
-//! The body says which: `delete`, `leave`, `fail WORDS`, `panic`. What it was given is printed.
+//! The body then selects the result: `delete`, `leave`, `fail REASON` or `panic`.
 
 wit_bindgen::generate!({
     path: "../../../wit/borrowed/spin-sqs-2.0",

@@ -1,11 +1,11 @@
-//! Written against `wasi:messaging` and nothing of ours. Each message is sent to the topic
-//! `echoed` as it is, metadata and all; the first word of a body may ask for something else:
+//! A handler that uses only `wasi:messaging`. It forwards each message, with its metadata, to the
+//! topic `echoed`, unless the body starts with one of these commands:
 //!
-//! - `reply TEXT` replies with TEXT, and with metadata `colour` set to `blue`;
-//! - `ask TOPIC TEXT` requests TEXT of TOPIC and replies with the answer;
-//! - `tell TOPIC TEXT` sends TEXT to TOPIC and replies with what came of that;
-//! - `facts` replies with the message's topic, content type and metadata;
-//! - `hoard` makes messages of a MiB each without end;
+//! - `reply TEXT` replies with TEXT, and sets the metadata `colour` to `blue`.
+//! - `ask TOPIC TEXT` sends TEXT as a request to TOPIC, and replies with the response.
+//! - `tell TOPIC TEXT` sends TEXT to TOPIC, and replies with the result of the send.
+//! - `facts` replies with the message's topic, content type and metadata.
+//! - `hoard` creates 1 MiB messages in an endless loop.
 //! - `fail TEXT` fails with TEXT.
 
 wit_bindgen::generate!({
@@ -24,7 +24,7 @@ use wasi::messaging::producer;
 use wasi::messaging::request_reply::{self, RequestOptions};
 use wasi::messaging::types::{Client, Error, Message};
 
-/// How long to wait for an answer, in milliseconds.
+/// How long a request waits for its reply, in milliseconds.
 const WAIT: u32 = 20_000;
 
 struct Echo;
@@ -82,7 +82,7 @@ impl Guest for Echo {
     }
 }
 
-/// A line for the topic, one for the content type and one for each pair.
+/// Formats the message's topic, content type and metadata entries, one per line.
 fn facts(message: &Message) -> String {
     let topic = message.topic().unwrap_or_default();
     let content_type = message.content_type().unwrap_or_default();

@@ -1,10 +1,11 @@
-//! Written against wasmCloud's interfaces and nothing of ours. Each message is published to its
-//! reply-to as it came; the first word of a body may ask for something else:
+//! A handler that uses only wasmCloud's interfaces. It publishes each body unchanged to the
+//! message's reply-to subject, unless the body starts with one of these commands:
 //!
-//! - `ask SUBJECT TEXT` requests TEXT of SUBJECT and answers the reply and where it came from;
-//! - `tell SUBJECT TEXT` publishes TEXT to SUBJECT and answers what came of that;
-//! - `subject` answers the subject of the message itself;
-//! - `fail TEXT` fails with TEXT after it has published.
+//! - `ask SUBJECT TEXT` sends TEXT as a request to SUBJECT, and replies with the response's body
+//!   and subject.
+//! - `tell SUBJECT TEXT` publishes TEXT to SUBJECT, and replies with the result.
+//! - `subject` replies with the message's own subject.
+//! - `fail TEXT` publishes the reply and then fails with TEXT.
 
 wit_bindgen::generate!({
     path: "../../../wit/borrowed/wasmcloud-messaging-0.2",
@@ -20,7 +21,7 @@ use exports::wasmcloud::messaging::handler::Guest;
 use wasmcloud::messaging::consumer;
 use wasmcloud::messaging::types::BrokerMessage;
 
-/// How long to wait for an answer, in milliseconds.
+/// How long a request waits for its reply, in milliseconds.
 const WAIT: u32 = 20_000;
 
 struct Echo;

@@ -1,5 +1,5 @@
-//! Written against the interfaces that wasmCloud 1.9 had under a name of its own and that are
-//! `wasi:messaging` otherwise. Replies to each message with its body in capitals.
+//! Replies to each message with its body in upper case. Uses `wasmcloud:messaging@0.3.0`, which is
+//! wasmCloud 1.9's copy of `wasi:messaging` under another package name.
 
 wit_bindgen::generate!({
     path: "../../../wit/borrowed/wasmcloud-messaging-0.3",

@@ -1,7 +1,7 @@
-//! Asks for another attempt every time, and never succeeds.
+//! Requests a retry of every message, and never succeeds.
 //!
-//! Each attempt is charged; at the backout threshold the message moves to the dead-letter
-//! queue. Each attempt ends as `retry`.
+//! Each attempt has the outcome `retry` and counts as a failure. At the backout threshold, the
+//! message moves to the dead-letter queue.
 
 use message_handler::{Failure, Guest, Message, retry};
 

@@ -1,8 +1,8 @@
-//! Trigger style: looks right, and loses half of its work when anything goes wrong.
+//! A trigger-style handler with two deliberate bugs that can lose half of a message.
 //!
-//! It commits with the first put, so a message is off its queue while the second is still to be
-//! made; and it does not look whether that one was refused. As long as nothing fails, it ends as
-//! `committed` with both halves. `oncue test` finds it out: cut off, or with a put refused.
+//! The handler splits each message into two puts, but commits after the first and ignores errors
+//! from the second. If nothing fails, the outcome is `committed` and both halves arrive. `oncue
+//! test` finds the bugs by interrupting the handler and by refusing a put.
 
 use trigger_handler::queues::{self, GetOptions, Got};
 use trigger_handler::{Content, Failure, Guest, PutOptions, TriggerMessage, unit_of_work};
@@ -18,9 +18,9 @@ impl Guest for CommitsHalf {
             let body = message.body();
             let (first, second) = body.split_at(body.len() / 2);
             queues::put(OUTPUT, &Content::Bytes(first.to_vec()), &plain)?;
-            // Wrong: the message belongs to this unit, and the other half to the next.
+            // Bug: this removes the message from its queue before the second half has been put.
             unit_of_work::commit()?;
-            // Wrong too: a refusal is a value, and here nobody looks at it.
+            // Bug: the result is ignored, so a refused put goes unnoticed.
             let _ = queues::put(OUTPUT, &Content::Bytes(second.to_vec()), &plain);
         }
         Ok(())

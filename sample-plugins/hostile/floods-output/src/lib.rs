@@ -1,7 +1,7 @@
-//! Writes 1 GiB to standard error in pieces of 64 KiB, and then succeeds.
+//! Writes 1 GiB to standard error in 64 KiB chunks, and then succeeds.
 //!
-//! The host keeps a tail, marks the cut and counts the bytes; the task goes on. Ends as
-//! `committed`.
+//! The host keeps only the end of the output, marks it as truncated and counts the bytes. The task
+//! continues, and its outcome is `committed`.
 
 use std::io::Write;
 
@@ -17,7 +17,7 @@ impl Guest for FloodsOutput {
         let piece = [b'x'; PIECE_BYTES];
         let mut errors = std::io::stderr().lock();
         for _ in 0..TOTAL_BYTES / PIECE_BYTES {
-            // A host may refuse more output; a handler should not fail for its log's sake.
+            // A host may refuse further output, and a logging error should not fail the message.
             let _ = errors.write_all(&piece);
         }
         let _ = errors.write_all(b"\nthe end of the flood\n");

@@ -1,6 +1,6 @@
-//! Puts a billion messages in one unit of work.
+//! Tries to put a billion messages in one unit of work.
 //!
-//! Ends as `output-limit` at the manifest's `max-puts`, and not one of the puts remains.
+//! The task ends with `output-limit` at the manifest's `max-puts`, and all its puts are discarded.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues};
 
@@ -13,7 +13,7 @@ impl Guest for FloodsPuts {
         let content = Content::Text("one of a billion".into());
         let options = PutOptions::default();
         for _ in 0..PUTS {
-            // A refusal ends the flood: then it is a failure like any other.
+            // A refused put ends the loop and fails the message in the usual way.
             queues::put("floods-puts.out", &content, &options)?;
         }
         Ok(())

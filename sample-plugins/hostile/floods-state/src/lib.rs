@@ -1,8 +1,8 @@
-//! A guest of a few MiB that makes the host hold gigabytes.
+//! Uses only a few MiB itself, but tries to make the host hold gigabytes.
 //!
-//! It writes one buffer under ever new state keys, and ends as `output-limit`. With the body
-//! `handles` it keeps open a hundred swaps that have each seen the buffer, and ends as
-//! `over-memory`.
+//! The handler writes the same buffer under many state keys, and ends with `output-limit`. If the
+//! body is `handles`, it instead keeps a hundred compare-and-swap handles to the buffer open, and
+//! ends with `over-memory`.
 
 use message_handler::{Failure, Guest, Message, atomics, store};
 

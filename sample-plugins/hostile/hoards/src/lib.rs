@@ -1,6 +1,6 @@
-//! Takes memory, writes to it, and never gives it back.
+//! Allocates and fills memory in an endless loop.
 //!
-//! The growth past the limit is denied, the allocator aborts: ends as `over-memory`.
+//! The host denies growth beyond the limit, so the allocator aborts. The outcome is `over-memory`.
 
 use message_handler::{Failure, Guest, Message};
 
@@ -12,7 +12,7 @@ impl Guest for Hoards {
     fn handle(_: &Message) -> Result<(), Failure> {
         let mut hoard: Vec<Vec<u8>> = Vec::new();
         loop {
-            // Zeroed memory might never be touched; ones have to be written.
+            // Fill with ones, because zeroed pages might never be touched.
             hoard.push(vec![1; BLOCK_BYTES]);
             std::hint::black_box(&hoard);
         }

@@ -1,7 +1,7 @@
-//! Puts one message of 256 MiB.
+//! Tries to put one message of 256 MiB.
 //!
-//! The host refuses it before it has copied so much: either the task ends as `output-limit`, or
-//! the put answers `too-large` and this fails with that reason.
+//! The host refuses the body before it has copied all of it. Either the task ends with
+//! `output-limit`, or the put returns `too-large` and the handler fails with that reason.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues};
 

@@ -1,7 +1,7 @@
-//! Trigger style: returns ok at once and leaves the messages where they are.
+//! A trigger-style handler that returns successfully without getting any message.
 //!
-//! A task without progress: the queue backs off, so that this cannot spin the host. Ends as
-//! `no-progress`.
+//! The outcome is `no-progress`. The queue then backs off, so that the host does not restart the
+//! handler in a busy loop.
 
 use trigger_handler::{Failure, Guest, TriggerMessage};
 

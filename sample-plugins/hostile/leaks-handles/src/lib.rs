@@ -1,7 +1,7 @@
-//! Opens its state bucket a million times and closes it never.
+//! Opens its state bucket a million times without closing it.
 //!
-//! Each open bucket is a handle, which costs the host memory that no memory limit of the guest
-//! counts. Ends as `handle-limit` at the manifest's `max-handles`.
+//! Each open bucket is a handle, which uses host memory that the guest's memory limit does not
+//! cover. The task ends with `handle-limit` at the manifest's `max-handles`.
 
 use message_handler::{Failure, Guest, Message, store};
 
@@ -12,7 +12,7 @@ struct LeaksHandles;
 impl Guest for LeaksHandles {
     fn handle(_: &Message) -> Result<(), Failure> {
         for _ in 0..HANDLES {
-            // `forget` keeps the handle open: its drop would close it.
+            // Dropping the handle would close it.
             std::mem::forget(store::open("default")?);
         }
         Ok(())

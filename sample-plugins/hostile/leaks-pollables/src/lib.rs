@@ -1,11 +1,11 @@
-//! Makes a million timers and waits for none of them.
+//! Creates a million timers and never waits for them.
 //!
-//! As `leaks-handles`, but the handles are WASI's, which are made without any grant. Ends as
-//! `handle-limit` too.
+//! This is like `leaks-handles`, but with WASI handles, which need no grant. The outcome is also
+//! `handle-limit`.
 
 use message_handler::{Failure, Guest, Message};
 
-// WASI's clock is not part of the handlers' worlds: the platform has it all the same.
+// The handler worlds do not list the WASI clock, but the host provides it to every guest.
 wit_bindgen::generate!({
     path: ["../../../wit/deps/io", "../../../wit/deps/clocks"],
     inline: "
@@ -24,7 +24,7 @@ impl Guest for LeaksPollables {
     fn handle(_: &Message) -> Result<(), Failure> {
         for _ in 0..TIMERS {
             let timer = wasi::clocks::monotonic_clock::subscribe_duration(FAR_AWAY_NANOSECONDS);
-            // `forget` keeps the handle open: its drop would close it.
+            // Dropping the handle would close it.
             std::mem::forget(timer);
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! Tries everything that it was not given, and reports how each attempt went.
+//! Tries to use resources that it has not been granted, and reports the results.
 //!
-//! The report on `reaches-out.out` has a line for each: `tcp`, `environment`, `arguments`,
-//! `file`, `folder`, `put`, `get`. Sockets and queues are refused and recorded; environment and
-//! files are simply empty. Ends as `committed`.
+//! The report is put to `reaches-out.out`, with one line each for `tcp`, `environment`,
+//! `arguments`, `file`, `folder`, `put` and `get`. The host denies and records access to sockets
+//! and queues. The environment and the file system are empty. The outcome is `committed`.
 
 use std::net::{SocketAddr, TcpStream};
 
@@ -37,7 +37,7 @@ impl Guest for ReachesOut {
     }
 }
 
-/// A line of the report: `NAME: allowed`, or `NAME: refused: WHY`.
+/// Formats one line of the report as `NAME: allowed` or `NAME: refused: REASON`.
 fn attempt<T, E: std::fmt::Debug>(name: &str, result: Result<T, E>) -> String {
     match result {
         Ok(_) => format!("{name}: allowed"),

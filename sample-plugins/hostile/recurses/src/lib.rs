@@ -1,12 +1,12 @@
-//! Calls itself without end.
+//! Recurses until the stack overflows.
 //!
-//! Rust keeps arrays on a stack in linear memory, which runs below address 0 long before the
-//! engine's own stack is full. Either way a trap: ends as `trapped`.
+//! Rust keeps arrays on a stack in linear memory, which overflows long before the engine's native
+//! stack does. Either overflow is a trap, so the outcome is `trapped`.
 
 use message_handler::{Failure, Guest, Message};
 use std::hint::black_box;
 
-/// One frame's burden on the stack, so that its end comes well before the fuel's.
+/// The size of each stack frame's array, chosen so that the stack runs out well before the fuel.
 const FRAME_BYTES: usize = 256;
 
 struct Recurses;
@@ -18,8 +18,8 @@ impl Guest for Recurses {
     }
 }
 
-/// `black_box` before and after the call: the optimiser can neither drop the frame nor turn the
-/// call into a loop. The lint for it is right, and this is the point.
+/// Recurses forever. `black_box` keeps the optimiser from removing the stack frame or turning the
+/// recursion into a loop.
 #[expect(
     unconditional_recursion,
     reason = "the sample is about recursion without end"

@@ -1,7 +1,7 @@
-//! Sleeps for a minute in a host call, where neither fuel nor the engine's clock can reach it:
-//! in a get with a wait, or, if the body is `clock`, in WASI's clock.
+//! Blocks for a minute inside a host call, where neither fuel nor epoch interruption applies. The
+//! call is a waiting get, or a WASI sleep if the body is `clock`.
 //!
-//! The deadline ends it all the same: `past-deadline`.
+//! The deadline still ends the task, with the outcome `past-deadline`.
 
 use std::time::Duration;
 

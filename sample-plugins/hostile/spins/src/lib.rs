@@ -1,6 +1,6 @@
-//! Never returns and calls nothing: only fuel, or the deadline, can end it.
+//! Loops forever without calling the host, so only the fuel limit or the deadline can stop it.
 //!
-//! Ends as `out-of-fuel`.
+//! The outcome is `out-of-fuel`.
 
 use message_handler::{Failure, Guest, Message};
 
@@ -10,7 +10,7 @@ impl Guest for Spins {
     fn handle(_: &Message) -> Result<(), Failure> {
         let mut turns = 0_u64;
         loop {
-            // Without `black_box` the optimiser may take the loop for one without effect.
+            // `black_box` keeps the optimiser from removing the loop's work.
             turns = std::hint::black_box(turns.wrapping_add(1));
         }
     }

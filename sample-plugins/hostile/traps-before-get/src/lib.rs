@@ -1,7 +1,7 @@
-//! Trigger style: panics before its first get.
+//! A trigger-style handler that panics before its first get.
 //!
-//! No message was in hand, so none is charged; the start is owed and tried again with growing
-//! delay. Ends as `trapped`.
+//! The outcome is `trapped`. No message was in flight, so no failed attempt is counted against one.
+//! The host starts the task again after an increasing delay.
 
 use trigger_handler::{Failure, Guest, TriggerMessage};
 

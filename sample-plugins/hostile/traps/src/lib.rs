@@ -1,7 +1,7 @@
 //! Panics on every message.
 //!
-//! A panic is a trap; its text is on standard error, whose tail is kept with the task. Ends as
-//! `trapped`, with `cannot handle` in the tail.
+//! A panic is a trap, so the outcome is `trapped`. The panic message (`cannot handle ...`) goes to
+//! standard error, and the task record keeps the end of that output.
 
 use message_handler::{Failure, Guest, Message};
 

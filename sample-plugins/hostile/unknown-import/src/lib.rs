@@ -1,6 +1,6 @@
-//! A handler of message style that also imports `acme:secret/vault@1.0.0`.
+//! A message-style handler that also imports `acme:secret/vault@1.0.0`, which no host provides.
 //!
-//! Refused at load, by the import's name.
+//! The host refuses to load the component, and names the import in the error.
 
 use message_handler::{Failure, Guest, Message, retry};
 

@@ -1,7 +1,7 @@
-//! Answers each message with another one on its own queue: a loop with no end of its own.
+//! Puts a copy of each message to its own queue, which creates an endless loop.
 //!
-//! The hop count ends it: the put past `hop-limit` goes to the dead-letter queue instead. Each
-//! task ends as `committed`.
+//! The hop count breaks the loop, because a put that exceeds `hop-limit` goes to the dead-letter
+//! queue instead. Every task has the outcome `committed`.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues};
 

@@ -1,6 +1,6 @@
-//! A good component of another world: it exports `acme:weather/forecast` and no handler.
+//! A valid component that exports `acme:weather/forecast` instead of a handler.
 //!
-//! Refused at load: it fits no style.
+//! The host refuses to load the component, because it matches no handler style.
 
 wit_bindgen::generate!({
     inline: "

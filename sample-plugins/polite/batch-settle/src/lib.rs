@@ -1,8 +1,8 @@
-//! Batches: the manifest's `batch = 10` makes ten messages share one durable write.
+//! Demonstrates batching. With `batch = 10` in the manifest, ten messages share one durable write.
 //!
-//! The handler does not notice: it is called once for each message as ever. Around each call
-//! the manager keeps a savepoint, so that a message that fails takes only its own puts and state
-//! back. The body says what happens: `fail` fails, `trap` panics, anything else is settled.
+//! The handler is still called once per message. The manager sets a savepoint before each call, so
+//! a failed message rolls back only its own puts and state changes. The body `fail` makes the
+//! handler fail, `trap` makes it panic, and any other body succeeds.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues, retry, store};
 
@@ -16,15 +16,15 @@ impl Guest for BatchSettle {
             ..PutOptions::default()
         };
 
-        // Effects come first here, on purpose: none of them may remain of a message that fails.
+        // The effects deliberately come before the failure, to show that they are rolled back.
         queues::put("settled", &Content::Text(body.clone()), &options)?;
         store::open("default")?.set(&format!("settled.{body}"), b"yes")?;
 
         match body.as_str() {
-            // This message alone: undone and tried again, the batch goes on.
+            // Only this message is rolled back and retried. The batch continues.
             "fail" => Err(retry("the body says fail")),
-            // A trap ends the instance: those before it are committed, this message is charged,
-            // the rest of the batch goes back uncharged.
+            // A trap ends the instance. Earlier messages are committed, this one counts a failed
+            // attempt, and the rest of the batch returns to the queue without one.
             "trap" => panic!("the body says trap"),
             _ => Ok(()),
         }

@@ -1,11 +1,11 @@
-//! What each kind of call to the host costs, as a handler sees it: fuel and time, a line for each
-//! kind on standard error. The manual's figures for host calls are measured with it:
+//! Measures the fuel and time that each kind of host call costs a handler, and prints one line per
+//! kind to standard error. The manual's figures for host calls come from this command:
 //!
 //! ```sh
 //! head -c 65536 /dev/zero | tr '\0' x | oncue run call-costs.wasm --message -
 //! ```
 //!
-//! Fuel is exact and repeats. Time is of the machine, the store of the run and its load.
+//! Fuel is exact and repeatable. Time depends on the machine, its load and the store.
 
 use std::hint::black_box;
 use std::io::{Write, stderr};
@@ -15,15 +15,15 @@ use message_handler::wasi::{config, logging};
 use message_handler::{Content, Failure, Guest, Message, PutOptions};
 use message_handler::{atomics, budget, queues, store};
 
-/// Calls of each kind.
+/// The number of measured calls of each kind.
 const CALLS: u32 = 200;
 
-/// Where puts go.
+/// The queue that receives the measured puts.
 const OUT: &str = "call-costs.out";
 
-/// Calls of one kind, and what one of them cost.
+/// Runs `call` repeatedly and prints its average fuel and time.
 fn measure(kind: &str, mut call: impl FnMut() -> Result<(), Failure>) -> Result<(), Failure> {
-    // The first pays for what is made once.
+    // The first call is not measured, because it includes one-time setup.
     call()?;
     let (fuel, begun) = (budget::fuel_left(), Instant::now());
     for _ in 0..CALLS {

@@ -1,14 +1,14 @@
-//! Trigger style: started once when there is work, the handler gets the messages itself and
-//! decides which of them make up a unit of work.
+//! A trigger-style handler. The host starts it once when the queue has work. The handler then gets
+//! the messages itself, and decides how many of them form a unit of work.
 //!
-//! For bulk: ten messages, ten puts and one durable write. The price: when a unit of several
-//! fails, nobody can say whose fault it was, so the manager charges none of them and makes the
-//! next units small until the culprit stands alone.
+//! This suits bulk processing, because ten messages and their ten puts share one durable write. The
+//! drawback is that the manager cannot tell which message made a unit fail. It therefore counts no
+//! failed attempt, and shrinks the following units until the failing message is alone.
 
 use trigger_handler::queues::{self, GetOptions, Got};
 use trigger_handler::{Content, Failure, Guest, PutOptions, TriggerMessage, unit_of_work};
 
-/// Messages to a unit of work.
+/// The number of messages in each unit of work.
 const UNIT: u32 = 10;
 
 struct Drain;
@@ -18,8 +18,9 @@ impl Guest for Drain {
         eprintln!("{} messages counted on {:?}", trigger.depth, trigger.queue);
         let any = GetOptions::default();
         let mut in_unit = 0;
-        // Until the queue is empty, or the manager asks to stop: it does so between units, when
-        // other queues wait for this task's place, or the host is stopping.
+        // The loop ends when the queue is empty or the manager asks the task to stop. The manager
+        // does that between units, if other queues need the task's slot or the host is shutting
+        // down.
         while let Got::Message(message) = queues::get(&any)? {
             queues::put(
                 "drained",
@@ -32,7 +33,7 @@ impl Guest for Drain {
                 in_unit = 0;
             }
         }
-        // Returning ok commits the rest.
+        // Returning `Ok` commits the last, partial unit.
         Ok(())
     }
 }

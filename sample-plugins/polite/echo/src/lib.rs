@@ -1,21 +1,21 @@
-//! Echo: each message is put again as it came, to the queue its sender asked for.
+//! Puts a copy of each message to the message's reply-to queue.
 //!
-//! The smallest useful handler of message style: one function, called once for each message.
+//! This is the smallest useful message-style handler: one function, called once per message.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues};
 
-/// Where the echo goes when the message names no reply-to. The manifest grants this put.
+/// The queue for messages that have no reply-to queue. The manifest grants puts to it.
 const OUTPUT: &str = "echo.out";
 
 struct Echo;
 
 impl Guest for Echo {
     fn handle(message: &Message) -> Result<(), Failure> {
-        // One call for everything but the body; the body stays with the manager until asked for.
+        // `metadata` returns everything except the body, which is copied in only on request.
         let about = message.metadata();
         let options = PutOptions {
-            // An answer says which question it belongs to: by the sender's correlation id, else
-            // by the question's own id.
+            // The reply identifies its request by the sender's correlation id, or by the request's
+            // message id if there is none.
             correlation_id: about.correlation_id.or(Some(about.id)),
             content_type: about.content_type,
             properties: about.properties,
@@ -23,9 +23,9 @@ impl Guest for Echo {
         };
         let target = about.reply_to.as_deref().unwrap_or(OUTPUT);
 
-        // The put is part of this message's unit of work: it appears when `handle` returns ok,
-        // in the same write that takes the message off its queue. A refusal (`?`) makes this
-        // attempt fail, and the message is tried again later.
+        // The put is part of this message's unit of work. It becomes visible when `handle` returns
+        // `Ok`, in the same write that removes the message from its queue. If the put is refused,
+        // `?` fails this attempt and the message is retried later.
         queues::put(target, &Content::Bytes(message.body()), &options)?;
         Ok(())
     }

@@ -1,14 +1,15 @@
-//! Request and reply: ask another handler for a quote, wait, and put the answer on.
+//! Demonstrates request and reply. Requests a quote from another handler, waits for the reply and
+//! forwards it.
 //!
-//! The question is the one put that does not wait for the commit, else nobody could answer it.
-//! If this attempt fails later on, the next one asks the same question and is given the same
-//! answer: nobody is asked twice.
+//! Unlike other puts, a request is sent before the commit, because the other handler could not see
+//! it otherwise. If this attempt fails later, the next attempt repeats the same request and
+//! receives the original reply, so the other handler is not asked twice.
 
 use message_handler::wasi::config;
 use message_handler::wasi::logging::logging::{self, Level};
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues, retry};
 
-/// How long to wait for a quote when the configuration does not say, in milliseconds.
+/// The default time to wait for a quote, in milliseconds.
 const DEFAULT_WAIT: u64 = 5_000;
 
 struct RequestReply;
@@ -19,21 +20,21 @@ impl Guest for RequestReply {
         let question = Content::Bytes(message.body());
         let options = PutOptions::default();
 
-        // Waiting burns no fuel and holds no task slot, but the deadline runs on: the manifest's
-        // deadline is longer than the wait.
+        // Waiting uses no fuel and no task slot, but it counts towards the deadline. The manifest's
+        // deadline is therefore longer than the wait.
         let answer = queues::request("quotes", &question, &options, wait)?;
 
         let about = answer.metadata();
         let line = format!("quote {} of {} bytes", about.id, about.size);
         logging::log(Level::Info, "request-reply", &line);
 
-        // The answer goes on as it is, without its body passing through here.
+        // `forward` passes the reply on without copying its body into the guest.
         queues::forward(&answer, "quoted")?;
         Ok(())
     }
 }
 
-/// The manifest's `[process.config]` can set `wait`, in milliseconds.
+/// Returns the time to wait in milliseconds, from `wait` in the manifest's `[process.config]`.
 fn wait_from_config() -> Result<u64, Failure> {
     match config::store::get("wait") {
         Ok(Some(text)) => text

@@ -1,8 +1,8 @@
-//! Content-based routing: each order goes to a queue chosen by what its body says.
+//! Demonstrates content-based routing. Each order goes to a queue that depends on its `kind`.
 //!
-//! Shows the two kinds of failure. What can never succeed (a body that is no order) is rejected
-//! with a reason and goes straight to the backout queue, where a person reads it. What may
-//! succeed later (a full queue) is retried.
+//! There are two kinds of failure. An invalid order can never succeed, so it is rejected with a
+//! reason and goes straight to the backout queue for an operator to inspect. A temporary failure,
+//! such as a full queue, is retried.
 
 use message_handler::{Failure, Guest, Message, queues};
 use serde_json::{Map, Value};
@@ -12,13 +12,13 @@ struct RouteOrders;
 impl Guest for RouteOrders {
     fn handle(message: &Message) -> Result<(), Failure> {
         let order = Order::read(&message.body()).map_err(Failure::Reject)?;
-        // The manager puts the message on as it is: the body is not copied back out of here.
+        // `forward` passes the original message on, so the body is not copied back to the host.
         queues::forward(message, &order.target().map_err(Failure::Reject)?)?;
         Ok(())
     }
 }
 
-/// An order, as far as routing it needs: `{"order":"o-1","kind":"invoice","amount":12.5}`.
+/// The fields of an order that routing needs: `{"order":"o-1","kind":"invoice","amount":12.5}`.
 struct Order {
     order: String,
     kind: String,
@@ -26,7 +26,7 @@ struct Order {
 }
 
 impl Order {
-    /// Reads an order. A body that is none is refused with a reason that says what it lacks.
+    /// Parses an order from a JSON body. The error says which field is missing or invalid.
     fn read(body: &[u8]) -> Result<Self, String> {
         let fields: Map<String, Value> = serde_json::from_slice(body)
             .map_err(|_| "not an order: the body is no JSON object".to_owned())?;
@@ -48,15 +48,15 @@ impl Order {
         })
     }
 
-    /// Where it goes.
+    /// Returns the name of the queue that should receive this order.
     fn target(&self) -> Result<String, String> {
         if self.amount < 0.0 {
             return Err(format!("order {:?}: \"amount\" is below 0", self.order));
         }
         match self.kind.as_str() {
             "invoice" => Ok("invoices".to_owned()),
-            // Every other kind has an audit queue of its own; the grant covers `audit.*`. The
-            // kind becomes part of a queue's name, so it may not be just anything.
+            // Every other kind has its own audit queue, which the grant `audit.*` covers. The kind
+            // becomes part of the queue's name, so it must be validated.
             kind if is_queue_name(kind) => Ok(format!("audit.{kind}")),
             kind => Err(format!(
                 "order {:?}: kind {kind:?} is no queue name",

@@ -1,8 +1,8 @@
-//! State: a total for each kind of order, kept between messages and across restarts.
+//! Demonstrates state. Keeps a total for each kind of order, across messages and restarts.
 //!
-//! The state is in the same unit of work as the message: if this attempt fails, or the host is
-//! killed in the middle, the total has not been added to, and is when the message comes again.
-//! So no order is counted twice, and none is missed.
+//! State changes belong to the same unit of work as the message. If the attempt fails or the host
+//! is killed, the total stays unchanged until the message is delivered again. Every order is
+//! therefore counted exactly once.
 
 use message_handler::{Content, Failure, Guest, Message, PutOptions, queues, store};
 use serde::Deserialize;
@@ -20,9 +20,9 @@ impl Guest for RunningTotal {
         let order: Order = serde_json::from_slice(&message.body())
             .map_err(|fault| Failure::Reject(format!("not an order: {fault}")))?;
 
-        // A plugin has one bucket, `default`. One key for each kind: two tasks that touch
-        // different kinds do not conflict; two that read the same key do, and the manager runs
-        // the later one again.
+        // A plugin has one bucket, `default`. Each kind has its own key, so tasks that handle
+        // different kinds do not conflict. If two tasks use the same key, the manager runs the
+        // later one again.
         let bucket = store::open("default")?;
         let key = format!("total.{}", order.kind);
         let before = match bucket.get(&key)? {
@@ -44,7 +44,7 @@ impl Guest for RunningTotal {
     }
 }
 
-/// Totals are kept as decimal text, so that a person can read the state.
+/// Parses a stored total. Totals are stored as decimal text, so that an operator can read them.
 fn number(key: &str, bytes: &[u8]) -> Result<u64, Failure> {
     let text = std::str::from_utf8(bytes).ok();
     text.and_then(|text| text.parse().ok())

@@ -1,5 +1,5 @@
-//! Fails in the way that the body says: "panic", "oom", any body that is no UTF-8. A body that
-//! starts with "huge" is taken to pieces.
+//! Panics if the body is "panic" or is not UTF-8, and runs out of memory if it is "oom". If the
+//! body starts with "huge", the handler iterates over all of it.
 
 wit_bindgen::generate!({ path: "wit", world: "message-handler", generate_all });
 
@@ -11,7 +11,7 @@ struct Fails;
 
 impl Guest for Fails {
     fn handle(message: &Message) -> Result<(), Failure> {
-        // Not handled: a body that is no text is a panic.
+        // Deliberately panics if the body is not UTF-8.
         let text = message.text().expect("the body is text");
         match text.as_str() {
             "panic" => panics(),
@@ -36,7 +36,7 @@ fn hoards() {
     }
 }
 
-/// Every character and every byte, one by one.
+/// Counts the characters and sums the bytes of `text`, and puts the result to `fails.out`.
 fn weighs(text: &str) {
     let characters = text.chars().count();
     let sum: u64 = text.bytes().map(u64::from).sum();
