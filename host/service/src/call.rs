@@ -54,6 +54,7 @@ impl Call {
                 object: object.map(printable).unwrap_or_default(),
                 message: message.map(printable),
                 performed: Vec::new(),
+                is_changing: false,
             }))
         });
         let session = Session {
@@ -140,6 +141,7 @@ impl Call {
             return;
         };
         let mut pending = journal.lock();
+        pending.is_changing = false;
         if pending.performed.is_empty() {
             let mut record = Record::new(action, &pending.object, reply.failure);
             record.entry.message = pending.message.take();
@@ -150,13 +152,21 @@ impl Call {
 }
 
 impl Drop for Call {
-    /// Records a change whose caller disconnected before the reply was ready.
+    /// Records a change whose caller disconnected before the reply was ready. If the change was
+    /// still in progress, the manager may yet commit it, so its result is `commit-unknown`.
     fn drop(&mut self) {
-        if let Some(journal) = &self.session.journal {
-            let performed = std::mem::take(&mut journal.lock().performed);
-            performed
-                .into_iter()
-                .for_each(|record| self.session.write(record));
+        let Some((journal, action)) = self.session.journal.as_ref().zip(self.operation.action())
+        else {
+            return;
+        };
+        let mut pending = journal.lock();
+        if pending.is_changing {
+            let mut record = Record::new(action, &pending.object, Some(Code::CommitUnknown));
+            record.entry.message = pending.message.take();
+            pending.performed.push(record);
+        }
+        for record in pending.performed.drain(..) {
+            self.session.write(record);
         }
     }
 }

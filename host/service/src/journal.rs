@@ -69,6 +69,8 @@ pub(crate) struct Pending {
     pub(crate) message: Option<String>,
     /// The operations that were performed. They wait for the reply's status and id.
     pub(crate) performed: Vec<Record>,
+    /// Whether a change has begun and has no outcome yet.
+    pub(crate) is_changing: bool,
 }
 
 /// Returns whether the code means that the caller was denied access.

@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::journal::{Journal, Record};
 use crate::limits::Limits;
 use crate::need::{Need, Scope, printable};
-use crate::operation::{AtHome, Operation};
+use crate::operation::{AtHome, Effect, Operation};
 use crate::service::{Config, Service};
 use crate::sight;
 
@@ -197,9 +197,13 @@ impl Session {
                 _ => Ok(()),
             });
         let result = match admitted {
-            Ok(()) => work.await,
+            Ok(()) => {
+                self.note_changing(operation, true);
+                work.await
+            }
             Err(error) => Err(error),
         };
+        self.note_changing(operation, false);
         if let Some(action) = operation.action() {
             let object = match subject {
                 Subject::OnHost => "",
@@ -219,6 +223,16 @@ impl Session {
             }
         }
         result.map_err(|error| self.redact(error))
+    }
+
+    /// Notes that an audited change has begun or ended, in case its request is cancelled.
+    fn note_changing(&self, operation: Operation, is_changing: bool) {
+        if let Some(journal) = &self.journal
+            && operation.action().is_some()
+            && operation.effect() != Effect::Read
+        {
+            journal.lock().is_changing = is_changing;
+        }
     }
 
     /// Runs a read of the store on a thread that may block.

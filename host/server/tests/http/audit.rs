@@ -302,3 +302,27 @@ async fn permitted_requests_that_keep_failing_are_throttled_per_identity() {
     assert!((100..MANY).contains(&of_reader.count()));
     assert_eq!(entries.last().expect("an entry")["identity"], "admin");
 }
+
+#[tokio::test]
+async fn a_change_is_recorded_even_if_its_client_disconnects() {
+    let (guarded, admin) = Guarded::start().await;
+    tokio::select! {
+        biased;
+        _ = guarded.call(&admin, "POST", "/v1/queues/a/pause") => {}
+        () = std::future::ready(()) => {}
+    }
+    let mut entries = guarded.audited(&admin).await;
+    entries.retain(|entry| entry["action"] == "queue-pause");
+    assert_eq!(entries.len(), 1, "{entries:?}");
+    let entry = &entries[0];
+    assert_eq!(entry["identity"], "admin");
+    assert_eq!(entry["object"], "a");
+    // The manager may have answered before the request was dropped.
+    let is_answered = entry["status"] == 200;
+    let result = if is_answered {
+        "done"
+    } else {
+        "commit-unknown"
+    };
+    assert_eq!(entry["result"], result);
+}
