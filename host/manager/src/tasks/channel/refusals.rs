@@ -121,6 +121,7 @@ impl Sender<'_> {
     fn dead_letter(&self, message: &Message, detail: String) -> Settle {
         let (queue, now) = (self.channel.queue.clone(), self.shared.now());
         let record = DeadLetter::of_channel(DeadLetterReason::Undeliverable, queue, detail, now);
+        let record = with_marks_of(message.dead_letter.as_deref(), record);
         self.settle(message, move_to_dead_letters(message, record))
     }
 
@@ -133,6 +134,15 @@ impl Sender<'_> {
         let detail = "it stood on a transmission queue without a target; resend it";
         self.dead_letter(message, detail.to_owned())
     }
+}
+
+/// Copies the marks of a message that was a dead letter already. Without them, the next redrive
+/// would deliver a message that has expired or was resent.
+fn with_marks_of(earlier: Option<&DeadLetter>, mut record: Box<DeadLetter>) -> Box<DeadLetter> {
+    if let Some(earlier) = earlier {
+        (record.expired, record.resent) = (earlier.expired, earlier.resent);
+    }
+    record
 }
 
 fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -> Disposition {
@@ -153,5 +163,26 @@ fn blocker(message: &Message) -> Blocker {
     Blocker {
         id: message.header.id,
         reason: DeadLetterReason::Undeliverable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_that_is_set_aside_keeps_its_marks() {
+        let record = || {
+            let (reason, queue) = (DeadLetterReason::Undeliverable, QueueName::dead_letter());
+            DeadLetter::of_channel(reason, queue, String::new(), Timestamp(0))
+        };
+        for marks in [(true, false), (false, true)] {
+            let mut earlier = record();
+            (earlier.expired, earlier.resent) = marks;
+            let kept = with_marks_of(Some(&*earlier), record());
+            assert_eq!((kept.expired, kept.resent), marks);
+        }
     }
 }
