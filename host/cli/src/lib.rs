@@ -99,7 +99,7 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
             let _ = answer.print();
             return ExitCode::from(commands::check::UNKNOWN);
         }
-        Err(answer) => return parsed_to_end(answer, &arguments),
+        Err(answer) => return report_parse_error(answer, &arguments),
     };
     match dispatch(&cli, samples) {
         Ok(()) => Exit::Done.into(),
@@ -115,19 +115,19 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
 
 /// Prints a clap error and returns the exit code, which is success for help and version output and
 /// a usage error otherwise.
-fn parsed_to_end(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
-    let meant = args::tips::meant(arguments).filter(|_| answer.use_stderr());
-    if meant.is_some() {
+fn report_parse_error(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
+    let suggestion = args::tips::suggestion(arguments).filter(|_| answer.use_stderr());
+    if suggestion.is_some() {
         // Drop clap's suggestion, which is based on spelling alone.
         answer.remove(ContextKind::SuggestedSubcommand);
     }
     // Ignore write errors such as a closed pipe.
     let _ = answer.print();
-    if let Some(meant) = meant {
+    if let Some(suggestion) = suggestion {
         let _ = writeln!(
             io::stderr(),
             "\n  tip: did you mean \"{}\"?",
-            escape_line(&meant)
+            escape_line(&suggestion)
         );
     }
     let exit = if answer.use_stderr() {

@@ -22,7 +22,7 @@ const PAIRS_ONLY: &[&str] = &["config", "output", "url", "ca-file", "timeout"];
 pub(super) const PAIRS: &str = "NAME=VALUE";
 
 /// A kind of object that has attributes: a queue, a process or a channel.
-pub(crate) trait Owner {
+pub(crate) trait AttributeOwner {
     /// The attributes that this kind of object supports.
     const TABLE: &'static [AttributeInfo];
 
@@ -50,7 +50,7 @@ pub(crate) struct Attributes<O> {
     owner: PhantomData<O>,
 }
 
-impl<O: Owner> Attributes<O> {
+impl<O: AttributeOwner> Attributes<O> {
     /// Returns a copy of these attributes with `more` appended.
     pub(crate) fn and(&self, more: impl IntoIterator<Item = (String, String)>) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl<O: Owner> Attributes<O> {
 
 macro_rules! owner {
     ($owner:ident, $patch:ident, $table:ident) => {
-        impl Owner for $owner {
+        impl AttributeOwner for $owner {
             const TABLE: &'static [AttributeInfo] = $table;
 
             fn patch(pairs: &[(String, String)], resets: &[String]) -> Result<Value, Vec<Fault>> {
@@ -115,7 +115,7 @@ owner!(OfQueue, QueuePatch, QUEUE_ATTRIBUTES);
 owner!(OfChannel, ChannelPatch, CHANNEL_ATTRIBUTES);
 owner!(OfProcess, ProcessPatch, PROCESS_ATTRIBUTES);
 
-impl<O: Owner> clap::Args for Attributes<O> {
+impl<O: AttributeOwner> clap::Args for Attributes<O> {
     fn augment_args(command: clap::Command) -> clap::Command {
         let pairs = Arg::new(PAIRS)
             .value_name(PAIRS)
@@ -153,7 +153,7 @@ impl<O: Owner> clap::Args for Attributes<O> {
     }
 }
 
-impl<O: Owner> clap::FromArgMatches for Attributes<O> {
+impl<O: AttributeOwner> clap::FromArgMatches for Attributes<O> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut pairs: Vec<(String, String)> = matches
             .get_many(PAIRS)

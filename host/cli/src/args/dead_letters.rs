@@ -142,7 +142,7 @@ impl FilterArgs {
 
 /// A selection of dead letters, by message id or by filter.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct MeantArgs {
+pub(crate) struct SelectionArgs {
     /// Select only the messages with these ids
     #[arg(id = "ID", value_name = "ID", value_parser = message_id)]
     pub(crate) id: Vec<MessageId>,
@@ -190,7 +190,7 @@ pub(crate) struct ShowArgs {
 pub(crate) struct RedriveArgs {
     /// The dead letters to redrive.
     #[command(flatten)]
-    pub(crate) meant: MeantArgs,
+    pub(crate) selection: SelectionArgs,
     /// Redrive all dead letters
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
@@ -204,7 +204,7 @@ pub(crate) struct RedriveArgs {
 pub(crate) struct ExportArgs {
     /// The dead letters to export; all of them by default.
     #[command(flatten)]
-    pub(crate) meant: MeantArgs,
+    pub(crate) selection: SelectionArgs,
     /// Write to this file [default: stdout]
     #[arg(short = 'O', long = "out", value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
@@ -233,7 +233,7 @@ pub(crate) struct ImportArgs {
 pub(crate) struct DiscardArgs {
     /// The dead letters to discard.
     #[command(flatten)]
-    pub(crate) meant: MeantArgs,
+    pub(crate) selection: SelectionArgs,
     /// Discard all dead letters
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,

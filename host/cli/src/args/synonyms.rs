@@ -90,7 +90,7 @@ pub(super) fn verb<'a>(group: &'a Command, word: &str) -> Option<&'a Command> {
 }
 
 /// Returns the command line to suggest when `words` name a command that does not exist.
-pub(super) fn meant<'a>(program: &'a Command, words: &[&'a str]) -> Option<Vec<&'a str>> {
+pub(super) fn suggestion<'a>(program: &'a Command, words: &[&'a str]) -> Option<Vec<&'a str>> {
     let group = program.find_subcommand(words.first()?);
     let (typed, rest) = words.split_at_checked(if group.is_some() { 2 } else { 1 })?;
     let word = typed.last()?;

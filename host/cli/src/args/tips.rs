@@ -17,14 +17,14 @@ const ON_QUEUE: [&str; 4] = ["put", "get", "browse", "explain"];
 
 /// Returns the command line that the user probably intended, with an upper-case placeholder for any
 /// missing name.
-pub(crate) fn meant(arguments: &[String]) -> Option<String> {
+pub(crate) fn suggestion(arguments: &[String]) -> Option<String> {
     let program = Cli::command();
     let words: Vec<&str> = after_options(&program, arguments)
         .iter()
         .map(String::as_str)
         .take_while(|word| !word.starts_with('-'))
         .collect();
-    let tip = reordered(&words).or_else(|| Some(line(&synonyms::meant(&program, &words)?)))?;
+    let tip = reordered(&words).or_else(|| Some(line(&synonyms::suggestion(&program, &words)?)))?;
     let words: Vec<&str> = tip.split(' ').collect();
     (!has_unknown_argument(&any_values(program), &words)).then_some(tip)
 }
@@ -150,7 +150,7 @@ mod tests {
             let refused =
                 Cli::try_parse_from(["oncue"].into_iter().chain(given.split_whitespace()));
             assert!(refused.is_err(), "{given} is accepted");
-            assert_eq!(meant(&words).as_deref(), wanted, "{given}");
+            assert_eq!(suggestion(&words).as_deref(), wanted, "{given}");
         };
         check("pause queue orders", Some("oncue pause --queue orders"));
         check("pause orders", Some("oncue pause --queue orders"));

@@ -7,7 +7,7 @@ use oncue_terminal::exit::Failure;
 use serde_json::Value;
 use ureq::http;
 
-use super::{Client, HttpAnswer, Request};
+use super::{Client, HttpResponse, Request};
 
 /// The maximum length of a line in the event stream, in bytes.
 const MAX_LINE: u64 = 1 << 20;
@@ -36,12 +36,12 @@ impl Client {
         let response = self
             .agent
             .run(request.build())
-            .map_err(|error| self.unanswered(&error, None))?;
+            .map_err(|error| self.transport_error(&error, None))?;
         let status = response.status().as_u16();
         if status != 200 {
             let body = response.into_body().into_with_config().limit(MAX_LINE);
             let body = body.read_to_vec().unwrap_or_default();
-            return Err(self.refusal(&HttpAnswer { status, body }));
+            return Err(self.refusal(&HttpResponse { status, body }));
         }
         Ok(Events {
             lines: BufReader::new(response.into_body().into_reader()),

@@ -11,7 +11,7 @@ mod pages;
 mod probe;
 mod problem;
 mod request;
-mod unanswered;
+mod transport_error;
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use serde_json::Value;
 use ureq::http;
 
 use problem::problem;
-use unanswered::RequestTarget;
+use transport_error::RequestTarget;
 
 pub(crate) use decode::decode;
 #[cfg(test)]
@@ -59,14 +59,14 @@ pub(crate) struct Client {
 }
 
 /// The status and body of an HTTP response.
-pub(crate) struct HttpAnswer {
+pub(crate) struct HttpResponse {
     /// The HTTP status code.
     pub(crate) status: u16,
     /// The complete response body.
     pub(crate) body: Vec<u8>,
 }
 
-impl HttpAnswer {
+impl HttpResponse {
     /// Parses the body as JSON. An empty body gives `null`.
     pub(crate) fn json(&self) -> Result<Value, Failure> {
         if self.body.is_empty() {
@@ -173,7 +173,7 @@ impl Client {
     /// # Errors
     /// Returns `Code::Unreachable` if the host does not respond, or the host's error if the status
     /// is not 2xx.
-    pub(crate) fn send(&self, request: Request) -> Result<HttpAnswer, Failure> {
+    pub(crate) fn send(&self, request: Request) -> Result<HttpResponse, Failure> {
         let url = request.url(&self.url);
         let mut builder = http::Request::builder()
             .method(request.method.clone())
@@ -197,11 +197,11 @@ impl Client {
             Some(body) => self.run(builder, body, limit),
             None => self.run(builder, (), limit),
         };
-        let response = sent?.map_err(|error| self.unanswered(&error, when_unknown))?;
+        let response = sent?.map_err(|error| self.transport_error(&error, when_unknown))?;
         let status = response.status().as_u16();
-        let body = limits::read(response.into_body(), request.answer_limit)
-            .map_err(|error| self.unanswered(&error, when_unknown))?;
-        let answer = HttpAnswer { status, body };
+        let body = limits::read(response.into_body(), request.response_limit)
+            .map_err(|error| self.transport_error(&error, when_unknown))?;
+        let answer = HttpResponse { status, body };
         if (200..300).contains(&status) {
             Ok(answer)
         } else {
@@ -232,7 +232,7 @@ impl Client {
         Ok(self.agent.run(request))
     }
 
-    fn unanswered(&self, error: &ureq::Error, when_unknown: Option<&str>) -> Failure {
+    fn transport_error(&self, error: &ureq::Error, when_unknown: Option<&str>) -> Failure {
         let asked = RequestTarget {
             base: &self.base,
             ca_file: self.ca_file.as_deref(),
@@ -242,7 +242,7 @@ impl Client {
     }
 
     /// Converts an error response into a failure. For a 401, adds a hint on supplying a token.
-    fn refusal(&self, answer: &HttpAnswer) -> Failure {
+    fn refusal(&self, answer: &HttpResponse) -> Failure {
         let failure = problem(answer);
         if answer.status == NOT_AUTHORIZED {
             if let Some(why) = &self.withheld {

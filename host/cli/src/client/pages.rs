@@ -14,10 +14,10 @@ const PAGE: usize = 1_000;
 const UNPAGED: [&str; 1] = ["channels"];
 
 /// The maximum number of entries fetched for one list.
-const MOST: usize = 1_000_000;
+const MAX_ENTRIES: usize = 1_000_000;
 
-/// The maximum number of pages fetched for one list: twice the number that [`MOST`] entries fill.
-const MAX_PAGES: usize = 2 * MOST / PAGE;
+/// The maximum number of pages fetched for one list: twice the number that [`MAX_ENTRIES`] entries fill.
+const MAX_PAGES: usize = 2 * MAX_ENTRIES / PAGE;
 
 /// The maximum total size of all pages of one list, in bytes.
 const MAX_BYTES: usize = 512 << 20;
@@ -35,7 +35,7 @@ impl Client {
         query: &[(&'static str, Option<&str>)],
         most: Option<usize>,
     ) -> Result<Value, Failure> {
-        let most = most.unwrap_or(MOST).min(MOST);
+        let most = most.unwrap_or(MAX_ENTRIES).min(MAX_ENTRIES);
         let (mut pages, mut bytes) = (0, 0);
         collect(list, most, |cursor, max| {
             let max = Some(max).filter(|_| !UNPAGED.contains(&list));
@@ -122,7 +122,7 @@ mod tests {
             json!({ "queues": [queue("b"), queue("c")], "matching": 3, "next": "y" }),
             json!({ "queues": [], "matching": 3 }),
         ];
-        let (answer, asked) = all(MOST, &pages);
+        let (answer, asked) = all(MAX_ENTRIES, &pages);
         let wanted = json!({ "queues": [queue("a"), queue("b"), queue("c")], "matching": 3 });
         assert_eq!(answer, wanted);
         let cursors: Vec<_> = asked.iter().map(|(cursor, _)| cursor.as_deref()).collect();
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn a_cursor_that_leads_to_itself_ends_it() {
         let page = json!({ "queues": [queue("a")], "next": "x" });
-        let (answer, asked) = all(MOST, &[page.clone(), page]);
+        let (answer, asked) = all(MAX_ENTRIES, &[page.clone(), page]);
         assert_eq!(
             (answer["queues"].as_array().map(Vec::len), asked.len()),
             (Some(1), 2)

@@ -6,13 +6,13 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{first, plain};
 use serde_json::Value;
 
-use super::HttpAnswer;
+use super::HttpResponse;
 
 /// The maximum number of characters shown from an error response that is not a problem document.
 const SHOWN_LENGTH: usize = 200;
 
 /// Converts an error response into a failure that carries the host's message and error code.
-pub(super) fn problem(answer: &HttpAnswer) -> Failure {
+pub(super) fn problem(answer: &HttpResponse) -> Failure {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
     let status = answer.status;
     let code: Option<Code> = json
@@ -33,7 +33,7 @@ pub(super) fn problem(answer: &HttpAnswer) -> Failure {
         .unwrap_or_default();
     let word = first(&json, &["code"]).as_str().unwrap_or_default();
     let title = first(&json, &["title"]).as_str().unwrap_or(sentence);
-    let (mut message, faults) = apart(sentence, title, faults);
+    let (mut message, faults) = split_faults(sentence, title, faults);
     let mark = format!(" [{word}]");
     if !word.is_empty() && !message.contains(&mark) {
         message.push_str(&mark);
@@ -65,7 +65,7 @@ fn fault(fault: &Value) -> String {
 
 /// Removes the list of validation errors from `sentence`, because they are printed separately. A
 /// single error stays in the sentence instead.
-fn apart(sentence: &str, title: &str, faults: Vec<String>) -> (String, Vec<String>) {
+fn split_faults(sentence: &str, title: &str, faults: Vec<String>) -> (String, Vec<String>) {
     let listed = faults
         .first()
         .and_then(|fault| sentence.find(fault.as_str()));
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     fn refused(status: u16, body: &str) -> Failure {
-        problem(&HttpAnswer {
+        problem(&HttpResponse {
             status,
             body: body.as_bytes().to_vec(),
         })

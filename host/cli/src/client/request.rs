@@ -20,7 +20,7 @@ pub(crate) struct Request {
     pub(super) body: Option<Vec<u8>>,
     pub(super) wait: Duration,
     /// The maximum size of the response, in bytes.
-    pub(super) answer_limit: u64,
+    pub(super) response_limit: u64,
     pub(super) when_unknown: Option<String>,
 }
 
@@ -38,7 +38,7 @@ impl Request {
             headers: Vec::new(),
             body: None,
             wait: Duration::ZERO,
-            answer_limit: MAX_DOCUMENT,
+            response_limit: MAX_DOCUMENT,
             when_unknown: None,
         }
     }
@@ -118,8 +118,8 @@ impl Request {
     }
 
     /// Raises the response size limit to the maximum message length, for fetching a raw body.
-    pub(crate) fn raw_answer(mut self) -> Self {
-        self.answer_limit = MAX_MESSAGE_LENGTH;
+    pub(crate) fn raw_response(mut self) -> Self {
+        self.response_limit = MAX_MESSAGE_LENGTH;
         self
     }
 

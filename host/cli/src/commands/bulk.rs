@@ -19,10 +19,10 @@ use crate::client::{Request, decode};
 const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The interval between progress polls.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of polls per printed progress line when stderr is not a terminal.
-const LOOKS_A_LINE: u64 = 10;
+const POLLS_PER_LINE: u64 = 10;
 
 /// The progress label of a redrive, which is the only bulk operation that may wait before starting.
 pub(super) const REDRIVING: &str = "redriving";
@@ -44,32 +44,32 @@ pub(super) fn ask(
     let doing = format!("{doing} queue \"{queue}\"");
     context.screen.progress(|| format!("{doing} ..."));
     let mut may_see_queue = true;
-    let mut looks = 0;
+    let mut polls = 0;
     loop {
-        match answer.recv_timeout(LOOK_INTERVAL) {
-            Err(RecvTimeoutError::Timeout) => looks += 1,
+        match answer.recv_timeout(POLL_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => polls += 1,
             ended => {
                 context.screen.end_progress();
                 return ended.context("wait for the host's answer")?;
             }
         }
-        if looks == 1 {
+        if polls == 1 {
             context.screen.end_progress();
             context.screen.say(note);
         }
-        let look = match may_see_queue {
+        let poll = match may_see_queue {
             true => Request::get(&["queues", queue]),
             false => Request::of_host("livez"),
         };
-        match context.client.ask(look) {
+        match context.client.ask(poll) {
             Ok(view) if may_see_queue => {
                 let left = messages(decode::<QueueView>(&view).unwrap_or_default().depth);
-                show(context, looks, format!("{doing}: {left} left"));
+                show(context, polls, format!("{doing}: {left} left"));
             }
             Err(failure) if failure.exit == Exit::Unreachable => {
                 return answer
                     .try_recv()
-                    .unwrap_or_else(|_| Err(lost_sight(failure, &doing, queue)));
+                    .unwrap_or_else(|_| Err(connection_lost(failure, &doing, queue)));
             }
             _ => may_see_queue = false,
         }
@@ -85,15 +85,15 @@ fn interruption_note(doing: &str) -> &'static str {
     }
 }
 
-fn show(context: &Context, looks: u64, line: String) {
+fn show(context: &Context, polls: u64, line: String) {
     if std::io::stderr().is_terminal() {
         context.screen.progress(|| line);
-    } else if looks % LOOKS_A_LINE == 1 {
+    } else if polls % POLLS_PER_LINE == 1 {
         context.screen.say(&line);
     }
 }
 
-fn lost_sight(failure: Failure, doing: &str, queue: &str) -> Failure {
+fn connection_lost(failure: Failure, doing: &str, queue: &str) -> Failure {
     failure.with_faults(vec![format!(
         "if the host runs, it goes on {doing}; \"oncue queue show {queue}\" says what is left"
     )])

@@ -70,7 +70,7 @@ fn alter(context: &Context, name: &str, patch: &Value) -> Result<(), Failure> {
         let urls = urls.map(|url| Raw::Text(plain(url)));
         [("url", Raw::List(urls.collect()))]
     };
-    let before = urls(look(context, name)?);
+    let before = urls(fetch(context, name)?);
     let request = Request::patch(&["channels", name], patch);
     let answer = context.client.ask(request)?;
     for warning in dropped_parts(&before, &urls(decode(&answer)?), |_| true) {
@@ -79,7 +79,7 @@ fn alter(context: &Context, name: &str, patch: &Value) -> Result<(), Failure> {
     done(context, &answer, &format!("channel \"{name}\" is altered"))
 }
 
-fn look(context: &Context, name: &str) -> Result<ChannelView, Failure> {
+fn fetch(context: &Context, name: &str) -> Result<ChannelView, Failure> {
     context.client.read(Request::get(&["channels", name]))
 }
 
@@ -226,7 +226,7 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
 /// Pings a channel and returns the response with a summary. Fails if the two ends disagree or if
 /// any of the channel's addresses is unreachable.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
-    let attributes = look(context, name).unwrap_or_default().attributes;
+    let attributes = fetch(context, name).unwrap_or_default().attributes;
     let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();
     let tries = 1 + items(&attributes["url"]).len() as u64;
     let request = Request::post(&["channels", name, "ping"]).wait(wait * tries);
@@ -243,7 +243,7 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
 
 fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let name = args.channel.as_str();
-    let view = look(context, name)?;
+    let view = fetch(context, name)?;
     if view.state != "stopped" {
         let message = format!("{}; only a stopped one can be reset", headline(&view));
         return Err(Failure::coded(Code::ChannelNotStopped, message));

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use super::browse::{self, DETAIL_LENGTH};
 use super::{Context, bulk, message, messages};
 use crate::args::dead_letters::{
-    DeadLetterCommand, DiscardArgs, FilterArgs, HolderArgs, ListArgs, MeantArgs, RedriveArgs,
+    DeadLetterCommand, DiscardArgs, FilterArgs, HolderArgs, ListArgs, RedriveArgs, SelectionArgs,
     ShowArgs,
 };
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
@@ -78,7 +78,7 @@ fn none_in(holders: &[String], is_filtered: bool) -> String {
 }
 
 /// Returns whether a dead-letter record matches the filter.
-fn is_meant(record: &DeadLetterJson, filter: &FilterArgs) -> bool {
+fn is_selected(record: &DeadLetterJson, filter: &FilterArgs) -> bool {
     let is_reason = |it: &String| *it == record.reason || Some(it) == record.outcome.as_ref();
     let (from, detail) = (filter.from.as_ref(), filter.detail.as_deref());
     from.is_none_or(|from| from.as_str() == record.queue)
@@ -98,7 +98,7 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         let mut view = context.client.ask(request)?;
         if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
             // A group has the same filterable fields as a dead-letter record.
-            groups.retain(|group| decode(group).is_ok_and(|it| is_meant(&it, &args.filter)));
+            groups.retain(|group| decode(group).is_ok_and(|it| is_selected(&it, &args.filter)));
             for group in groups.iter_mut().filter_map(Value::as_object_mut) {
                 group.insert("holder".to_owned(), queue.as_str().into());
             }
@@ -112,13 +112,13 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     }
     screen.table(&groups(&views), &none_in(&holders, args.filter.is_some()))?;
     for view in &views {
-        say_what_is_missing(context, view);
+        report_uncounted(context, view);
     }
     Ok(())
 }
 
 /// Prints a note about any messages on the queue that the groups do not count.
-fn say_what_is_missing(context: &Context, view: &DeadLettersView) {
+fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
         screen.say(&format!(
@@ -204,7 +204,7 @@ fn each(
         let PageJson { messages, next, .. } = decode(&page)?;
         for (json, message) in items(&page).iter().zip(&messages) {
             let record = message.dead_letter.as_ref();
-            if record.is_some_and(|it| is_meant(it, filter)) && !take(json, message)? {
+            if record.is_some_and(|it| is_selected(it, filter)) && !take(json, message)? {
                 return Ok(());
             }
         }
@@ -219,7 +219,7 @@ fn each(
 }
 
 /// Converts a selection of dead letters into the API's filter request.
-fn body(MeantArgs { id, filter, .. }: &MeantArgs) -> FilterRequest {
+fn body(SelectionArgs { id, filter, .. }: &SelectionArgs) -> FilterRequest {
     FilterRequest {
         ids: (!id.is_empty()).then(|| id.iter().map(ToString::to_string).collect()),
         from: filter.from.as_ref().map(ToString::to_string),
@@ -231,13 +231,13 @@ fn body(MeantArgs { id, filter, .. }: &MeantArgs) -> FilterRequest {
 }
 
 /// Requires an explicit selection, so that omitting an argument never affects all dead letters.
-fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
-    if meant.filter.detail.as_deref() == Some("") {
+fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure> {
+    if selection.filter.detail.as_deref() == Some("") {
         let message = "--detail is empty, which every dead letter matches; give a text, or leave \
                        it out";
         return Err(Failure::new(Exit::Usage, message));
     }
-    if all || !meant.id.is_empty() || meant.filter.is_some() {
+    if all || !selection.id.is_empty() || selection.filter.is_some() {
         return Ok(());
     }
     let message = "which dead letters are meant? Name their ids, --from, --reason or --detail; \
@@ -251,14 +251,14 @@ fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
 fn settle_all(
     context: &Context,
     holders: &[String],
-    meant: &MeantArgs,
+    selection: &SelectionArgs,
     count: &str,
     mut send: impl FnMut(&str, FilterRequest) -> Result<Value, Failure>,
 ) -> Result<(), Failure> {
     let mut total = Value::Null;
     holders::each(context, holders, |queue| {
-        let mut filter = body(meant);
-        if let Some(max) = meant.filter.max {
+        let mut filter = body(selection);
+        if let Some(max) = selection.filter.max {
             let settled = at(&total, count).as_u64().unwrap_or_default();
             match u64::from(max).saturating_sub(settled) {
                 0 => return Ok(()),
@@ -275,19 +275,25 @@ fn settle_all(
 }
 
 fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
-    let meant = &args.meant;
-    make_sure(args.all, meant)?;
-    let holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
-    settle_all(context, &holders, meant, "redriven", |queue, mut filter| {
-        filter.include_expired = args.include.include_expired.then_some(true);
-        filter.include_resent = args.include.include_resent.then_some(true);
-        redrive_by(context, queue, &filter)
-    })
+    let selection = &args.selection;
+    require_selection(args.all, selection)?;
+    let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
+    settle_all(
+        context,
+        &holders,
+        selection,
+        "redriven",
+        |queue, mut filter| {
+            filter.include_expired = args.include.include_expired.then_some(true);
+            filter.include_resent = args.include.include_resent.then_some(true);
+            redrive_by(context, queue, &filter)
+        },
+    )
 }
 
 /// Runs the top-level `redrive` command, which is `dlq redrive` with a positional queue argument.
-pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Result<(), Failure> {
-    let meant = MeantArgs {
+pub(super) fn redrive_top_level(context: &Context, args: &PlainRedriveArgs) -> Result<(), Failure> {
+    let selection = SelectionArgs {
         id: args.id.clone(),
         holder: HolderArgs {
             queue: args.queue.clone(),
@@ -297,7 +303,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
     redrive(
         context,
         &RedriveArgs {
-            meant,
+            selection,
             all: args.all,
             include: args.include,
         },
@@ -308,8 +314,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     let result: Redriven = decode(&answer)?;
-    let meant = result.redriven.saturating_add(result.stayed);
-    context.screen.say(&at_the_limit(meant));
+    let selection = result.redriven.saturating_add(result.stayed);
+    context.screen.say(&limit_hint(selection));
     let count = messages(result.redriven);
     say_done(context, &format!("queue \"{queue}\": {count} went back"));
     let (expired, resent) = (result.skipped_expired, result.skipped_resent);
@@ -356,8 +362,8 @@ fn still_compiling(plugin: &str) -> String {
 }
 
 /// Returns a hint to repeat the command if the per-request limit was reached, or an empty string.
-fn at_the_limit(meant: u64) -> String {
-    if meant < MAX_REDRIVE as u64 {
+fn limit_hint(selection: u64) -> String {
+    if selection < MAX_REDRIVE as u64 {
         return String::new();
     }
     format!("one command takes {MAX_REDRIVE} dead letters at most; repeat it for the rest")
@@ -373,28 +379,34 @@ fn stayed(context: &Context, count: u64, why: &str) {
 }
 
 fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
-    let meant = &args.meant;
-    make_sure(args.all, meant)?;
-    let mut holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
+    let selection = &args.selection;
+    require_selection(args.all, selection)?;
+    let mut holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
     // A discard cannot be undone, so it reaches only backout queues that the user has implied.
-    let is_specific = meant.filter.from.is_some() || !meant.id.is_empty();
+    let is_specific = selection.filter.from.is_some() || !selection.id.is_empty();
     let spared = holders.split_off(if is_specific { holders.len() } else { 1 });
     let which = if args.all { "all" } else { "those" };
     let names = holders.join("\" and \"");
     let what = format!("discarding {which} dead letters of queue \"{names}\"");
     let first = holders.first().map_or("", String::as_str);
     context.screen.confirm(&what, first, args.yes)?;
-    settle_all(context, &holders, meant, "discarded", |queue, filter| {
-        let request = Request::post(&["queues", queue, "discard"]).json(&filter);
-        let answer = bulk::ask(context, request, "discarding from", queue)?;
-        let result: Discarded = decode(&answer)?;
-        let meant = result.discarded.saturating_add(result.stayed);
-        context.screen.say(&at_the_limit(meant));
-        let count = messages(result.discarded);
-        say_done(context, &format!("queue \"{queue}\": {count} discarded"));
-        stayed(context, result.stayed, "somebody has them in hand");
-        Ok(answer)
-    })?;
+    settle_all(
+        context,
+        &holders,
+        selection,
+        "discarded",
+        |queue, filter| {
+            let request = Request::post(&["queues", queue, "discard"]).json(&filter);
+            let answer = bulk::ask(context, request, "discarding from", queue)?;
+            let result: Discarded = decode(&answer)?;
+            let selection = result.discarded.saturating_add(result.stayed);
+            context.screen.say(&limit_hint(selection));
+            let count = messages(result.discarded);
+            say_done(context, &format!("queue \"{queue}\": {count} discarded"));
+            stayed(context, result.stayed, "somebody has them in hand");
+            Ok(answer)
+        },
+    )?;
     for queue in spared {
         let note = format!("backout queue \"{queue}\" was left alone; name it with --queue");
         context.screen.say(&note);
@@ -410,7 +422,7 @@ mod tests {
 
     #[test]
     fn a_redrive_that_stops_at_its_limit_says_so() {
-        let said = |stayed: u64| at_the_limit(MAX_REDRIVE as u64 - 1 + stayed);
+        let said = |stayed: u64| limit_hint(MAX_REDRIVE as u64 - 1 + stayed);
         assert_eq!(said(0), "");
         assert!(said(1).contains("repeat it"));
     }
@@ -447,7 +459,7 @@ mod tests {
                 ..FilterArgs::default()
             };
             assert_eq!(
-                is_meant(&sample(record.clone()), &filter),
+                is_selected(&sample(record.clone()), &filter),
                 wanted,
                 "{filter:?}"
             );
@@ -461,20 +473,20 @@ mod tests {
 
     #[test]
     fn all_is_never_meant_by_saying_nothing() {
-        let meant = |filter| MeantArgs {
+        let selection = |filter| SelectionArgs {
             id: Vec::new(),
             holder: HolderArgs { queue: None },
             filter,
         };
-        let nothing = meant(FilterArgs::default());
-        let failure = make_sure(false, &nothing).expect_err("not all");
+        let nothing = selection(FilterArgs::default());
+        let failure = require_selection(false, &nothing).expect_err("not all");
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.message.contains("--all"), "{failure}");
-        make_sure(true, &nothing).expect("all");
+        require_selection(true, &nothing).expect("all");
         let only_some = FilterArgs {
             max: Some(5),
             ..FilterArgs::default()
         };
-        assert!(make_sure(false, &meant(only_some)).is_err());
+        assert!(require_selection(false, &selection(only_some)).is_err());
     }
 }

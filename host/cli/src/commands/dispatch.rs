@@ -38,7 +38,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Browse(args) => browse::run(context, args),
         Command::Message(command) => message::run(context, command),
         Command::Lease(command) => lease::run(context, command),
-        Command::Redrive(args) => dead_letters::redrive_plainly(context, args),
+        Command::Redrive(args) => dead_letters::redrive_top_level(context, args),
         Command::Dlq(command) => dead_letters::run(context, command),
         Command::Queue(command) => queue::run(context, command),
         Command::Schedule(command) => schedule::run(context, command),

@@ -52,7 +52,7 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, F
             context.screen.say(&format!("waiting: {obstacle}"));
             said = obstacle;
         }
-        std::thread::sleep(workers::PAUSE);
+        std::thread::sleep(workers::POLL_INTERVAL);
     }
 }
 

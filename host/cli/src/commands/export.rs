@@ -96,16 +96,16 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     }
     put_json(&folder.join("input.json"), &input)?;
     put_json(&folder.join("expected.json"), at(case, "expected"))?;
-    put_json(&folder.join("failure.json"), &story(case))
+    put_json(&folder.join("failure.json"), &failure_report(case))
 }
 
 /// Returns the contents of `failure.json`, which is the response without the test case itself.
-fn story(case: &Value) -> Value {
-    let mut story = case.clone();
-    if let Some(fields) = story.as_object_mut() {
+fn failure_report(case: &Value) -> Value {
+    let mut failure_report = case.clone();
+    if let Some(fields) = failure_report.as_object_mut() {
         fields.retain(|name, _| !matches!(name.as_str(), "input" | "expected" | "others"));
     }
-    story
+    failure_report
 }
 
 /// Replaces each oversized body in `input` with a file name, and returns the files to write.
@@ -178,8 +178,8 @@ mod tests {
         );
         assert_eq!(read("message-1.bin"), long);
         assert!(read("expected.json").contains("trapped"));
-        let story: Value = serde_json::from_str(&read("failure.json")).expect("JSON");
-        assert_eq!(story, json!({ "task": 7, "undone": [] }));
+        let failure_report: Value = serde_json::from_str(&read("failure.json")).expect("JSON");
+        assert_eq!(failure_report, json!({ "task": 7, "undone": [] }));
 
         let again = write(&folder, &case).expect_err("it is there");
         assert_eq!(again.exit, Exit::Refused);

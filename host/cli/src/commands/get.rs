@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::Context;
 use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
-use crate::client::{HttpAnswer, Request, decode};
+use crate::client::{HttpResponse, Request, decode};
 
 /// The host's maximum long-poll wait per request, in milliseconds.
 const MAX_WAIT: u64 = 60_000;
@@ -65,7 +65,7 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
 }
 
 /// Long-polls until a message arrives. Returns `None` if `--wait` expires first.
-fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpAnswer>, Failure> {
+fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, Failure> {
     let mut left = args.wait;
     loop {
         let wait = left.min(MAX_WAIT);
@@ -126,7 +126,10 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
     let body = if message.body_omitted {
         // The response was too large to include this body. The lease lets us fetch it safely.
         let path = ["queues", args.queue.as_str(), "messages", id];
-        context.client.send(Request::get(&path).raw_answer())?.body
+        context
+            .client
+            .send(Request::get(&path).raw_response())?
+            .body
     } else {
         body_of(message)?
     };

@@ -13,7 +13,7 @@ use crate::args::home::MoveQueueArgs;
 use crate::client::{Request, decode};
 
 /// The initial and maximum interval between polls of a queue move. The interval doubles each time.
-const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// Extra milliseconds added to the request timeout, because the host first contacts the new home.
 const CHECK_TIME: u64 = 60_000;
@@ -22,12 +22,12 @@ fn sentence(view: &HomeView) -> String {
     format!("queue \"{}\": {}", view.queue, view.sentence)
 }
 
-fn look(context: &Context, queue: &str) -> Result<Value, Failure> {
+fn fetch(context: &Context, queue: &str) -> Result<Value, Failure> {
     context.client.ask(Request::get(&["queues", queue, "home"]))
 }
 
 pub(super) fn show(context: &Context, queue: &str) -> Result<(), Failure> {
-    let json = look(context, queue)?;
+    let json = fetch(context, queue)?;
     context.present(&json, |view| context.screen.text(&sentence(&view)))
 }
 
@@ -54,16 +54,16 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     if args.no_wait {
         return done(context, &json, &sentence(&view));
     }
-    let (mut said, mut pause) = (String::new(), LOOKS.0);
+    let (mut said, mut pause) = (String::new(), POLL_INTERVALS.0);
     while view.moving.is_some() {
         if said != sentence(&view) {
             said = sentence(&view);
             context.screen.say(&said);
         }
         std::thread::sleep(pause);
-        pause = (pause * 2).min(LOOKS.1);
+        pause = (pause * 2).min(POLL_INTERVALS.1);
         let goes_on = format!("the move goes on; see \"oncue queue home {name}\"");
-        json = look(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
+        json = fetch(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
         view = decode(&json)?;
     }
     if view.home != to {

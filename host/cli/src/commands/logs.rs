@@ -18,7 +18,7 @@ use crate::args::operations::LogsArgs;
 use crate::client::{Request, decode};
 
 /// The number of recent tasks that are fetched and then filtered.
-const LOOKED_AT: u32 = 1_000;
+const MAX_SCANNED: u32 = 1_000;
 
 /// The maximum length of the error detail in a task's heading, in characters.
 const DETAIL_LENGTH: usize = 100;
@@ -69,7 +69,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
                     .say("connected again; some tasks may be missing");
                 let records = ended(context, args)?;
                 for record in records.iter().rev() {
-                    if Some(record.task.id) > newest && is_meant(&record.task, args) {
+                    if Some(record.task.id) > newest && is_selected(&record.task, args) {
                         show(&context.screen, record)?;
                     }
                 }
@@ -92,7 +92,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
         let id = at(&event, "task");
         newest = newest.max(id.as_u64());
         let queue = plain(at(&event, "queue"));
-        if !might_be_meant(&queue, args) || id.as_u64().is_some_and(|id| known.remove(&id)) {
+        if !might_be_selected(&queue, args) || id.as_u64().is_some_and(|id| known.remove(&id)) {
             continue;
         }
         let record = match context.client.ask(Request::get(&["tasks", &plain(id)])) {
@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             Err(failure) if failure.exit == Exit::NotFound => continue,
             record => Record::new(record?)?,
         };
-        if is_meant(&record.task, args) {
+        if is_selected(&record.task, args) {
             show(&context.screen, &record)?;
         }
     }
@@ -121,7 +121,7 @@ fn nothing(args: &LogsArgs) -> &'static str {
 
 /// Prints the logs of the matching finished tasks, oldest first. Returns whether there were any.
 fn show_ended(context: &Context, args: &LogsArgs, records: &[Record]) -> Result<bool, Failure> {
-    let meant = records.iter().filter(|it| is_meant(&it.task, args));
+    let meant = records.iter().filter(|it| is_selected(&it.task, args));
     let meant: Vec<_> = meant.take(args.max as usize).collect();
     for record in meant.iter().rev() {
         show(&context.screen, record)?;
@@ -133,23 +133,23 @@ fn ended(context: &Context, args: &LogsArgs) -> Result<Vec<Record>, Failure> {
     let request = Request::get(&["tasks"])
         .query("queue", args.queue.as_ref())
         .query("failed", args.failed.then_some(true))
-        .query("max", Some(LOOKED_AT));
+        .query("max", Some(MAX_SCANNED));
     let records: Vec<Value> = context.client.read(request)?;
     records.into_iter().map(Record::new).collect()
 }
 
-fn might_be_meant(queue: &str, args: &LogsArgs) -> bool {
+fn might_be_selected(queue: &str, args: &LogsArgs) -> bool {
     args.queue.as_ref().is_none_or(|it| it.as_str() == queue)
 }
 
 /// Returns whether a task has finished, has log output, and matches the filters.
-fn is_meant(task: &TaskRecord, args: &LogsArgs) -> bool {
+fn is_selected(task: &TaskRecord, args: &LogsArgs) -> bool {
     let is_failure = |outcome: &Outcome| {
         task.outcome.as_deref() == Some(outcome.as_str()) && outcome.fails_task(task.failed)
     };
     task.outcome.is_some()
         && !task.cost.log_tail.is_empty()
-        && might_be_meant(&task.queue, args)
+        && might_be_selected(&task.queue, args)
         && args.plugin.as_ref().is_none_or(|it| *it == task.plugin)
         && (!args.failed || Outcome::ALL.iter().any(is_failure))
 }
@@ -224,7 +224,7 @@ mod tests {
         let check = |change: fn(&mut LogsArgs), wanted: bool| {
             let mut args = args();
             change(&mut args);
-            assert_eq!(is_meant(&sample(record()), &args), wanted, "{args:?}");
+            assert_eq!(is_selected(&sample(record()), &args), wanted, "{args:?}");
         };
         check(|_| {}, true);
         check(|args| args.failed = true, true);
@@ -235,9 +235,9 @@ mod tests {
         );
         let mut quiet = record();
         quiet["cost"]["log-tail"] = json!("");
-        assert!(!is_meant(&sample(quiet), &args()));
+        assert!(!is_selected(&sample(quiet), &args()));
         let mut running = record();
         running["outcome"] = Value::Null;
-        assert!(!is_meant(&sample(running), &args()));
+        assert!(!is_selected(&sample(running), &args()));
     }
 }

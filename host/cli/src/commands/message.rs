@@ -21,7 +21,7 @@ const LOG_TAIL: &str = "dead-letter.log-tail";
 const BACKTRACE: &str = "dead-letter.backtrace";
 
 /// The multi-line fields, which are printed below the table of other fields.
-const APART: &[&str] = &["body", "body-base64", LOG_TAIL, BACKTRACE];
+const MULTILINE_FIELDS: &[&str] = &["body", "body-base64", LOG_TAIL, BACKTRACE];
 
 /// Runs a `message` subcommand.
 pub(super) fn run(context: &Context, command: &MessageCommand) -> Result<(), Failure> {
@@ -57,11 +57,11 @@ pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> R
     let (client, screen) = (&context.client, &context.screen);
     let request = Request::get(&["queues", queue, "messages", id]);
     if raw {
-        return screen.raw(&client.send(request.raw_answer())?.body);
+        return screen.raw(&client.send(request.raw_response())?.body);
     }
     let json = client.ask(request.header("accept", "application/json"))?;
     context.present(&json, |mut message: MessageJson| {
-        screen.table(&fields(&json, APART), "")?;
+        screen.table(&fields(&json, MULTILINE_FIELDS), "")?;
         let record = message.dead_letter.take().unwrap_or_default();
         section(context, "log of the last attempt:", record.log_tail)?;
         section(context, "backtrace of the last attempt:", record.backtrace)?;
@@ -82,7 +82,7 @@ pub(super) fn fetch_omitted_body(
         return Ok(());
     }
     let request = Request::get(&["queues", queue, "messages", &known.id]);
-    let body = context.client.send(request.raw_answer())?.body;
+    let body = context.client.send(request.raw_response())?.body;
     if let Some(fields) = message.as_object_mut() {
         fields.shift_remove("body-omitted");
         fields.insert("body-base64".to_owned(), to_base64(&body).into());

@@ -12,7 +12,7 @@ use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::args::attributes::{Attributes, Owner};
+use crate::args::attributes::{AttributeOwner, Attributes};
 use crate::client::Request;
 
 /// The body of a `define` or `alter` request.
@@ -24,7 +24,7 @@ pub(super) struct DefinitionPatch {
 
 impl DefinitionPatch {
     /// Builds the patch for the definition at `path`. `whom` names it in errors.
-    pub(super) fn new<O: Owner>(
+    pub(super) fn new<O: AttributeOwner>(
         context: &Context,
         path: &[&str],
         whom: &str,
@@ -79,7 +79,7 @@ impl DefinitionPatch {
     }
 }
 
-fn part_of<O: Owner>(name: &str) -> Option<(&'static str, &str)> {
+fn part_of<O: AttributeOwner>(name: &str) -> Option<(&'static str, &str)> {
     split_part(name).filter(|(attribute, _)| O::TABLE.iter().any(|info| info.name == *attribute))
 }
 

@@ -16,7 +16,7 @@ use crate::args::values::millis;
 use crate::client::{Request, decode};
 
 /// The default timeout of `plugin wait`.
-const USUAL_WAIT: &str = "5m";
+const DEFAULT_WAIT: &str = "5m";
 
 /// Runs a `plugin` subcommand.
 pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Failure> {
@@ -158,7 +158,7 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
 }
 
 fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
-    let time = args.timeout.as_deref().unwrap_or(USUAL_WAIT);
+    let time = args.timeout.as_deref().unwrap_or(DEFAULT_WAIT);
     let limit = millis(time).map_err(|why| Failure::new(Exit::Usage, why))?;
     let end = Instant::now() + Duration::from_millis(limit);
     let waited = |path: &[&str]| {
@@ -171,7 +171,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     if let Some(name) = &args.plugin {
         let answer = waited(&["plugins", name])?;
         let plugin: PluginView = decode(&answer)?;
-        demand_ready(std::slice::from_ref(&plugin))?;
+        require_ready(std::slice::from_ref(&plugin))?;
         workers::await_loading(context, Some(name), end)?;
         let digest = short_digest(plugin.digest.as_deref().unwrap_or_default());
         let pinned = if has_fact(&plugin, PINNED) {
@@ -186,14 +186,14 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     waited(&["plugins"])?;
     let all = context.client.list("plugins", &[], None)?;
     let PluginsPage { plugins, .. } = decode(&all)?;
-    demand_ready(&plugins)?;
+    require_ready(&plugins)?;
     workers::await_loading(context, None, end)?;
     let count = number_of(plugins.len() as u64, "plugin");
     done(context, &all, &format!("{count} ready"))
 }
 
 /// Fails with one line for each plugin that is not ready.
-fn demand_ready(plugins: &[PluginView]) -> Result<(), Failure> {
+fn require_ready(plugins: &[PluginView]) -> Result<(), Failure> {
     let fault = |it: &PluginView| {
         format!(
             "plugin \"{}\" is {}: {}",

@@ -12,7 +12,7 @@ use super::Context;
 use crate::client::Request;
 
 /// The interval between polls of the workers' state.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let screen = &context.screen;
@@ -71,11 +71,11 @@ pub(super) fn await_loading(
         let request = Request::get(&["workers"]);
         let view: WorkersView = context.client.read(request).unwrap_or_default();
         let names_where = |state: &str| -> Vec<String> {
-            let is_meant = |it: &WorkerComponent| {
+            let is_selected = |it: &WorkerComponent| {
                 it.state == state && plugin.is_none_or(|name| it.plugin == name)
             };
             let ready = view.workers.iter().filter(|it| it.state == "ready");
-            let found = ready.filter(|it| it.components.iter().any(is_meant));
+            let found = ready.filter(|it| it.components.iter().any(is_selected));
             found.map(|it| it.name.clone()).collect()
         };
         let Some(late) = names_where("loading").pop() else {
@@ -93,7 +93,7 @@ pub(super) fn await_loading(
         context
             .screen
             .progress(|| format!("waiting for worker \"{late}\" ..."));
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -23,7 +23,7 @@ const STOP_TIME: Duration = Duration::from_secs(45);
 const SIGNALLED_TIME: Duration = Duration::from_secs(2);
 
 /// The interval at which the child process is polled while waiting for it to exit.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum length of the host's `ready on` line, in bytes.
 const MAX_LINE: u64 = 8 << 10;
@@ -145,7 +145,7 @@ impl HostProcess {
     pub(super) fn stop_signalled(mut self) -> Result<(), Failure> {
         let begun = Instant::now();
         while begun.elapsed() < SIGNALLED_TIME && !self.has_ended() {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.end()
     }
@@ -164,7 +164,7 @@ impl HostProcess {
                     let message = format!("the demo's host ended with {status}");
                     return Err(Failure::new(Exit::Failed, message));
                 }
-                Ok(None) => std::thread::sleep(LOOK),
+                Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 Err(error) => {
                     return Err(anyhow::Error::from(error).context("end the host").into());
                 }

@@ -45,7 +45,7 @@ const PLUGIN_TIME: Duration = Duration::from_secs(180);
 const DRAIN_TIME: Duration = Duration::from_secs(300);
 
 /// The interval at which the demo polls the host for progress.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The input queues, each with the plugin that serves it.
 const INPUTS: [(&str, &str); 2] = [
@@ -202,7 +202,7 @@ impl Demo {
                 let message = format!("plugin \"{name}\" is not live: {state} {reason}");
                 return Err(Failure::new(Exit::Failed, message));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -290,7 +290,7 @@ impl Demo {
                 self.screen.end_progress();
                 return Ok(());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -303,7 +303,7 @@ impl Demo {
         runtime.block_on(async {
             let mut signals = Signals::catch().context("catch signals")?;
             while !self.host.has_ended() {
-                let look = tokio::time::sleep(LOOK * 4);
+                let look = tokio::time::sleep(POLL_INTERVAL * 4);
                 tokio::select! {
                     _ = signals.next(|| {}) => break,
                     () = look => {}

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// The interval at which a child process is polled for exit.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time that a child process gets to exit after SIGTERM before it is killed.
 const GRACE: Duration = Duration::from_secs(2);
@@ -31,19 +31,19 @@ impl RunningCommand {
     pub(super) fn shell(
         command: &str,
         folder: &Path,
-        tell: impl FnOnce(Ended, Duration) + Send + 'static,
+        on_exit: impl FnOnce(Ended, Duration) + Send + 'static,
     ) -> io::Result<Self> {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(command);
-        Self::start(shell, folder, tell)
+        Self::start(shell, folder, on_exit)
     }
 
-    /// Starts a command in `folder`. When it exits, a background thread calls `tell` with the
+    /// Starts a command in `folder`. When it exits, a background thread calls `on_exit` with the
     /// result and the elapsed time.
     pub(super) fn start(
         mut command: Command,
         folder: &Path,
-        tell: impl FnOnce(Ended, Duration) + Send + 'static,
+        on_exit: impl FnOnce(Ended, Duration) + Send + 'static,
     ) -> io::Result<Self> {
         let begun = Instant::now();
         let child = command
@@ -62,7 +62,7 @@ impl RunningCommand {
             .name("oncue-dev-child".to_owned())
             .spawn(move || {
                 if let Some(ended) = wait(&child) {
-                    tell(ended, begun.elapsed());
+                    on_exit(ended, begun.elapsed());
                 }
             })?;
         Ok(running)
@@ -89,7 +89,7 @@ fn wait(child: &Mutex<Option<Child>>) -> Option<Ended> {
                 return ended;
             }
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -106,7 +106,7 @@ impl Drop for RunningCommand {
         let _ = kill_process_group(group, Signal::TERM);
         let begun = Instant::now();
         while begun.elapsed() < GRACE && matches!(child.try_wait(), Ok(None)) {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         // Also kill any processes that outlived the shell.
         let _ = kill_process_group(group, Signal::KILL);
@@ -136,13 +136,13 @@ mod tests {
     #[test]
     fn the_end_of_a_command_is_told() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, heard) = mpsc::sync_channel(1);
+        let (say, on_host_event) = mpsc::sync_channel(1);
         let running =
             RunningCommand::shell("touch made; exit 3", folder.path(), move |ended, _| {
                 let _ = say.send(ended);
             });
         let _running = running.expect("it runs");
-        let ended = heard.recv_timeout(WAIT_MAX).expect("an end");
+        let ended = on_host_event.recv_timeout(WAIT_MAX).expect("an end");
         assert_eq!(ended.expect("a status").code(), Some(3));
         assert!(folder.path().join("made").exists());
     }
@@ -150,13 +150,13 @@ mod tests {
     #[test]
     fn what_a_command_left_in_the_background_ends_when_it_does() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, heard) = mpsc::sync_channel(1);
+        let (say, on_host_event) = mpsc::sync_channel(1);
         let line = "sleep 1000 >/dev/null 2>&1 & echo $! > pid";
         let running = RunningCommand::shell(line, folder.path(), move |ended, _| {
             let _ = say.send(ended);
         });
         let _running = running.expect("it runs");
-        let ended = heard.recv_timeout(WAIT_MAX).expect("an end");
+        let ended = on_host_event.recv_timeout(WAIT_MAX).expect("an end");
         assert!(ended.expect("a status").success());
         let pid = std::fs::read_to_string(folder.path().join("pid")).expect("the number");
         let begun = Instant::now();
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn all_that_a_command_started_ends_with_it() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, heard) = mpsc::sync_channel(1);
+        let (say, on_host_event) = mpsc::sync_channel(1);
         let running = RunningCommand::shell(
             "sleep 1000 & echo $! > part && mv part pid; wait",
             folder.path(),
@@ -198,6 +198,6 @@ mod tests {
         }
         assert!(!runs(pid.trim()));
         // Nobody tells of an end that was asked for.
-        assert!(heard.recv_timeout(WAIT_MAX).is_err());
+        assert!(on_host_event.recv_timeout(WAIT_MAX).is_err());
     }
 }

@@ -1,14 +1,14 @@
 //! The `dev` command, which builds and serves a handler project and rebuilds it on every change.
 //!
-//! The host runs in this process and keeps its files in the project directory (`place`). A thread
-//! watches for changes (`watcher`, `tree`), builds run as child processes (`child`), and `news`
+//! The host runs in this process and keeps its files in the project directory (`dir`). A thread
+//! watches for changes (`watcher`, `tree`), builds run as child processes (`child`), and `reporter`
 //! prints what happens. One build runs at a time, and a change during a build causes another build.
 //! If a build fails, the previous version keeps serving.
 
 mod child;
-mod news;
+mod dir;
 mod outputs;
-mod place;
+mod reporter;
 mod tree;
 mod watcher;
 
@@ -36,8 +36,8 @@ use tokio::sync::{broadcast, mpsc};
 use crate::args::Globals;
 use crate::args::dev::DevArgs;
 use child::{Ended, RunningCommand};
-use news::News;
-use place::{DevDir, Dropped};
+use dir::{DevDir, Installed};
+use reporter::Reporter;
 use tree::Tree;
 use watcher::Watcher;
 
@@ -86,8 +86,8 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let host = start_host(&config, &home, &runtime, None)?;
     let screen = Screen::standard(globals.format, globals.quiet);
     let (events, inbox) = mpsc::channel(WAITING_EVENTS);
-    let desk = Desk {
-        news: News::new(&screen, host.handle(), project.plugin.clone()),
+    let dev_loop = DevLoop {
+        reporter: Reporter::new(&screen, host.handle(), project.plugin.clone()),
         host_events: host.handle().events(),
         events,
         project,
@@ -99,7 +99,9 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
         dirty: false,
         chain: 0,
     };
-    let done = runtime.block_on(serve_project(&config, host, listener, signals, desk, inbox));
+    let done = runtime.block_on(serve_project(
+        &config, host, listener, signals, dev_loop, inbox,
+    ));
     runtime.shutdown_background();
     done
 }
@@ -110,7 +112,7 @@ async fn serve_project(
     host: Host,
     listener: TcpListener,
     mut signals: Signals,
-    mut desk: Desk<'_>,
+    mut dev_loop: DevLoop<'_>,
     inbox: mpsc::Receiver<Event>,
 ) -> Result<(), Failure> {
     let url = format!("http://{}", address_of(&listener)?);
@@ -122,12 +124,12 @@ async fn serve_project(
             has_ended = true;
             server_result(ended)
         }
-        done = desk.work(inbox, &url) => done,
+        done = dev_loop.work(inbox, &url) => done,
         _ = signals.next(|| {}) => Ok(()),
     };
     let end_all = async {
         // Dropping this terminates any running build and its child processes.
-        drop(desk);
+        drop(dev_loop);
         drop(stop);
         if !has_ended {
             server_result(server.await)?;
@@ -158,10 +160,10 @@ fn settings(globals: &Globals, args: &DevArgs, place: &DevDir) -> Result<Config,
 }
 
 /// The state of the main loop of `dev`.
-struct Desk<'a> {
+struct DevLoop<'a> {
     project: Project,
     place: &'a DevDir,
-    news: News<'a>,
+    reporter: Reporter<'a>,
     host_events: broadcast::Receiver<HostEvent>,
     events: mpsc::Sender<Event>,
     /// Whether the golden test cases are run after each build.
@@ -175,18 +177,18 @@ struct Desk<'a> {
     chain: u32,
 }
 
-impl Desk<'_> {
+impl DevLoop<'_> {
     async fn work(&mut self, mut inbox: mpsc::Receiver<Event>, url: &str) -> Result<(), Failure> {
         let name = &self.project.name;
         let line = format!("oncue: dev of \"{name}\" on {url} (Ctrl-C ends it)");
         let fields = json!({ "project": name, "url": url });
-        self.news.say("ready", &line, fields)?;
-        self.news.plugin_state().await?;
+        self.reporter.say("ready", &line, fields)?;
+        self.reporter.plugin_state().await?;
         self.watch()?;
         self.build().await?;
         loop {
             tokio::select! {
-                event = self.host_events.recv() => self.heard(event).await?,
+                event = self.host_events.recv() => self.on_host_event(event).await?,
                 event = inbox.recv() => match event {
                     Some(Event::Changed(files)) => self.changed(&files).await?,
                     Some(Event::Built(ended, took)) => self.built(ended, took).await?,
@@ -207,17 +209,18 @@ impl Desk<'_> {
         Ok(())
     }
 
-    async fn heard(&mut self, event: Result<HostEvent, RecvError>) -> Result<(), Failure> {
+    async fn on_host_event(&mut self, event: Result<HostEvent, RecvError>) -> Result<(), Failure> {
         match event {
             Ok(event) => {
-                if self.news.event(event).await? {
-                    self.news.make_queues().await?;
+                if self.reporter.event(event).await? {
+                    self.reporter.make_queues().await?;
                 }
                 Ok(())
             }
             Err(RecvError::Lagged(missed)) => {
                 let line = format!("{missed} events were too many to be shown");
-                self.news.say("lagged", &line, json!({ "missed": missed }))
+                self.reporter
+                    .say("lagged", &line, json!({ "missed": missed }))
             }
             Err(RecvError::Closed) => Err(Failure::new(
                 Exit::Failed,
@@ -232,10 +235,10 @@ impl Desk<'_> {
         if self.build.is_some() {
             self.dirty = true;
             let line = format!("changed while it was built: {names}");
-            return self.news.say("changed", &line, fields);
+            return self.reporter.say("changed", &line, fields);
         }
         self.chain = 0;
-        self.news
+        self.reporter
             .say("changed", &format!("changed: {names}"), fields)?;
         let file = self
             .project
@@ -251,7 +254,7 @@ impl Desk<'_> {
     fn reread(&mut self) -> Result<bool, Failure> {
         match Project::read(&self.project.folder) {
             Ok(project) => {
-                self.news.follow(project.plugin.clone());
+                self.reporter.follow(project.plugin.clone());
                 self.project = project;
                 self.watch()?;
                 Ok(true)
@@ -263,7 +266,7 @@ impl Desk<'_> {
                     line.push_str(fault);
                 }
                 let fields = json!({ "message": failure.message, "faults": failure.faults });
-                self.news.say("project", &line, fields)?;
+                self.reporter.say("project", &line, fields)?;
                 Ok(false)
             }
         }
@@ -276,7 +279,7 @@ impl Desk<'_> {
             return self.deploy(None);
         };
         let fields = json!({ "command": command });
-        self.news
+        self.reporter
             .say("building", &format!("building: {command}"), fields)?;
         let events = self.events.clone();
         let running = RunningCommand::shell(&command, &self.project.folder, move |ended, took| {
@@ -303,7 +306,7 @@ impl Desk<'_> {
             self.dirty = false;
             let line = "files changed while it was built, again and again: the next build waits \
                         for another change; list what the build writes under ignore";
-            return self.news.say("waiting", line, json!({}));
+            return self.reporter.say("waiting", line, json!({}));
         }
         self.build().await
     }
@@ -312,16 +315,16 @@ impl Desk<'_> {
         let took_text = took
             .map(|took| format!(" in {}", format_duration(millis(took))))
             .unwrap_or_default();
-        match self.place.drop_plugin(&self.project) {
-            Ok(dropped) => {
-                let what = match dropped {
-                    Dropped::Changed => "",
-                    Dropped::Same => ": the same plugin as before",
+        match self.place.install_plugin(&self.project) {
+            Ok(installed) => {
+                let what = match installed {
+                    Installed::Changed => "",
+                    Installed::Same => ": the same plugin as before",
                 };
                 let fields = json!({
-                    "took": took.map(millis), "changed": dropped == Dropped::Changed,
+                    "took": took.map(millis), "changed": installed == Installed::Changed,
                 });
-                self.news
+                self.reporter
                     .say("built", &format!("built{took_text}{what}"), fields)?;
                 self.run_cases()
             }
@@ -356,12 +359,14 @@ impl Desk<'_> {
             Ok(status) => format!("the golden cases fail ({status})"),
             Err(error) => format!("the golden cases were lost: {error}"),
         };
-        self.news.say("tested", &line, json!({ "passed": passed }))
+        self.reporter
+            .say("tested", &line, json!({ "passed": passed }))
     }
 
     fn failed(&self, why: &str) -> Result<(), Failure> {
         let line = format!("{why}; what served before serves on");
-        self.news.say("failed", &line, json!({ "message": why }))
+        self.reporter
+            .say("failed", &line, json!({ "message": why }))
     }
 }
 

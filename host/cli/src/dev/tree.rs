@@ -27,14 +27,14 @@ const MAX_COMPARED: u64 = 1 << 20;
 
 /// The size, modification time and content hash of a file, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Print {
+struct Fingerprint {
     size: u64,
     modified: Option<SystemTime>,
     /// The hash of the file's content, or `None` if the file is too large or unreadable.
     digest: Option<u64>,
 }
 
-impl Print {
+impl Fingerprint {
     fn is_same(&self, other: &Self) -> bool {
         match (self.digest, other.digest) {
             (Some(one), Some(two)) => one == two && self.size == other.size,
@@ -45,7 +45,7 @@ impl Print {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct TreeSnapshot {
-    files: BTreeMap<PathBuf, Print>,
+    files: BTreeMap<PathBuf, Fingerprint>,
     /// The directories that contain watched files.
     pub(super) folders: Vec<PathBuf>,
 }
@@ -53,7 +53,7 @@ pub(super) struct TreeSnapshot {
 impl TreeSnapshot {
     /// Returns the files that were added, modified or removed since the snapshot `before`.
     pub(super) fn changed_since(&self, before: &Self) -> Vec<PathBuf> {
-        let same = |path: &PathBuf, print: &Print| {
+        let same = |path: &PathBuf, print: &Fingerprint| {
             before
                 .files
                 .get(path)
@@ -121,31 +121,31 @@ impl Tree {
     }
 
     /// Takes a new snapshot. Files whose size and modification time match `before` are not reread.
-    pub(super) fn look(&self, before: &TreeSnapshot) -> TreeSnapshot {
-        let mut look = TreeSnapshot::default();
+    pub(super) fn scan(&self, before: &TreeSnapshot) -> TreeSnapshot {
+        let mut scan = TreeSnapshot::default();
         for root in &self.roots {
             if root.is_dir() {
-                self.look_into(root, |_| true, before, &mut look);
+                self.scan_into(root, |_| true, before, &mut scan);
             } else {
-                self.add(root, before, &mut look);
+                self.add(root, before, &mut scan);
                 // Watch the parent too, because editors often save by replacing the file.
-                look.folders.extend(root.parent().map(Path::to_path_buf));
+                scan.folders.extend(root.parent().map(Path::to_path_buf));
             }
         }
         if !self.project.watch.is_empty() {
-            self.look_into(&self.project.folder, is_code, before, &mut look);
+            self.scan_into(&self.project.folder, is_code, before, &mut scan);
         }
-        look.folders.sort();
-        look.folders.dedup();
-        look
+        scan.folders.sort();
+        scan.folders.dedup();
+        scan
     }
 
-    fn look_into(
+    fn scan_into(
         &self,
         root: &Path,
         wanted: fn(&Path) -> bool,
         before: &TreeSnapshot,
-        look: &mut TreeSnapshot,
+        scan: &mut TreeSnapshot,
     ) {
         let mut waiting = vec![root.to_path_buf()];
         while let Some(folder) = waiting.pop() {
@@ -153,17 +153,17 @@ impl Tree {
             let Ok(entries) = fs::read_dir(&folder) else {
                 continue;
             };
-            if look.folders.len() >= MAX_FOLDERS {
+            if scan.folders.len() >= MAX_FOLDERS {
                 return;
             }
-            look.folders.push(folder);
+            scan.folders.push(folder);
             for entry in entries.flatten() {
                 let path = entry.path();
                 // Do not follow symlinks to directories, because they may form cycles.
                 match entry.file_type().map(|kind| kind.is_dir()) {
                     Ok(is_folder) if self.project.ignores(&path, is_folder) => {}
                     Ok(true) => waiting.push(path),
-                    Ok(false) if wanted(&path) => self.add(&path, before, look),
+                    Ok(false) if wanted(&path) => self.add(&path, before, scan),
                     _ => {}
                 }
             }
@@ -174,8 +174,8 @@ impl Tree {
         self.own.contains(&(metadata.dev(), metadata.ino()))
     }
 
-    fn add(&self, path: &Path, before: &TreeSnapshot, look: &mut TreeSnapshot) {
-        if self.made.as_deref() == Some(path) || look.files.len() >= MAX_FILES {
+    fn add(&self, path: &Path, before: &TreeSnapshot, scan: &mut TreeSnapshot) {
+        if self.made.as_deref() == Some(path) || scan.files.len() >= MAX_FILES {
             return;
         }
         let Ok(metadata) = fs::metadata(path) else {
@@ -192,12 +192,12 @@ impl Tree {
             None if size <= MAX_COMPARED => fs::read(path).ok().map(|bytes| digest(&bytes)),
             None => None,
         };
-        let print = Print {
+        let print = Fingerprint {
             size,
             modified,
             digest,
         };
-        look.files.insert(path.to_path_buf(), print);
+        scan.files.insert(path.to_path_buf(), print);
     }
 }
 
@@ -229,21 +229,21 @@ mod tests {
         }
         let project = Project::read(place.path()).expect("a project");
         let tree = Tree::of(&project, false);
-        let first = tree.look(&TreeSnapshot::default());
-        assert!(tree.look(&first).changed_since(&first).is_empty());
+        let first = tree.scan(&TreeSnapshot::default());
+        assert!(tree.scan(&first).changed_since(&first).is_empty());
 
         // Written again with the same bytes: no change.
         fs::write(at("src/a"), "1").expect("written");
         for ignored in ["target/x", "node_modules/x", ".oncue/x", "p.wasm"] {
             fs::write(at(ignored), "x").expect("written");
         }
-        let second = tree.look(&first);
+        let second = tree.scan(&first);
         assert_eq!(names(&second.changed_since(&first)), [""; 0]);
 
         fs::write(at("src/a"), "2").expect("written");
         fs::write(at("src/c"), "1").expect("written");
         fs::remove_file(at("src/b")).expect("removed");
-        let third = tree.look(&second);
+        let third = tree.scan(&second);
         assert_eq!(names(&third.changed_since(&second)), ["a", "c", "b"]);
     }
 
@@ -258,11 +258,11 @@ mod tests {
         }
         let project = Project::read(place.path()).expect("a project");
         let tree = Tree::of(&project, false);
-        let first = tree.look(&TreeSnapshot::default());
+        let first = tree.scan(&TreeSnapshot::default());
         fs::write(at("other.js"), "2").expect("written");
         fs::write(at("build.log"), "").expect("written");
         fs::write(at("p.toml"), "").expect("written");
-        let second = tree.look(&first);
+        let second = tree.scan(&first);
         assert_eq!(names(&second.changed_since(&first)), ["other.js", "p.toml"]);
     }
 }

@@ -17,16 +17,16 @@ use super::Event;
 use super::tree::{Tree, TreeSnapshot};
 
 /// The scan interval when file system notifications work, in case one is lost.
-const SLOW_LOOK: Duration = Duration::from_secs(5);
+const SLOW_SCAN: Duration = Duration::from_secs(5);
 
 /// The scan interval when file system notifications are unavailable.
-const QUICK_LOOK: Duration = Duration::from_millis(500);
+const FAST_SCAN: Duration = Duration::from_millis(500);
 
 /// The debounce period: how long files must stay unchanged before a change is reported.
-const QUIET: Duration = Duration::from_millis(120);
+const DEBOUNCE: Duration = Duration::from_millis(120);
 
 /// The maximum number of debounce periods to wait before reporting files that keep changing.
-const MAX_RESTLESS: usize = 20;
+const MAX_DEBOUNCES: usize = 20;
 
 /// Watches a project's files for changes. Dropping it stops the watcher thread.
 pub(super) struct Watcher {
@@ -50,7 +50,7 @@ impl Watcher {
                 let _ = wake.try_send(());
             })
         };
-        let first = tree.look(&TreeSnapshot::default());
+        let first = tree.scan(&TreeSnapshot::default());
         let thread = {
             let stop = Arc::clone(&stop);
             let watch = DirectoriesWatch::new(hint);
@@ -87,10 +87,10 @@ fn run(
     events: &Sender<Event>,
     stop: &AtomicBool,
 ) {
-    let folders = |look: &TreeSnapshot| look.folders.clone();
+    let folders = |scan: &TreeSnapshot| scan.folders.clone();
     loop {
         let has_hints = watch.set(folders(&before).iter().map(PathBuf::as_path));
-        let period = if has_hints { SLOW_LOOK } else { QUICK_LOOK };
+        let period = if has_hints { SLOW_SCAN } else { FAST_SCAN };
         match hints.recv_timeout(period) {
             Err(RecvTimeoutError::Disconnected) => return,
             Ok(()) | Err(RecvTimeoutError::Timeout) => {}
@@ -98,9 +98,9 @@ fn run(
         if stop.load(Ordering::SeqCst) {
             return;
         }
-        let mut now = tree.look(&before);
+        let mut now = tree.scan(&before);
         if !now.changed_since(&before).is_empty() {
-            now = at_rest(tree, now, hints, stop);
+            now = debounce(tree, now, hints, stop);
         }
         let changed = now.changed_since(&before);
         before = now;
@@ -115,17 +115,17 @@ fn run(
 }
 
 /// Rescans until two consecutive snapshots are equal, and returns the last snapshot.
-fn at_rest(
+fn debounce(
     tree: &Tree,
     mut now: TreeSnapshot,
     hints: &Receiver<()>,
     stop: &AtomicBool,
 ) -> TreeSnapshot {
-    for _ in 0..MAX_RESTLESS {
+    for _ in 0..MAX_DEBOUNCES {
         // Sleep for the full period even if notifications arrive, since the aim is to debounce.
-        std::thread::sleep(QUIET);
+        std::thread::sleep(DEBOUNCE);
         while hints.try_recv().is_ok() {}
-        let next = tree.look(&now);
+        let next = tree.scan(&now);
         let is_same = next.changed_since(&now).is_empty();
         now = next;
         if is_same || stop.load(Ordering::SeqCst) {

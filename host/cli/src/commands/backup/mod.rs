@@ -23,12 +23,12 @@ pub(super) use restore::run as restore;
 pub(super) use save::run as save;
 
 /// The summary and size of a backup that has been read to its end.
-struct Whole {
+struct BackupInfo {
     summary: Summary,
     size: u64,
 }
 
-impl Whole {
+impl BackupInfo {
     fn of<R: BufRead>(reader: &Reader<R>) -> Self {
         Self {
             summary: reader.summary().clone(),

@@ -17,8 +17,8 @@ use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::{
-    Context, Whole, bad_file, is_standard_stream, rename_durably, show_progress, store_options,
-    unwritable,
+    BackupInfo, Context, bad_file, is_standard_stream, rename_durably, show_progress,
+    store_options, unwritable,
 };
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
@@ -37,7 +37,8 @@ pub(in crate::commands) fn run(
     let mut reader = Reader::open(input).map_err(bad)?;
     if args.check {
         check(context, file, &mut reader)?;
-        return Whole::of(&reader).report(context, &format!("\"{}\" is whole", file.display()));
+        return BackupInfo::of(&reader)
+            .report(context, &format!("\"{}\" is whole", file.display()));
     }
     let mut flags = args.data.flags();
     flags.extend(args.store.clone().map(|url| ("store", url)));
@@ -62,7 +63,7 @@ pub(in crate::commands) fn run(
     record_store(data);
     // A leftover staging directory is ignored once the store exists.
     let _ = fs::remove_dir(&staging);
-    Whole::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
+    BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
         "plugins, tokens and settings are in no backup; put them in place, then start the host",
     );

@@ -1,7 +1,7 @@
 //! The `backup` command, which copies a backup to a file and validates it along the way as a
 //! restore would.
 
-mod held;
+mod in_progress;
 
 use std::io::{self, BufReader, Cursor, IsTerminal as _, Read, Write};
 use std::path::Path;
@@ -12,17 +12,17 @@ use oncue_terminal::render::time::format_bytes;
 
 use super::partial::Partial;
 use super::source::Source;
-use super::{Context, Whole, bad_file, is_standard_stream, unwritable};
+use super::{BackupInfo, Context, bad_file, is_standard_stream, unwritable};
 use crate::args::backup::BackupArgs;
 
-const NOT_IN_IT: &str =
+const EXCLUDED_NOTE: &str =
     "not in it: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
 
 pub(in crate::commands) fn run(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     let Some(file) = &args.file else {
         return match &args.cancel {
-            Some(id) => held::cancel(context, id),
-            None => held::list(context),
+            Some(id) => in_progress::cancel(context, id),
+            None => in_progress::list(context),
         };
     };
     if is_standard_stream(file) {
@@ -30,7 +30,7 @@ pub(in crate::commands) fn run(context: &Context, args: &BackupArgs) -> Result<(
     } else {
         to_file(context, args, file)?;
     }
-    context.screen.say(NOT_IN_IT);
+    context.screen.say(EXCLUDED_NOTE);
     Ok(())
 }
 
@@ -129,8 +129,8 @@ impl<'a, 's, W: Write> Transfer<'a, 's, W> {
 
     /// Copies the rest of the backup and validates all of it. `earlier` supplies the bytes that
     /// were copied before the transfer was resumed.
-    fn run(mut self, earlier: impl Read, screen: &Screen) -> Result<Whole, Failure> {
-        let checked = Whole::check(BufReader::new(earlier.chain(&mut self)), screen);
+    fn run(mut self, earlier: impl Read, screen: &Screen) -> Result<BackupInfo, Failure> {
+        let checked = BackupInfo::check(BufReader::new(earlier.chain(&mut self)), screen);
         checked.map_err(|error| self.failure.unwrap_or_else(|| bad_file(self.name, &error)))
     }
 

@@ -17,7 +17,7 @@ use super::store_options;
 use crate::client::{Client, Request, decode};
 
 /// The delays between retries of a chunk, in seconds.
-const PAUSES: [u64; 3] = [1, 2, 4];
+const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
 pub(super) enum Source<'a> {
     Host {
@@ -180,7 +180,7 @@ fn begin_backup(store: &EmbeddedStore) -> Result<Box<Backup>, Failure> {
 }
 
 fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
-    let mut pauses = PAUSES.into_iter();
+    let mut pauses = RETRY_DELAYS.into_iter();
     loop {
         let request = Request::get(&["backups", id]).query("offset", Some(offset));
         let failure = match client.send(request) {

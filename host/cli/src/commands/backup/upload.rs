@@ -14,13 +14,13 @@ use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::restore::{build, lock};
-use super::{Context, Whole, store_options, unwritable};
+use super::{BackupInfo, Context, store_options, unwritable};
 
 /// The name of the temporary store in the data directory. Hosts never open a store by this name.
 const UPLOADING: &str = "uploading";
 
 /// The database timeout. Hosts derive theirs from the lease, but no host waits on a restore.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(
     context: &Context,
@@ -42,7 +42,7 @@ pub(super) fn run(
     // If removal fails, the next restore removes the directory.
     let _ = fs::remove_dir_all(&built);
     done?;
-    Whole::of(reader).report(context, &format!("restored to {database}"))?;
+    BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
         "plugins, tokens and settings are in no backup; start the host that has them first, with \
          --store",
@@ -52,7 +52,7 @@ pub(super) fn run(
 
 /// Connects to the database and fails early if it already has a store. The upload checks again.
 fn unused(url: &str) -> Result<Postgres, Failure> {
-    let database = Postgres::new(url, PATIENCE).map_err(failed)?;
+    let database = Postgres::new(url, DATABASE_TIMEOUT).map_err(failed)?;
     database.prepare().map_err(failed)?;
     let state = database.connect().look().map_err(failed)?;
     if state.lease.epoch > 0 || state.base.is_some() {

@@ -74,14 +74,14 @@ fn write_all(
     args: &ExportArgs,
     mut line: impl FnMut(&str) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
-    let meant = &args.meant;
-    let holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
-    let most = meant.filter.max.map_or(u64::MAX, u64::from);
-    let wanted: Vec<String> = meant.id.iter().map(ToString::to_string).collect();
+    let selection = &args.selection;
+    let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
+    let most = selection.filter.max.map_or(u64::MAX, u64::from);
+    let wanted: Vec<String> = selection.id.iter().map(ToString::to_string).collect();
     let mut exported = 0;
     holders::each(context, &holders, |queue| {
         let request = || Request::get(&["queues", queue, "messages"]);
-        each(context, request, &meant.filter, |_, message| {
+        each(context, request, &selection.filter, |_, message| {
             let is_wanted = wanted.is_empty() || wanted.contains(&message.id);
             if is_wanted && exported < most {
                 if let Some(whole) = whole(context, queue, &message.id)? {

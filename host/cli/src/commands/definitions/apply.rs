@@ -11,15 +11,15 @@ use oncue_terminal::render::time::number_of;
 use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
-use super::written::toml_of;
-use super::{Context, What, document, nested, reading};
+use super::writing::toml_of;
+use super::{Context, ObjectKind, document, nested, reading};
 use crate::args::files::ApplyArgs;
 use crate::client::{Request, decode};
 
 /// Applies a definitions file to the host and prints the changes.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
     let wanted = reading::file(&args.file)?;
-    let tables = What::ALL.map(|what| {
+    let tables = ObjectKind::ALL.map(|what| {
         let of_kind = wanted.iter().filter(|one| one.what == what);
         let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
         (what.word().to_owned(), Value::Object(named.collect()))
@@ -31,7 +31,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         &["definitions"]
     };
     let answer = context.client.ask(Request::post(path).json(&body));
-    let answer = answer.map_err(|failure| told(failure, args.dry_run))?;
+    let answer = answer.map_err(|failure| with_outcome(failure, args.dry_run))?;
     let screen = &context.screen;
     if screen.is_json() {
         let changes = items(&answer["changes"]);
@@ -56,15 +56,15 @@ pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<
     let page = context.client.list("queues", &[], None);
     let page: QueuesPage = page.and_then(|json| decode(&json)).unwrap_or_default();
     for queue in page.queues {
-        if changed.contains(&(What::Queue.word().to_owned(), queue.name)) {
+        if changed.contains(&(ObjectKind::Queue.word().to_owned(), queue.name)) {
             crate::commands::process::warn(context, &queue.warnings);
         }
     }
 }
 
 /// Adds a note to `failure` that says whether the host's definitions were changed.
-fn told(mut failure: Failure, dry_run: bool) -> Failure {
-    let told = match failure.exit {
+fn with_outcome(mut failure: Failure, dry_run: bool) -> Failure {
+    let with_outcome = match failure.exit {
         _ if dry_run => return failure,
         // After a lost connection or a disk error, the outcome is unknown.
         Exit::Unreachable | Exit::Failed => {
@@ -72,7 +72,7 @@ fn told(mut failure: Failure, dry_run: bool) -> Failure {
         }
         _ => "nothing was changed",
     };
-    failure.faults.push(told.to_owned());
+    failure.faults.push(with_outcome.to_owned());
     failure
 }
 
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_failure_says_what_became_of_it() {
         let failure = |exit| Failure::new(exit, "no".to_owned());
-        let faults = |exit, dry_run| told(failure(exit), dry_run).faults;
+        let faults = |exit, dry_run| with_outcome(failure(exit), dry_run).faults;
         assert_eq!(faults(Exit::Refused, false), ["nothing was changed"]);
         assert!(faults(Exit::Unreachable, false)[0].contains("--dry-run"));
         assert!(faults(Exit::Refused, true).is_empty());

@@ -3,16 +3,16 @@
 use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
 
-use super::written::{HEAD, HEAD_ALL, table};
-use super::{AttributeEntry, Context, Defined, What, defined, document, nested};
+use super::writing::{HEAD, HEAD_ALL, table};
+use super::{AttributeEntry, Context, HostDefinition, ObjectKind, defined, document, nested};
 use crate::args::files::ExportArgs;
 
 /// Writes the host's definitions to stdout as TOML or JSON.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let all = defined(context)?;
-    let chosen: Vec<(&Defined, Vec<AttributeEntry>)> = all
+    let chosen: Vec<(&HostDefinition, Vec<AttributeEntry>)> = all
         .iter()
-        .filter(|defined| args.all || defined.is_the_operators())
+        .filter(|defined| args.all || defined.is_operator_managed())
         .map(|defined| (defined, entries(defined, args.all)))
         .collect();
     let screen = &context.screen;
@@ -30,18 +30,18 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     Ok(())
 }
 
-fn entries(defined: &Defined, all: bool) -> Vec<AttributeEntry> {
+fn entries(defined: &HostDefinition, all: bool) -> Vec<AttributeEntry> {
     if all {
-        let entries = defined.holds.iter().map(|(entry, _)| entry.clone());
+        let entries = defined.effective.iter().map(|(entry, _)| entry.clone());
         entries.collect()
     } else {
-        defined.overlay()
+        defined.operator_values()
     }
 }
 
-fn as_json(chosen: &[(&Defined, Vec<AttributeEntry>)]) -> Value {
+fn as_json(chosen: &[(&HostDefinition, Vec<AttributeEntry>)]) -> Value {
     let mut json = Map::new();
-    for what in What::ALL {
+    for what in ObjectKind::ALL {
         let of_kind = chosen.iter().filter(|(defined, _)| defined.what == what);
         let tables =
             of_kind.map(|(defined, entries)| (defined.name.clone(), nested(entries.iter())));

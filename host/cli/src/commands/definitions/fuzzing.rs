@@ -1,7 +1,7 @@
 //! Exposes the definitions parser and writer to `tests/fuzz`, without needing a host.
 
 use super::reading::{self, FileDefinition};
-use super::{Defined, written};
+use super::{HostDefinition, writing};
 
 /// Parses a definitions file as `apply` does, and writes it back as `export` does.
 pub fn rewrite_definitions(text: &str) -> Result<String, String> {
@@ -11,11 +11,11 @@ pub fn rewrite_definitions(text: &str) -> Result<String, String> {
                      name,
                      entries,
                  }| {
-        written::table(
-            &Defined {
+        writing::table(
+            &HostDefinition {
                 what,
                 name,
-                holds: Vec::new(),
+                effective: Vec::new(),
                 has_plugin: false,
             },
             &entries,

@@ -7,7 +7,7 @@ mod apply;
 mod export;
 pub(crate) mod fuzzing;
 mod reading;
-mod written;
+mod writing;
 
 use oncue_core::definition::{
     AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
@@ -23,13 +23,13 @@ pub(super) use export::run as export;
 
 /// The kind of object that a definition describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum What {
+pub(super) enum ObjectKind {
     Process,
     Queue,
     Channel,
 }
 
-impl What {
+impl ObjectKind {
     /// All kinds, in export and apply order. Processes come first because queues refer to them.
     const ALL: [Self; 3] = [Self::Process, Self::Queue, Self::Channel];
 
@@ -65,20 +65,20 @@ pub(super) type AttributeEntry = (&'static str, Value);
 
 /// A queue, process or channel definition as reported by the host.
 #[derive(Clone, Debug)]
-pub(super) struct Defined {
-    pub(super) what: What,
+pub(super) struct HostDefinition {
+    pub(super) what: ObjectKind,
     pub(super) name: String,
     /// The effective value of every attribute, with its origin, such as `operator` or `manifest`.
-    pub(super) holds: Vec<(AttributeEntry, String)>,
+    pub(super) effective: Vec<(AttributeEntry, String)>,
     /// Whether this is a process whose plugin file exists, even if no manifest mentions the
     /// process.
     has_plugin: bool,
 }
 
-impl Defined {
+impl HostDefinition {
     /// Parses a definition from the host's JSON for a queue, process or channel.
-    pub(super) fn of(what: What, view: &Value) -> Self {
-        let holds = what.attributes().iter().map(|info| {
+    pub(super) fn of(what: ObjectKind, view: &Value) -> Self {
+        let effective = what.attributes().iter().map(|info| {
             let value = at(view, &format!("attributes.{}", info.name)).clone();
             let origin = view.get("origins").and_then(|all| all.get(info.name));
             let origin = origin.and_then(Value::as_str).unwrap_or("default");
@@ -87,39 +87,39 @@ impl Defined {
         Self {
             what,
             name: plain(at(view, "name")),
-            holds: holds.collect(),
-            has_plugin: what == What::Process && at(view, "component") != "missing",
+            effective: effective.collect(),
+            has_plugin: what == ObjectKind::Process && at(view, "component") != "missing",
         }
     }
 
     fn has(&self, origin: &str) -> bool {
-        self.holds.iter().any(|(_, from)| from == origin)
+        self.effective.iter().any(|(_, from)| from == origin)
     }
 
     /// Returns the attributes that an operator has set.
-    pub(super) fn overlay(&self) -> Vec<AttributeEntry> {
-        let set = self.holds.iter().filter(|(_, from)| from == "operator");
+    pub(super) fn operator_values(&self) -> Vec<AttributeEntry> {
+        let set = self.effective.iter().filter(|(_, from)| from == "operator");
         set.map(|(entry, _)| entry.clone()).collect()
     }
 
     /// Returns whether an operator created this definition or set any of its attributes.
-    fn is_the_operators(&self) -> bool {
+    fn is_operator_managed(&self) -> bool {
         self.has("operator")
             || !(self.has("manifest") || self.has_plugin || self.name.starts_with("oncue."))
     }
 }
 
 /// Fetches all definitions from the host, sorted by kind and then by name.
-fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
+fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
     let mut all = Vec::new();
-    for what in What::ALL {
+    for what in ObjectKind::ALL {
         let views = match context.client.list(what.path(), &[], None) {
-            Err(failure) if what == What::Channel && is_unknown_route(&failure) => continue,
+            Err(failure) if what == ObjectKind::Channel && is_unknown_route(&failure) => continue,
             views => views?,
         };
-        let mut of_kind: Vec<Defined> = items(&views)
+        let mut of_kind: Vec<HostDefinition> = items(&views)
             .iter()
-            .map(|view| Defined::of(what, view))
+            .map(|view| HostDefinition::of(what, view))
             .collect();
         of_kind.sort_by(|one, other| one.name.cmp(&other.name));
         all.extend(of_kind);
@@ -137,8 +137,9 @@ fn is_unknown_route(failure: &Failure) -> bool {
 /// Builds the JSON form of a definitions file. An empty channel table is omitted, because older
 /// hosts reject it.
 fn document(mut tables: Map<String, Value>) -> Value {
-    tables
-        .retain(|word, table| word != What::Channel.word() || *table != Value::Object(Map::new()));
+    tables.retain(|word, table| {
+        word != ObjectKind::Channel.word() || *table != Value::Object(Map::new())
+    });
     Value::Object(tables)
 }
 

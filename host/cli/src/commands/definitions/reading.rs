@@ -12,7 +12,7 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::input;
 use oncue_terminal::render::values::at;
 
-use super::{AttributeEntry, What};
+use super::{AttributeEntry, ObjectKind};
 
 /// The maximum size of a definitions file, in bytes.
 const MAX_FILE: u64 = 64 << 20;
@@ -20,7 +20,7 @@ const MAX_FILE: u64 = 64 << 20;
 /// One queue, process or channel definition from a definitions file.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FileDefinition {
-    pub(super) what: What,
+    pub(super) what: ObjectKind,
     pub(super) name: String,
     /// The attributes that the file sets.
     pub(super) entries: Vec<AttributeEntry>,
@@ -53,7 +53,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
     let mut wanted = Vec::new();
     let mut faults = Vec::new();
     for (word, table) in &tables {
-        match What::ALL.into_iter().find(|what| what.word() == word) {
+        match ObjectKind::ALL.into_iter().find(|what| what.word() == word) {
             Some(what) => read_tables(what, table, &mut wanted, &mut faults),
             None => faults.push(unknown(word)),
         }
@@ -83,7 +83,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
 }
 
 fn unknown(word: &str) -> Fault {
-    let known = What::ALL.map(What::word);
+    let known = ObjectKind::ALL.map(ObjectKind::word);
     let cure = match nearest(word, known) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
         None => "write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
@@ -91,7 +91,12 @@ fn unknown(word: &str) -> Fault {
     Fault::new(word, format!("is no kind of definition; {cure}"))
 }
 
-fn read_tables(what: What, table: &Raw, wanted: &mut Vec<FileDefinition>, faults: &mut Vec<Fault>) {
+fn read_tables(
+    what: ObjectKind,
+    table: &Raw,
+    wanted: &mut Vec<FileDefinition>,
+    faults: &mut Vec<Fault>,
+) {
     let word = what.word();
     let Raw::Table(definitions) = table else {
         faults.push(Fault::new(
@@ -125,7 +130,7 @@ fn read_tables(what: What, table: &Raw, wanted: &mut Vec<FileDefinition>, faults
     }
 }
 
-fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
+fn read_one(what: ObjectKind, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let bad_name = |message: String| {
         vec![Fault {
             path: Vec::new(),
@@ -133,7 +138,7 @@ fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Ve
         }]
     };
     let value = match what {
-        What::Queue => {
+        ObjectKind::Queue => {
             let queue = QueueName::new(name).map_err(|error| bad_name(error.to_string()))?;
             let patch = without_resets(QueuePatch::parse(raw)?, QueuePatch::merge);
             let faults = QueueDefinition::from_operator(&patch).check_for(&queue);
@@ -150,11 +155,11 @@ fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Ve
             }
             patch.to_raw()
         }
-        What::Channel => {
+        ObjectKind::Channel => {
             ManagerName::new(name).map_err(|error| bad_name(error.to_string()))?;
             without_resets(ChannelPatch::parse(raw)?, ChannelPatch::merge).to_raw()
         }
-        What::Process => {
+        ObjectKind::Process => {
             ProcessName::new(name).map_err(|error| bad_name(error.to_string()))?;
             without_resets(ProcessPatch::parse(raw)?, ProcessPatch::merge).to_raw()
         }

@@ -27,7 +27,7 @@ fn tone(state: FindingState) -> Tone {
 }
 
 /// Reads a finding that a host has reported.
-fn told(finding: &Value) -> Option<Line> {
+fn parse_finding(finding: &Value) -> Option<Line> {
     let text = |name: &str| finding.get(name).and_then(Value::as_str);
     let state = FindingState::ALL
         .into_iter()
@@ -50,7 +50,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     let lines = if args.here {
         own(&config)
     } else {
-        look(context, &config)
+        check_all(context, &config)
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
         context.screen.say(
@@ -84,7 +84,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     Err(Failure::new(Exit::Failed, message))
 }
 
-fn look(context: &Context, config: &Config) -> Vec<Line> {
+fn check_all(context: &Context, config: &Config) -> Vec<Line> {
     let (mut lines, runs) = host::check(context, config);
     if !runs {
         lines.extend(own(config));
@@ -93,7 +93,7 @@ fn look(context: &Context, config: &Config) -> Vec<Line> {
     match context.client.ask(Request::get(&["doctor"])) {
         Ok(found) => {
             let checks = found.get("checks").and_then(Value::as_array);
-            lines.extend(checks.into_iter().flatten().filter_map(told));
+            lines.extend(checks.into_iter().flatten().filter_map(parse_finding));
         }
         Err(failure) => {
             let fact = format!("the host does not tell: {}", failure.message);
@@ -158,13 +158,13 @@ mod tests {
     fn what_a_host_found_is_read_as_it_was_told() {
         let line = Line::fail("sync", "21ms", "a quicker disk");
         let reported = serde_json::to_value(oncue_service::Finding::from(line)).expect("JSON");
-        let read = told(&reported).expect("a line");
+        let read = parse_finding(&reported).expect("a line");
         assert_eq!(
             as_json(&read),
             json!({ "of": "host", "name": "sync", "state": "fail", "fact": "21ms",
                     "cure": "a quicker disk" })
         );
-        assert!(told(&json!({ "name": "x", "state": "odd", "fact": "" })).is_none());
+        assert!(parse_finding(&json!({ "name": "x", "state": "odd", "fact": "" })).is_none());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::parse::{Object, Parameter};
 
 /// How one MQSC attribute is translated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum Translation {
     /// Sets the named oncue attribute to a value in command-line syntax.
     Sets(&'static str, String),
     /// Sets the named oncue attribute to the closest supported value, because MQ's value is out of
@@ -46,7 +46,7 @@ pub(super) enum Choice {
 
 /// How the value of an MQSC attribute is parsed and converted to an oncue value.
 #[derive(Clone, Copy)]
-enum Reading {
+enum ValueFormat {
     /// The keyword takes no value and stands for the given oncue value.
     Flag(&'static str),
     /// An integer within the inclusive bounds.
@@ -62,7 +62,7 @@ enum Reading {
 }
 
 /// An MQSC keyword, the oncue attribute that it sets, and how its value is parsed.
-type Known = (&'static str, &'static str, Reading);
+type Known = (&'static str, &'static str, ValueFormat);
 
 const YES_NO: &[(&str, &str)] = &[("YES", "persistent"), ("NO", "non-persistent")];
 const SWITCH: &[(&str, &str)] = &[("ENABLED", "enabled"), ("DISABLED", "disabled")];
@@ -77,56 +77,64 @@ const USAGES: &[(&str, &str)] = &[("NORMAL", "normal"), ("XMITQ", "transmission"
 
 /// The MQSC queue attributes that map to oncue attributes.
 const QUEUE: &[Known] = &[
-    ("TRIGGER", "trigger-control", Reading::Flag("on")),
-    ("NOTRIGGER", "trigger-control", Reading::Flag("off")),
-    ("TRIGTYPE", "trigger", Reading::Words(TYPES)),
-    ("TRIGDPTH", "trigger-depth", Reading::Number(1, 999_999_999)),
-    ("TRIGMPRI", "trigger-priority", Reading::Number(0, 9)),
-    ("TRIGDATA", "trigger-data", Reading::Text),
-    ("PROCESS", "process", Reading::Name),
-    ("MAXDEPTH", "max-depth", Reading::Number(1, 999_999_999)),
+    ("TRIGGER", "trigger-control", ValueFormat::Flag("on")),
+    ("NOTRIGGER", "trigger-control", ValueFormat::Flag("off")),
+    ("TRIGTYPE", "trigger", ValueFormat::Words(TYPES)),
+    (
+        "TRIGDPTH",
+        "trigger-depth",
+        ValueFormat::Number(1, 999_999_999),
+    ),
+    ("TRIGMPRI", "trigger-priority", ValueFormat::Number(0, 9)),
+    ("TRIGDATA", "trigger-data", ValueFormat::Text),
+    ("PROCESS", "process", ValueFormat::Name),
+    ("MAXDEPTH", "max-depth", ValueFormat::Number(1, 999_999_999)),
     (
         "MAXMSGL",
         "max-message-length",
-        Reading::Number(1, 104_857_600),
+        ValueFormat::Number(1, 104_857_600),
     ),
     (
         "BOTHRESH",
         "backout-threshold",
-        Reading::Number(1, 999_999_999),
+        ValueFormat::Number(1, 999_999_999),
     ),
-    ("BOQNAME", "backout-queue", Reading::Name),
-    ("DEFPSIST", "default-persistence", Reading::Words(YES_NO)),
-    ("DEFPRTY", "default-priority", Reading::Number(0, 9)),
-    ("GET", "get", Reading::Words(SWITCH)),
-    ("PUT", "put", Reading::Words(SWITCH)),
-    ("MSGDLVSQ", "delivery", Reading::Words(ORDERS)),
-    ("DESCR", "description", Reading::Text),
-    ("USAGE", "usage", Reading::Words(USAGES)),
-    ("QDEPTHHI", "alarm-depth-high", Reading::Number(0, 100)),
-    ("QDEPTHLO", "alarm-depth-low", Reading::Number(0, 100)),
+    ("BOQNAME", "backout-queue", ValueFormat::Name),
+    (
+        "DEFPSIST",
+        "default-persistence",
+        ValueFormat::Words(YES_NO),
+    ),
+    ("DEFPRTY", "default-priority", ValueFormat::Number(0, 9)),
+    ("GET", "get", ValueFormat::Words(SWITCH)),
+    ("PUT", "put", ValueFormat::Words(SWITCH)),
+    ("MSGDLVSQ", "delivery", ValueFormat::Words(ORDERS)),
+    ("DESCR", "description", ValueFormat::Text),
+    ("USAGE", "usage", ValueFormat::Words(USAGES)),
+    ("QDEPTHHI", "alarm-depth-high", ValueFormat::Number(0, 100)),
+    ("QDEPTHLO", "alarm-depth-low", ValueFormat::Number(0, 100)),
     (
         "QSVCINT",
         "service-interval",
-        Reading::Millis(0, 999_999_999),
+        ValueFormat::Millis(0, 999_999_999),
     ),
 ];
 
 /// The MQSC process attributes that map to oncue attributes.
 const PROCESS: &[Known] = &[
-    ("ENVRDATA", "environment-data", Reading::Text),
-    ("USERDATA", "user-data", Reading::Text),
-    ("DESCR", "description", Reading::Text),
+    ("ENVRDATA", "environment-data", ValueFormat::Text),
+    ("USERDATA", "user-data", ValueFormat::Text),
+    ("DESCR", "description", ValueFormat::Text),
 ];
 
 /// Translates one MQSC parameter for the given object type.
-pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
+pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
     let keyword = parameter.keyword.as_str();
     if let Some(choice) = choice(parameter) {
         return choice;
     }
     if READ_ONLY.contains(&keyword) || parameter.says_local() {
-        return Meaning::Ignored("MQ reports it; it sets nothing".into());
+        return Translation::Ignored("MQ reports it; it sets nothing".into());
     }
     let (known, ignored, empty_only): (&[Known], _, &[_]) = match object {
         Object::Channel => return channels::meaning(parameter),
@@ -141,20 +149,20 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
         return nearest;
     }
     if keyword == "BOTHRESH" && text == Some("0") {
-        return Meaning::Ignored(
+        return Translation::Ignored(
             "0 is \"never\" in MQ; no message goes round for ever here, the default holds".into(),
         );
     }
     if let Some(switch) = events::switch(keyword).filter(|_| object != Object::Process) {
         return match switch.read(text) {
-            Ok(is_on) => Meaning::Switches(switch, is_on),
-            Err(why) => Meaning::Refused(why),
+            Ok(is_on) => Translation::Switches(switch, is_on),
+            Err(why) => Translation::Refused(why),
         };
     }
     if let Some((_, name, reading)) = known.iter().find(|(known, _, _)| *known == keyword) {
         return match read(*reading, text) {
-            Ok(value) => Meaning::Sets(name, value),
-            Err(why) => Meaning::Refused(why),
+            Ok(value) => Translation::Sets(name, value),
+            Err(why) => Translation::Refused(why),
         };
     }
     let why = |list: &[(&str, &'static str)]| {
@@ -162,12 +170,12 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
         found.map(|(_, why)| (*why).to_owned())
     };
     if let Some(why) = why(ignored) {
-        return Meaning::Ignored(why);
+        return Translation::Ignored(why);
     }
     match why(empty_only) {
-        Some(why) if text.unwrap_or_default().is_empty() => Meaning::Ignored(why),
-        Some(why) => Meaning::Refused(why),
-        None => Meaning::Unknown(format!(
+        Some(why) if text.unwrap_or_default().is_empty() => Translation::Ignored(why),
+        Some(why) => Translation::Refused(why),
+        None => Translation::Unknown(format!(
             "it is no attribute of a {} that is known here; leave it out",
             object.word()
         )),
@@ -185,7 +193,7 @@ pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
 }
 
 /// Returns the closest supported setting for a number that MQ allows but oncue does not.
-fn nearest(keyword: &str, text: Option<&str>) -> Option<Meaning> {
+fn nearest(keyword: &str, text: Option<&str>) -> Option<Translation> {
     let (name, value, why) = match (keyword, text?.parse::<u64>().ok()?) {
         ("MAXDEPTH", 0) => (
             "put",
@@ -200,10 +208,10 @@ fn nearest(keyword: &str, text: Option<&str>) -> Option<Meaning> {
         ),
         _ => return None,
     };
-    Some(Meaning::Nearest(name, value, why))
+    Some(Translation::Nearest(name, value, why))
 }
 
-fn choice(parameter: &Parameter) -> Option<Meaning> {
+fn choice(parameter: &Parameter) -> Option<Translation> {
     let text = parameter.value.as_ref().map(|value| value.text.clone());
     let choice = match (parameter.keyword.as_str(), text) {
         ("REPLACE", None) => Choice::Replace,
@@ -211,31 +219,31 @@ fn choice(parameter: &Parameter) -> Option<Meaning> {
         ("PURGE", None) => Choice::Purge,
         ("NOPURGE", None) => Choice::NoPurge,
         ("LIKE", Some(name)) if !name.is_empty() => Choice::Like(name),
-        ("LIKE", _) => return Some(Meaning::Refused("write LIKE(NAME)".to_owned())),
+        ("LIKE", _) => return Some(Translation::Refused("write LIKE(NAME)".to_owned())),
         _ => return None,
     };
-    Some(Meaning::Option(choice))
+    Some(Translation::Option(choice))
 }
 
-fn read(reading: Reading, text: Option<&str>) -> Result<String, String> {
+fn read(reading: ValueFormat, text: Option<&str>) -> Result<String, String> {
     match (reading, text) {
-        (Reading::Flag(value), None) => Ok(value.to_owned()),
-        (Reading::Flag(_), Some(_)) => Err("it takes no value".to_owned()),
+        (ValueFormat::Flag(value), None) => Ok(value.to_owned()),
+        (ValueFormat::Flag(_), Some(_)) => Err("it takes no value".to_owned()),
         (_, None) => Err("it has no value; write it in brackets behind it".to_owned()),
-        (Reading::Number(min, max), Some(text)) => number(text, min, max),
-        (Reading::Millis(min, max), Some(text)) => {
+        (ValueFormat::Number(min, max), Some(text)) => number(text, min, max),
+        (ValueFormat::Millis(min, max), Some(text)) => {
             number(text, min, max).map(|number| format!("{number}ms"))
         }
-        (Reading::Words(words), Some(text)) => {
+        (ValueFormat::Words(words), Some(text)) => {
             let found = words.iter().find(|(word, _)| *word == text);
             found.map(|(_, ours)| (*ours).to_owned()).ok_or_else(|| {
                 let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
                 format!("use {}", words.join(", "))
             })
         }
-        (Reading::Name, Some("")) => Ok(String::new()),
-        (Reading::Name, Some(text)) => name(text).map(|()| text.to_owned()),
-        (Reading::Text, Some(text)) => Ok(text.to_owned()),
+        (ValueFormat::Name, Some("")) => Ok(String::new()),
+        (ValueFormat::Name, Some(text)) => name(text).map(|()| text.to_owned()),
+        (ValueFormat::Text, Some(text)) => Ok(text.to_owned()),
     }
 }
 
@@ -247,18 +255,18 @@ fn number(text: &str, min: u64, max: u64) -> Result<String, String> {
 }
 
 /// Translates `APPLICID`, which must name a file in the plugins directory and not a program path.
-fn component(text: &str) -> Meaning {
+fn component(text: &str) -> Translation {
     if text.is_empty() {
-        return Meaning::Sets("component", String::new());
+        return Translation::Sets("component", String::new());
     }
     if text.contains(['/', '\\', ' ']) {
-        return Meaning::Refused(
+        return Translation::Refused(
             "it names a program of the system; here it is the file of a component in the plugins \
              directory, such as 'orders.wasm'"
                 .to_owned(),
         );
     }
-    Meaning::Sets("component", text.to_owned())
+    Translation::Sets("component", text.to_owned())
 }
 
 /// Checks that an MQ object name is also a valid oncue name.
@@ -306,24 +314,24 @@ fn shown_alone(object: Object, ours: &str, value: &str) -> Option<(&'static str,
         return Some(("APPLICID", format!("APPLICID('{value}')")));
     }
     let of_ours = |(_, name, reading): &&Known| {
-        *name == ours && !matches!(reading, Reading::Flag(flag) if *flag != value)
+        *name == ours && !matches!(reading, ValueFormat::Flag(flag) if *flag != value)
     };
     let (keyword, _, reading) = known.iter().find(of_ours)?;
     let text = match reading {
-        Reading::Flag(_) => return Some((keyword, (*keyword).to_owned())),
-        Reading::Words(words) => {
+        ValueFormat::Flag(_) => return Some((keyword, (*keyword).to_owned())),
+        ValueFormat::Words(words) => {
             let found = words.iter().find(|(_, ours)| *ours == value);
             found.map_or_else(
                 || value.to_ascii_uppercase(),
                 |(word, _)| (*word).to_owned(),
             )
         }
-        Reading::Number(..) => value.to_owned(),
-        Reading::Millis(..) => {
+        ValueFormat::Number(..) => value.to_owned(),
+        ValueFormat::Millis(..) => {
             parse_millis(value).map_or_else(|_| value.to_owned(), |millis| millis.to_string())
         }
-        Reading::Name => quoted_name(value),
-        Reading::Text => format!("'{}'", value.replace('\'', "''")),
+        ValueFormat::Name => quoted_name(value),
+        ValueFormat::Text => format!("'{}'", value.replace('\'', "''")),
     };
     Some((keyword, format!("{keyword}({text})")))
 }
@@ -344,7 +352,7 @@ mod tests {
     use super::super::parse::{Parsed, command};
     use super::*;
 
-    fn of(object: &str, text: &str) -> Meaning {
+    fn of(object: &str, text: &str) -> Translation {
         let line = format!("DEFINE {object}(X) {text}");
         match command(&line) {
             Ok(Parsed::Command(command)) => meaning(command.object, &command.parameters[0]),
@@ -357,7 +365,7 @@ mod tests {
         let check = |text: &str, name: &'static str, value: &str| {
             assert_eq!(
                 of("QLOCAL", text),
-                Meaning::Sets(name, value.to_owned()),
+                Translation::Sets(name, value.to_owned()),
                 "{text}"
             );
         };
@@ -380,25 +388,28 @@ mod tests {
             ("QSVCIEV(NONE)", false),
         ] {
             match of("QLOCAL", text) {
-                Meaning::Switches(_, on) => assert_eq!(on, is_on, "{text}"),
+                Translation::Switches(_, on) => assert_eq!(on, is_on, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }
         assert_eq!(
             of("PROCESS", "APPLICID('orders.wasm')"),
-            Meaning::Sets("component", "orders.wasm".to_owned())
+            Translation::Sets("component", "orders.wasm".to_owned())
         );
-        assert_eq!(of("QLOCAL", "REPLACE"), Meaning::Option(Choice::Replace));
+        assert_eq!(
+            of("QLOCAL", "REPLACE"),
+            Translation::Option(Choice::Replace)
+        );
     }
 
     #[test]
     fn what_cannot_be_is_said_with_why() {
         let ignored = |object: &str, text: &str, part: &str| match of(object, text) {
-            Meaning::Ignored(why) => assert!(why.contains(part), "{text}: {why}"),
+            Translation::Ignored(why) => assert!(why.contains(part), "{text}: {why}"),
             other => panic!("{text}: {other:?}"),
         };
         let refused = |object: &str, text: &str, part: &str| match of(object, text) {
-            Meaning::Refused(why) | Meaning::Unknown(why) => {
+            Translation::Refused(why) | Translation::Unknown(why) => {
                 assert!(why.contains(part), "{text}: {why}")
             }
             other => panic!("{text}: {other:?}"),

@@ -7,9 +7,9 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::values::{items, plain};
 use serde_json::Value;
 
-use super::attributes::{Meaning, quoted_name};
+use super::attributes::{Translation, quoted_name};
 use super::parse::{MqscCommand, Parameter, Verb};
-use super::{AttributeReport, Fate, Report};
+use super::{AttributeReport, Outcome, Report};
 use crate::client::Request;
 use crate::commands::{Context, channel};
 
@@ -59,7 +59,7 @@ const FIXED: [(&str, &str, &str); 7] = [
     ("MSGEXIT RCVEXIT SCYEXIT SENDEXIT", "", "there are no exits"),
 ];
 
-pub(super) fn meaning(parameter: &Parameter) -> Meaning {
+pub(super) fn meaning(parameter: &Parameter) -> Translation {
     let (keyword, text) = (parameter.keyword.as_str(), parameter.text());
     if let Some((_, name)) = SETS.iter().find(|(known, _)| *known == keyword) {
         let value = match keyword {
@@ -72,18 +72,20 @@ pub(super) fn meaning(parameter: &Parameter) -> Meaning {
             _ => Ok(text.to_owned()),
         };
         return match value {
-            Ok(value) => Meaning::Sets(name, value),
-            Err(why) => Meaning::Refused(why.to_owned()),
+            Ok(value) => Translation::Sets(name, value),
+            Err(why) => Translation::Refused(why.to_owned()),
         };
     }
     let names = |keywords: &str| keywords.split(' ').any(|known| known == keyword);
     if let Some((_, why)) = IGNORED.into_iter().find(|(keywords, _)| names(keywords)) {
-        return Meaning::Ignored(why.to_owned());
+        return Translation::Ignored(why.to_owned());
     }
     match FIXED.into_iter().find(|(keywords, ..)| names(keywords)) {
-        Some((_, value, why)) if value == text => Meaning::Ignored(why.to_owned()),
-        Some((_, _, why)) => Meaning::Refused(why.to_owned()),
-        None => Meaning::Unknown("it is no attribute of a sender channel; leave it out".to_owned()),
+        Some((_, value, why)) if value == text => Translation::Ignored(why.to_owned()),
+        Some((_, _, why)) => Translation::Refused(why.to_owned()),
+        None => {
+            Translation::Unknown("it is no attribute of a sender channel; leave it out".to_owned())
+        }
     }
 }
 
@@ -112,7 +114,7 @@ pub(super) fn manager_of(name: &str) -> &str {
 /// that its token must be set outside MQSC.
 pub(super) fn assumed(name: &str) -> AttributeReport {
     AttributeReport {
-        fate: Fate::Assumed,
+        outcome: Outcome::Assumed,
         attribute: format!("CHANNEL({})", quoted_name(name)),
         text: format!(
             "the other manager has this name; for its token, \"oncue channel alter {name} \

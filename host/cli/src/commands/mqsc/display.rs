@@ -8,7 +8,7 @@ use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::attributes::{quoted_name, shown};
-use super::does::what;
+use super::execute::what;
 use super::parse::{Filter, MqscCommand, Object};
 use super::{Report, channels};
 use crate::client::decode;

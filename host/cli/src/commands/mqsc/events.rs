@@ -75,13 +75,13 @@ impl Switch {
         }
     }
 
-    /// Updates `pairs` so that the alarm is enabled or disabled as `is_on` says. `holds` returns an
+    /// Updates `pairs` so that the alarm is enabled or disabled as `is_on` says. `effective` returns an
     /// attribute's current value, if it is known.
     pub(super) fn settle(
         &self,
         is_on: bool,
         pairs: &mut Vec<(String, String)>,
-        holds: impl FnOnce(&str) -> Option<String>,
+        effective: impl FnOnce(&str) -> Option<String>,
     ) {
         let is_this = |(name, _): &(String, String)| name == self.attribute;
         let value = if is_on {
@@ -89,7 +89,7 @@ impl Switch {
                 return;
             }
             // An alarm that already has a threshold keeps it.
-            if holds(self.attribute).is_some_and(|value| value != self.none) {
+            if effective(self.attribute).is_some_and(|value| value != self.none) {
                 return;
             }
             self.usual
@@ -121,23 +121,23 @@ impl Switch {
 mod tests {
     use super::*;
 
-    fn settled(is_on: bool, given: Option<&str>, holds: Option<&str>) -> Vec<(String, String)> {
+    fn settled(is_on: bool, given: Option<&str>, effective: Option<&str>) -> Vec<(String, String)> {
         let one = switch("QDPHIEV").expect("a switch");
         let given = given.map(|value| (one.attribute.to_owned(), value.to_owned()));
         let mut pairs = given.into_iter().collect();
-        one.settle(is_on, &mut pairs, |_| holds.map(str::to_owned));
+        one.settle(is_on, &mut pairs, |_| effective.map(str::to_owned));
         pairs
     }
 
     #[test]
     fn a_switch_that_is_off_takes_the_level_away() {
-        let check = |is_on, given, holds, wanted: Option<&str>| {
+        let check = |is_on, given, effective, wanted: Option<&str>| {
             let wanted = wanted.map(|value| ("alarm-depth-high".to_owned(), value.to_owned()));
             let wanted: Vec<_> = wanted.into_iter().collect();
             assert_eq!(
-                settled(is_on, given, holds),
+                settled(is_on, given, effective),
                 wanted,
-                "{is_on} {given:?} {holds:?}"
+                "{is_on} {given:?} {effective:?}"
             );
         };
         check(false, Some("70"), None, Some("never"));

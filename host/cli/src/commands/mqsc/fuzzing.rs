@@ -1,6 +1,6 @@
 //! Exposes the MQSC parser to `tests/fuzz`, without needing a host.
 
-use super::attributes::{self, Meaning};
+use super::attributes::{self, Translation};
 use super::parse::{self, Filter, MqscCommand, Parsed, Verb};
 use super::{MAX_COMMANDS, lines};
 
@@ -11,7 +11,7 @@ pub fn rewrite_mqsc(script: &str) -> Vec<Result<String, String>> {
     let Some(commands) = lines::commands(script, MAX_COMMANDS) else {
         return vec![Err("too many commands".to_owned())];
     };
-    let rewrite = |whole: lines::Whole| match parse::command(&whole.text)? {
+    let rewrite = |whole: lines::SourceCommand| match parse::command(&whole.text)? {
         Parsed::Command(command) => spell_out(&command),
         Parsed::Foreign { why, .. } => Err(why),
         Parsed::End => Ok("END".to_owned()),
@@ -35,7 +35,8 @@ fn spell_out(command: &MqscCommand) -> Result<String, String> {
         );
     }
     for parameter in &command.parameters {
-        if let (Verb::Alter, Meaning::Refused(why)) = (verb, attributes::meaning(object, parameter))
+        if let (Verb::Alter, Translation::Refused(why)) =
+            (verb, attributes::meaning(object, parameter))
         {
             return Err(why);
         }

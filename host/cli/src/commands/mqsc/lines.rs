@@ -15,7 +15,7 @@ const SEQUENCE: usize = 8;
 
 /// The text of one MQSC command and the 1-based number of the line where it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Whole {
+pub(super) struct SourceCommand {
     pub(super) line: usize,
     pub(super) text: String,
     /// Whether the script ended after a continuation character, leaving this command incomplete.
@@ -23,9 +23,9 @@ pub(super) struct Whole {
 }
 
 /// Splits a script into commands. Returns `None` if there are more than `limit`.
-pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
+pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<SourceCommand>> {
     let mut commands = Vec::new();
-    let mut end = |open: &mut Whole| {
+    let mut end = |open: &mut SourceCommand| {
         let mut whole = std::mem::take(open);
         whole.text.truncate(whole.text.trim_end().len());
         if !whole.text.is_empty() {
@@ -33,7 +33,7 @@ pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
         }
         (commands.len() <= limit).then_some(())
     };
-    let mut open = Whole::default();
+    let mut open = SourceCommand::default();
     let (mut quoted, mut keeps_blanks) = (false, false);
     for (index, line) in lines(script).enumerate() {
         // Inside quotes, an indented `*` is text and not a comment.

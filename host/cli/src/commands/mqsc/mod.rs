@@ -8,8 +8,8 @@
 mod attributes;
 mod channels;
 mod display;
-mod does;
 mod events;
+mod execute;
 mod foreign;
 pub(crate) mod fuzzing;
 mod ignored;
@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::mqsc::MqscArgs;
-use does::Doer;
+use execute::Executor;
 use parse::Parsed;
 use tally::Tally;
 
@@ -49,7 +49,7 @@ const SHOWN_LENGTH: usize = 90;
 
 /// The outcome for one attribute of an MQSC command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Accepted,
     Ignored,
     Refused,
@@ -57,7 +57,7 @@ enum Fate {
     Assumed,
 }
 
-impl Fate {
+impl Outcome {
     fn word(self) -> &'static str {
         match self {
             Self::Accepted => "accepted",
@@ -79,7 +79,7 @@ impl Fate {
 /// The report for one MQSC attribute: its text in the script, its outcome and an explanation.
 #[derive(Clone, Debug)]
 struct AttributeReport {
-    fate: Fate,
+    outcome: Outcome,
     attribute: String,
     text: String,
 }
@@ -116,7 +116,7 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
         let fact = format!("the script has more than {MAX_COMMANDS} commands");
         Failure::new(Exit::Usage, format!("{fact}, and none was done; split it"))
     })?;
-    let mut doer = Doer::new(context, args.dry_run);
+    let mut executor = Executor::new(context, args.dry_run);
     let mut tally = Tally::default();
     let mut reports = Vec::new();
     for whole in &commands {
@@ -125,7 +125,7 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
                 "the script ends within this command, after a + or -; is the file complete?",
             ),
             Ok(Parsed::End) => break,
-            Ok(Parsed::Command(command)) => doer
+            Ok(Parsed::Command(command)) => executor
                 .run(&command)
                 .map_err(|failure| stopped_at(whole.line, failure))?,
             Ok(Parsed::Foreign { kind, why }) => Report {
@@ -147,7 +147,7 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
             break;
         }
     }
-    doer.warn();
+    executor.warn();
     let (done, refused) = (tally.done, tally.refused);
     if context.screen.is_json() {
         context.screen.json(&json!({
@@ -195,7 +195,7 @@ fn read(context: &Context, path: &Path) -> Result<String, Failure> {
     Ok(text.into_owned())
 }
 
-fn print(context: &Context, whole: &lines::Whole, report: &Report) -> Result<(), Failure> {
+fn print(context: &Context, whole: &lines::SourceCommand, report: &Report) -> Result<(), Failure> {
     let screen = &context.screen;
     let verdict = if report.refused { "refused: " } else { "" };
     screen.headline(&format!(
@@ -210,7 +210,7 @@ fn print(context: &Context, whole: &lines::Whole, report: &Report) -> Result<(),
     for told in &report.attributes {
         table.row(vec![
             Cell::new(" "),
-            Cell::new(told.fate.word()).tone(told.fate.tone()),
+            Cell::new(told.outcome.word()).tone(told.outcome.tone()),
             Cell::new(&told.attribute),
             Cell::new(&told.text),
         ]);
@@ -225,9 +225,9 @@ fn print(context: &Context, whole: &lines::Whole, report: &Report) -> Result<(),
     Ok(())
 }
 
-fn as_json(whole: &lines::Whole, report: &Report) -> Value {
+fn as_json(whole: &lines::SourceCommand, report: &Report) -> Value {
     let attributes = report.attributes.iter().map(
-        |told| json!({ "attribute": told.attribute, "fate": told.fate.word(), "text": told.text }),
+        |told| json!({ "attribute": told.attribute, "fate": told.outcome.word(), "text": told.text }),
     );
     let objects = report.objects.iter().map(|object| {
         let shown: Vec<&str> = object.iter().map(|(_, text)| text.as_str()).collect();

@@ -165,7 +165,7 @@ struct TopRow<'a> {
 
 /// Draws a frame of at most `height` lines.
 pub(super) fn draw(
-    look: &TopSnapshot,
+    snapshot: &TopSnapshot,
     before: Option<&TopSnapshot>,
     view: View,
     (width, height): (Option<u16>, usize),
@@ -173,19 +173,19 @@ pub(super) fn draw(
 ) -> Frame {
     let most = width.map_or(usize::MAX, usize::from);
     let cut = |line: &str| format!("{}\n", line.chars().take(most).collect::<String>());
-    let mut text: String = head(look).lines().map(cut).collect();
-    let alarms = alarms(look);
+    let mut text: String = head(snapshot).lines().map(cut).collect();
+    let alarms = alarms(snapshot);
     if !alarms.is_empty() {
         text.push_str(&alarms.render(width, colour));
     }
-    let tasks = tasks(look);
+    let tasks = tasks(snapshot);
     let tasks = if tasks.is_empty() {
         String::new()
     } else {
         format!("\n{}", tasks.render(width, colour))
     };
     let taken = text.lines().count() + tasks.lines().count() + 3;
-    let rows = rows(look, before, view);
+    let rows = rows(snapshot, before, view);
     let count = rows.len();
     let room = height.saturating_sub(taken).max(1);
     let skipped = view.skipped.min(count.saturating_sub(1));
@@ -211,8 +211,8 @@ pub(super) fn draw(
     }
 }
 
-fn head(look: &TopSnapshot) -> String {
-    let (status, ledger) = (&look.status, &look.ledger);
+fn head(snapshot: &TopSnapshot) -> String {
+    let (status, ledger) = (&snapshot.status, &snapshot.ledger);
     format!(
         "{} {} {}{}, up {}   store {}, {} free\n\
          {}, {}, {} running, {}\n\
@@ -221,7 +221,7 @@ fn head(look: &TopSnapshot) -> String {
         status.version,
         status.phase,
         if status.paused { ", PAUSED" } else { "" },
-        format_duration(look.age(status.started)),
+        format_duration(snapshot.age(status.started)),
         status.store,
         format_bytes(status.disk_free.unwrap_or_default()),
         number_of(status.queues, "queue"),
@@ -236,18 +236,22 @@ fn head(look: &TopSnapshot) -> String {
     )
 }
 
-fn alarms(look: &TopSnapshot) -> Table {
+fn alarms(snapshot: &TopSnapshot) -> Table {
     let mut table = Table::new(&["", "", "", ""]);
-    for it in &look.alarms.alarms {
+    for it in &snapshot.alarms.alarms {
         let [mark, name] = ["ALARM", &it.alarm].map(|text| Cell::new(text).tone(Tone::Bad));
-        let detail = format!("{} {}", format_duration(look.age(it.since)), it.detail);
+        let detail = format!("{} {}", format_duration(snapshot.age(it.since)), it.detail);
         table.row(cells![mark, name, it.queue, detail]);
     }
     table
 }
 
-fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> Vec<TopRow<'a>> {
-    let rates = before.map(|before| look.rates(before));
+fn rows<'a>(
+    snapshot: &'a TopSnapshot,
+    before: Option<&TopSnapshot>,
+    view: View,
+) -> Vec<TopRow<'a>> {
+    let rates = before.map(|before| snapshot.rates(before));
     let row = |queue: &'a QueueView| TopRow {
         queue,
         rates: rates.as_ref().and_then(|it| it.get(&*queue.name)).copied(),
@@ -259,7 +263,7 @@ fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> 
             || row.rates.is_some_and(|rates| rates != Rates::default())
             || is_failing(&row.queue.failures)
     };
-    let mut rows: Vec<_> = look.queues.iter().map(row).filter(is_shown).collect();
+    let mut rows: Vec<_> = snapshot.queues.iter().map(row).filter(is_shown).collect();
     // The host sorts by name, and the stable sort keeps that order for ties.
     match view.sort {
         Sort::Name => {}
@@ -316,11 +320,11 @@ fn rate(rate: f64) -> String {
     }
 }
 
-fn tasks(look: &TopSnapshot) -> Table {
+fn tasks(snapshot: &TopSnapshot) -> Table {
     let mut table = Table::new(&[">TASK", "QUEUE", "PROCESS", ">FOR", ">OK", ">FAILED"]);
-    let running = look.tasks.iter().filter(|task| task.outcome.is_none());
+    let running = snapshot.tasks.iter().filter(|task| task.outcome.is_none());
     for it in running.take(TASKS) {
-        let (id, age) = (it.id.to_string(), duration_cell(look.age(it.started)));
+        let (id, age) = (it.id.to_string(), duration_cell(snapshot.age(it.started)));
         table.row(cells![
             id,
             it.queue,
@@ -337,7 +341,7 @@ fn tasks(look: &TopSnapshot) -> Table {
 mod tests {
     use super::*;
 
-    fn look(now: u64, depth: u64, puts: u64) -> TopSnapshot {
+    fn snapshot(now: u64, depth: u64, puts: u64) -> TopSnapshot {
         let queue = |name: &str, depth: u64, puts: u64, age: Value| {
             json!({ "name": name, "depth": depth, "puts": puts, "running": 0, "oldest-age": age,
                     "reason": "paused", "reason-text": "the host is paused",
@@ -364,7 +368,7 @@ mod tests {
     }
 
     fn drawn(sort: Sort, all: bool, height: usize) -> Frame {
-        let (before, now) = (look(1_000, 5, 0), look(2_000, 25, 60));
+        let (before, now) = (snapshot(1_000, 5, 0), snapshot(2_000, 25, 60));
         let view = View {
             sort,
             all,
@@ -429,7 +433,7 @@ mod tests {
 
     #[test]
     fn rates_are_told_to_programs_and_not_over_a_restart() {
-        let (before, mut now) = (look(1_000, 5, 0), look(3_000, 25, 60));
+        let (before, mut now) = (snapshot(1_000, 5, 0), snapshot(3_000, 25, 60));
         let rates = now.as_json(Some(&before))["rates"].clone();
         assert_eq!(rates["a"], json!({ "put": 30.0, "left": 30.0 }));
         assert_eq!(rates["b"], json!({ "put": 10.0, "left": 0.0 }));

@@ -20,7 +20,7 @@ use crate::args::top::{Sort, TopArgs};
 use frame::{TopSnapshot, View, draw};
 
 /// The minimum refresh interval in milliseconds. Each refresh sends five requests to the host.
-const SHORTEST: u64 = 200;
+const MIN_INTERVAL: u64 = 200;
 
 /// The frame height that is used when the output is not a terminal.
 const UNBOUNDED: usize = 100_000;
@@ -40,11 +40,11 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
         // Rates need two snapshots.
         let before = TopSnapshot::take(&context.client)?;
         std::thread::sleep(interval(args));
-        let look = TopSnapshot::take(&context.client)?;
+        let snapshot = TopSnapshot::take(&context.client)?;
         if context.screen.is_json() {
-            return context.screen.json(&look.as_json(Some(&before)));
+            return context.screen.json(&snapshot.as_json(Some(&before)));
         }
-        let frame = draw(&look, Some(&before), view, (None, UNBOUNDED), false);
+        let frame = draw(&snapshot, Some(&before), view, (None, UNBOUNDED), false);
         return context.screen.raw(frame.text.as_bytes());
     }
     if context.screen.is_json() {
@@ -57,17 +57,17 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
 }
 
 fn interval(args: &TopArgs) -> Duration {
-    Duration::from_millis(args.interval.max(SHORTEST))
+    Duration::from_millis(args.interval.max(MIN_INTERVAL))
 }
 
 /// Prints one line of JSON per snapshot until the process is interrupted.
 fn lines(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     let mut before = None;
     loop {
-        let look = TopSnapshot::take(&context.client)?;
-        context.screen.json(&look.as_json(before.as_ref()))?;
+        let snapshot = TopSnapshot::take(&context.client)?;
+        context.screen.json(&snapshot.as_json(before.as_ref()))?;
         context.screen.flush()?;
-        before = Some(look);
+        before = Some(snapshot);
         std::thread::sleep(interval(args));
     }
 }
@@ -96,7 +96,7 @@ fn live(
                 let next = TopSnapshot::take(&context.client)?;
                 before = Some(std::mem::replace(&mut now, next));
             }
-            Pressed::Key(code) => obey(&mut view, code, usize::from(height) / 2),
+            Pressed::Key(code) => handle_key(&mut view, code, usize::from(height) / 2),
         }
     }
 }
@@ -141,7 +141,7 @@ fn pressed(interval: Duration) -> Result<Pressed, Failure> {
     })
 }
 
-fn obey(view: &mut View, code: KeyCode, page: usize) {
+fn handle_key(view: &mut View, code: KeyCode, page: usize) {
     match code {
         KeyCode::Char('d') => view.sort = Sort::Depth,
         KeyCode::Char('n') => view.sort = Sort::Name,
@@ -191,13 +191,13 @@ mod tests {
             all: false,
             skipped: 0,
         };
-        obey(&mut view, KeyCode::Char('o'), 10);
-        obey(&mut view, KeyCode::Char('e'), 10);
-        obey(&mut view, KeyCode::PageDown, 10);
-        obey(&mut view, KeyCode::Up, 10);
+        handle_key(&mut view, KeyCode::Char('o'), 10);
+        handle_key(&mut view, KeyCode::Char('e'), 10);
+        handle_key(&mut view, KeyCode::PageDown, 10);
+        handle_key(&mut view, KeyCode::Up, 10);
         assert_eq!((view.sort, view.all, view.skipped), (Sort::Oldest, true, 9));
-        obey(&mut view, KeyCode::Home, 10);
-        obey(&mut view, KeyCode::Up, 10);
+        handle_key(&mut view, KeyCode::Home, 10);
+        handle_key(&mut view, KeyCode::Up, 10);
         assert_eq!(view.skipped, 0);
     }
 }

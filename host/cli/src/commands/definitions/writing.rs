@@ -3,7 +3,7 @@
 use oncue_core::printable::escape_json;
 use serde_json::{Map, Value};
 
-use super::{AttributeEntry, Defined};
+use super::{AttributeEntry, HostDefinition};
 
 /// The comment at the top of an exported file.
 pub(super) const HEAD: &str = "\
@@ -18,12 +18,19 @@ pub(super) const HEAD_ALL: &str = "\
 ";
 
 /// Formats one definition as a TOML table, optionally with each value's origin as a comment.
-pub(super) fn table(defined: &Defined, entries: &[AttributeEntry], with_origins: bool) -> String {
+pub(super) fn table(
+    defined: &HostDefinition,
+    entries: &[AttributeEntry],
+    with_origins: bool,
+) -> String {
     let mut text = format!("\n[{}.{}]\n", defined.what.word(), key(&defined.name));
     for (name, value) in entries {
         text.push_str(&format!("{name} = {}", toml_of(value)));
         if with_origins {
-            let origin = defined.holds.iter().find(|((known, _), _)| known == name);
+            let origin = defined
+                .effective
+                .iter()
+                .find(|((known, _), _)| known == name);
             let origin = origin.map(|(_, origin)| origin.as_str());
             text.push_str(&format!("  # {}", origin.unwrap_or_default()));
         }

@@ -7,28 +7,30 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
-use super::attributes::{self, Choice, Meaning};
+use super::attributes::{self, Choice, Translation};
 use super::events::Switch;
 use super::parse::{MqscCommand, Object, Verb};
-use super::{AttributeReport, Fate, Report, channels, display};
+use super::{AttributeReport, Outcome, Report, channels, display};
 use crate::client::Request;
-use crate::commands::definitions::{AttributeEntry, Defined, What, nested, warn_of_queues};
+use crate::commands::definitions::{
+    AttributeEntry, HostDefinition, ObjectKind, nested, warn_of_queues,
+};
 use crate::commands::{Context, bulk};
 
 /// Executes the commands of an MQSC script in order.
-pub(super) struct Doer<'a> {
+pub(super) struct Executor<'a> {
     pub(super) context: &'a Context,
     dry_run: bool,
     /// The objects that earlier commands of a dry run would have created (`true`) or deleted
     /// (`false`).
-    made: BTreeMap<(What, String), bool>,
+    made: BTreeMap<(ObjectKind, String), bool>,
     /// The kind and name of each object that the script has defined or altered.
     changed: BTreeSet<(String, String)>,
 }
 
 /// The parameters of an MQSC command, translated into oncue attributes and options.
 #[derive(Default)]
-struct Understood {
+struct Translated {
     pairs: Vec<(String, String)>,
     switches: Vec<(&'static Switch, bool)>,
     replace: bool,
@@ -39,20 +41,22 @@ struct Understood {
     unknown: usize,
 }
 
-impl Understood {
+impl Translated {
     fn is_refused(&self) -> bool {
-        self.told.iter().any(|told| told.fate == Fate::Refused)
+        self.told
+            .iter()
+            .any(|told| told.outcome == Outcome::Refused)
     }
 
     /// Applies the command's event switches to its alarm thresholds. `kept` supplies the values
     /// that are in effect without this command.
-    fn settle(&mut self, kept: Option<&Defined>) {
+    fn settle(&mut self, kept: Option<&HostDefinition>) {
         for (switch, is_on) in &self.switches {
             switch.settle(*is_on, &mut self.pairs, |name| {
                 let of = |((known, value), _): &(AttributeEntry, String)| {
                     (*known == name).then(|| plain(value))
                 };
-                kept?.holds.iter().find_map(of)
+                kept?.effective.iter().find_map(of)
             });
         }
         let off = self.switches.iter().filter(|(_, is_on)| !is_on);
@@ -60,18 +64,18 @@ impl Understood {
             let level = format!("{}(", switch.level);
             let told = self.told.iter_mut();
             let is_level = |told: &&mut AttributeReport| {
-                told.fate == Fate::Accepted && told.attribute.starts_with(&level)
+                told.outcome == Outcome::Accepted && told.attribute.starts_with(&level)
             };
             for told in told.filter(is_level) {
                 let keyword = switch.keyword;
-                told.fate = Fate::Ignored;
+                told.outcome = Outcome::Ignored;
                 told.text = format!("{keyword}({}) turns the alarm off", switch.off);
             }
         }
     }
 }
 
-impl<'a> Doer<'a> {
+impl<'a> Executor<'a> {
     pub(super) fn new(context: &'a Context, dry_run: bool) -> Self {
         Self {
             context,
@@ -109,7 +113,7 @@ impl<'a> Doer<'a> {
                 report
                     .attributes
                     .extend(failure.faults.into_iter().map(|fault| AttributeReport {
-                        fate: Fate::Refused,
+                        outcome: Outcome::Refused,
                         attribute: String::new(),
                         text: fault,
                     }));
@@ -125,9 +129,9 @@ impl<'a> Doer<'a> {
         if let Err(why) = attributes::name(&command.name) {
             return Ok(Report::refused(why));
         }
-        let mut understood = understand(command);
+        let mut translated = translate(command);
         let there = self.find(what, &command.name)?;
-        let like = match &understood.like {
+        let like = match &translated.like {
             Some(like) => self.find(what, like)?,
             None => None,
         };
@@ -137,18 +141,18 @@ impl<'a> Doer<'a> {
         } else {
             &like
         };
-        understood.settle(kept.as_ref().and_then(Option::as_ref));
-        let layer = match layer(what, &understood.pairs) {
+        translated.settle(kept.as_ref().and_then(Option::as_ref));
+        let layer = match layer(what, &translated.pairs) {
             Ok(layer) => layer,
             Err(faults) => {
-                understood.told.extend(faults.iter().map(refused));
+                translated.told.extend(faults.iter().map(refused));
                 Vec::new()
             }
         };
-        if understood.is_refused() {
+        if translated.is_refused() {
             return Ok(Report {
-                attributes: understood.told,
-                unknown: understood.unknown,
+                attributes: translated.told,
+                unknown: translated.unknown,
                 ..Report::refused(format!("{whom} is left as it is"))
             });
         }
@@ -156,38 +160,43 @@ impl<'a> Doer<'a> {
         let report = |sentence: String, refused: bool| Report {
             sentence,
             refused,
-            attributes: understood.told.clone(),
+            attributes: translated.told.clone(),
             ..Report::default()
         };
         if command.verb == Verb::Alter && !is_there {
             return Ok(report(format!("{whom} is not there; use DEFINE"), true));
         }
-        if command.verb == Verb::Define && is_there && !understood.replace {
+        if command.verb == Verb::Define && is_there && !translated.replace {
             let sentence = format!("{whom} is there already; add REPLACE, or use ALTER");
             return Ok(report(sentence, true));
         }
         let replaced = there.flatten().filter(|_| command.verb == Verb::Define);
         let (mut entries, spared) = resets(command.object, replaced.as_ref());
-        if let Some(name) = &understood.like {
+        if let Some(name) = &translated.like {
             match like {
                 None => {
                     let sentence = format!("{} \"{name}\", of LIKE, is not there", what.word());
                     return Ok(report(sentence, true));
                 }
-                Some(like) => lay(
+                Some(like) => merge_entries(
                     &mut entries,
-                    like.map(|one| one.overlay()).unwrap_or_default(),
+                    like.map(|one| one.operator_values()).unwrap_or_default(),
                 ),
             }
         }
-        lay(&mut entries, layer);
+        merge_entries(&mut entries, layer);
         self.put(what, &command.name, &entries)?;
         let how = how(command.verb, is_there, self.dry_run);
         let keeps = keeps(spared, &entries);
         Ok(report(format!("{whom} {how}{keeps}"), false))
     }
 
-    fn put(&mut self, what: What, name: &str, entries: &[AttributeEntry]) -> Result<(), Failure> {
+    fn put(
+        &mut self,
+        what: ObjectKind,
+        name: &str,
+        entries: &[AttributeEntry],
+    ) -> Result<(), Failure> {
         if self.dry_run {
             self.made.insert((what, name.to_owned()), true);
             return Ok(());
@@ -203,15 +212,15 @@ impl<'a> Doer<'a> {
     fn delete(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let what = what(command.object);
         let whom = format!("{} \"{}\"", what.word(), command.name);
-        let understood = understand(command);
+        let translated = translate(command);
         let report = |sentence: String, refused: bool| Report {
             sentence,
             refused,
-            attributes: understood.told.clone(),
-            unknown: understood.unknown,
+            attributes: translated.told.clone(),
+            unknown: translated.unknown,
             ..Report::default()
         };
-        if understood.is_refused() || !understood.pairs.is_empty() {
+        if translated.is_refused() || !translated.pairs.is_empty() {
             let sentence = "DELETE takes PURGE or NOPURGE, and no attributes".to_owned();
             return Ok(report(sentence, true));
         }
@@ -223,8 +232,8 @@ impl<'a> Doer<'a> {
             return Ok(report(format!("{whom} would be deleted"), false));
         }
         let request = Request::delete(&[what.path(), &command.name])
-            .query("force", understood.purge.then_some(true));
-        if understood.purge && what == What::Queue {
+            .query("force", translated.purge.then_some(true));
+        if translated.purge && what == ObjectKind::Queue {
             bulk::ask(self.context, request, "deleting", &command.name)?;
         } else {
             self.context.client.send(request)?;
@@ -234,14 +243,18 @@ impl<'a> Doer<'a> {
 
     /// Looks up a definition. Returns `None` if it does not exist, and `Some(None)` if it would
     /// exist only because of an earlier command in a dry run.
-    fn find(&self, what: What, name: &str) -> Result<Option<Option<Defined>>, Failure> {
+    fn find(
+        &self,
+        what: ObjectKind,
+        name: &str,
+    ) -> Result<Option<Option<HostDefinition>>, Failure> {
         match self.made.get(&(what, name.to_owned())) {
             Some(true) => return Ok(Some(None)),
             Some(false) => return Ok(None),
             None => {}
         }
         match self.context.client.ask(Request::get(&[what.path(), name])) {
-            Ok(view) => Ok(Some(Some(Defined::of(what, &view)))),
+            Ok(view) => Ok(Some(Some(HostDefinition::of(what, &view)))),
             Err(failure) if failure.exit == Exit::NotFound => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -250,8 +263,13 @@ impl<'a> Doer<'a> {
 
 /// Splits the operator-set attributes of a replaced definition into those that `REPLACE` resets and
 /// those that it keeps. It keeps the attributes that MQSC cannot set, such as a schedule.
-fn resets(object: Object, replaced: Option<&Defined>) -> (Vec<AttributeEntry>, Vec<&'static str>) {
-    let set = replaced.into_iter().flat_map(Defined::overlay);
+fn resets(
+    object: Object,
+    replaced: Option<&HostDefinition>,
+) -> (Vec<AttributeEntry>, Vec<&'static str>) {
+    let set = replaced
+        .into_iter()
+        .flat_map(HostDefinition::operator_values);
     let (gone, spared): (Vec<_>, Vec<_>) = set
         .map(|(name, _)| name)
         .partition(|name| attributes::has_keyword(object, name));
@@ -281,16 +299,16 @@ fn how(verb: Verb, is_there: bool, dry_run: bool) -> &'static str {
     }
 }
 
-pub(super) fn what(object: Object) -> What {
+pub(super) fn what(object: Object) -> ObjectKind {
     match object {
-        Object::Channel => What::Channel,
-        Object::Process => What::Process,
-        Object::Queue | Object::QueueStatus => What::Queue,
+        Object::Channel => ObjectKind::Channel,
+        Object::Process => ObjectKind::Process,
+        Object::Queue | Object::QueueStatus => ObjectKind::Queue,
     }
 }
 
 /// Merges `over` into `under`, replacing entries that have the same name.
-fn lay(under: &mut Vec<AttributeEntry>, over: Vec<AttributeEntry>) {
+fn merge_entries(under: &mut Vec<AttributeEntry>, over: Vec<AttributeEntry>) {
     for (name, value) in over {
         under.retain(|(known, _)| *known != name);
         under.push((name, value));
@@ -299,7 +317,7 @@ fn lay(under: &mut Vec<AttributeEntry>, over: Vec<AttributeEntry>) {
 
 fn refused(fault: &Fault) -> AttributeReport {
     AttributeReport {
-        fate: Fate::Refused,
+        outcome: Outcome::Refused,
         attribute: fault.path.join("."),
         text: fault.message.clone(),
     }
@@ -307,11 +325,11 @@ fn refused(fault: &Fault) -> AttributeReport {
 
 /// Validates name-value pairs and converts them to attribute entries in the host's canonical
 /// format.
-fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
+fn layer(what: ObjectKind, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let raw = match what {
-        What::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
-        What::Channel => ChannelPatch::parse_flags(pairs)?.to_raw(),
-        What::Process => ProcessPatch::parse_flags(pairs)?.to_raw(),
+        ObjectKind::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
+        ObjectKind::Channel => ChannelPatch::parse_flags(pairs)?.to_raw(),
+        ObjectKind::Process => ProcessPatch::parse_flags(pairs)?.to_raw(),
     };
     let value = serde_json::to_value(&raw).expect("a patch is plain data");
     let entries = what.attributes().iter().filter_map(|info| {
@@ -321,103 +339,106 @@ fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, 
     Ok(entries.collect())
 }
 
-fn understand(command: &MqscCommand) -> Understood {
-    let mut understood = Understood::default();
+fn translate(command: &MqscCommand) -> Translated {
+    let mut translated = Translated::default();
     let meaning = |parameter| attributes::meaning(command.object, parameter);
     let mut meanings = command.parameters.iter().map(meaning);
-    let is_closed = meanings.any(|meaning| matches!(meaning, Meaning::Nearest("put", ..)));
+    let is_closed = meanings.any(|meaning| matches!(meaning, Translation::Nearest("put", ..)));
     let is_transmission = command
         .parameters
         .iter()
         .any(|it| it.keyword == "USAGE" && it.text() == "XMITQ");
     for parameter in &command.parameters {
-        let (fate, text) = match meaning(parameter) {
-            Meaning::Sets(name, _)
+        let (outcome, text) = match meaning(parameter) {
+            Translation::Sets(name, _)
                 if is_transmission && (name.starts_with("trigger") || name == "process") =>
             {
                 (
-                    Fate::Ignored,
+                    Outcome::Ignored,
                     "a message always starts the channel".to_owned(),
                 )
             }
-            Meaning::Sets("put", _) if is_closed => {
-                (Fate::Ignored, "MAXDEPTH(0) refuses every put".to_owned())
+            Translation::Sets("put", _) if is_closed => {
+                (Outcome::Ignored, "MAXDEPTH(0) refuses every put".to_owned())
             }
-            Meaning::Nearest(name, value, why) => {
+            Translation::Nearest(name, value, why) => {
                 let text = format!("{name} = {value}: {why}");
-                understood.pairs.push((name.to_owned(), value));
-                (Fate::Accepted, text)
+                translated.pairs.push((name.to_owned(), value));
+                (Outcome::Accepted, text)
             }
-            Meaning::Unknown(why) => {
-                understood.unknown += 1;
-                (Fate::Refused, why)
+            Translation::Unknown(why) => {
+                translated.unknown += 1;
+                (Outcome::Refused, why)
             }
-            Meaning::Sets(name, value) => {
+            Translation::Sets(name, value) => {
                 let text = format!("{name} = {value}");
-                understood.pairs.push((name.to_owned(), value));
-                (Fate::Accepted, text)
+                translated.pairs.push((name.to_owned(), value));
+                (Outcome::Accepted, text)
             }
-            Meaning::Switches(switch, is_on) => {
-                understood.switches.push((switch, is_on));
+            Translation::Switches(switch, is_on) => {
+                translated.switches.push((switch, is_on));
                 let (name, none) = (switch.attribute, switch.none);
                 let text = if is_on {
                     format!("{name} has a level")
                 } else {
                     format!("{name} = {none}")
                 };
-                (Fate::Accepted, text)
+                (Outcome::Accepted, text)
             }
-            Meaning::Ignored(why) => (Fate::Ignored, why),
-            Meaning::Refused(why) => (Fate::Refused, why),
-            Meaning::Option(choice) => {
-                let (fate, text) = choose(&mut understood, command.verb, choice);
-                (fate, text.to_owned())
+            Translation::Ignored(why) => (Outcome::Ignored, why),
+            Translation::Refused(why) => (Outcome::Refused, why),
+            Translation::Option(choice) => {
+                let (outcome, text) = choose(&mut translated, command.verb, choice);
+                (outcome, text.to_owned())
             }
         };
-        understood.told.push(AttributeReport {
-            fate,
+        translated.told.push(AttributeReport {
+            outcome,
             attribute: parameter.shown(),
             text,
         });
     }
     if !is_transmission {
-        assume(&mut understood, command);
+        assume(&mut translated, command);
     }
-    understood
+    translated
 }
 
 /// Adds the MQ defaults that a script relies on without stating them, such as `NOTRIGGER`.
-fn assume(understood: &mut Understood, command: &MqscCommand) {
+fn assume(translated: &mut Translated, command: &MqscCommand) {
     if command.verb == Verb::Define && command.object == Object::Channel {
-        understood.told.push(channels::assumed(&command.name));
+        translated.told.push(channels::assumed(&command.name));
     }
-    let says = |name: &str| understood.pairs.iter().any(|(known, _)| known == name);
+    let says = |name: &str| translated.pairs.iter().any(|(known, _)| known == name);
     let assumes = command.verb == Verb::Define && command.object == Object::Queue;
-    if assumes && !says("trigger-control") && understood.like.is_none() {
-        understood
+    if assumes && !says("trigger-control") && translated.like.is_none() {
+        translated
             .pairs
             .push(("trigger-control".to_owned(), "off".to_owned()));
-        understood.told.push(AttributeReport {
-            fate: Fate::Assumed,
+        translated.told.push(AttributeReport {
+            outcome: Outcome::Assumed,
             attribute: "NOTRIGGER".to_owned(),
             text: "trigger-control = off, the default of MQ".to_owned(),
         });
     }
 }
 
-fn choose(understood: &mut Understood, verb: Verb, choice: Choice) -> (Fate, &'static str) {
+fn choose(translated: &mut Translated, verb: Verb, choice: Choice) -> (Outcome, &'static str) {
     let fits = match choice {
         Choice::Replace | Choice::NoReplace | Choice::Like(_) => verb == Verb::Define,
         Choice::Purge | Choice::NoPurge => verb == Verb::Delete,
     };
     if !fits {
-        return (Fate::Refused, "it does not go with this verb; leave it out");
+        return (
+            Outcome::Refused,
+            "it does not go with this verb; leave it out",
+        );
     }
     match choice {
-        Choice::Replace => understood.replace = true,
-        Choice::Like(name) => understood.like = Some(name),
-        Choice::Purge => understood.purge = true,
+        Choice::Replace => translated.replace = true,
+        Choice::Like(name) => translated.like = Some(name),
+        Choice::Purge => translated.purge = true,
         Choice::NoReplace | Choice::NoPurge => {}
     }
-    (Fate::Accepted, "")
+    (Outcome::Accepted, "")
 }

@@ -37,14 +37,14 @@ const LOG_LINES: usize = 20;
 const MAX_SHOWN_FAILURES: usize = 5;
 
 /// Prints the events of `oncue dev`, and remembers the last plugin state to avoid repeating it.
-pub(super) struct News<'a> {
+pub(super) struct Reporter<'a> {
     screen: &'a Screen,
     handle: Handle,
     plugin: PluginName,
     last: Option<(String, Option<String>)>,
 }
 
-impl<'a> News<'a> {
+impl<'a> Reporter<'a> {
     /// Creates a reporter for the host behind `handle` and the project's `plugin`.
     pub(super) fn new(screen: &'a Screen, handle: Handle, plugin: PluginName) -> Self {
         Self {

@@ -27,7 +27,7 @@ pub(super) struct DevDir {
 
 /// The result of installing a plugin into the plugins directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dropped {
+pub(super) enum Installed {
     /// At least one file was added or replaced.
     Changed,
     /// The files were identical to those already installed.
@@ -109,7 +109,7 @@ impl DevDir {
     ///
     /// # Errors
     /// Fails if a file is missing or cannot be copied.
-    pub(super) fn drop_plugin(&self, project: &Project) -> Result<Dropped, Failure> {
+    pub(super) fn install_plugin(&self, project: &Project) -> Result<Installed, Failure> {
         let plugins = self.plugins();
         let component = read(&project.component, "component")?;
         let manifest = project
@@ -121,7 +121,7 @@ impl DevDir {
         let named = manifest.as_deref().and_then(component_of);
         let mut files = vec![(named.unwrap_or_else(|| format!("{plugin}.wasm")), component)];
         files.extend(manifest.map(|bytes| (format!("{plugin}.toml"), bytes)));
-        let mut dropped = Dropped::Same;
+        let mut installed = Installed::Same;
         // Write the component last, because its arrival completes the plugin.
         for (name, bytes) in files.iter().rev() {
             let path = plugins.join(name);
@@ -132,7 +132,7 @@ impl DevDir {
             fs::write(&partial, bytes)
                 .and_then(|()| fs::rename(&partial, &path))
                 .with_context(|| format!("\"{}\" cannot be written", path.display()))?;
-            dropped = Dropped::Changed;
+            installed = Installed::Changed;
         }
         let entries = fs::read_dir(&plugins).context("read the plugins directory")?;
         for entry in entries.flatten() {
@@ -143,7 +143,7 @@ impl DevDir {
                 let _ = fs::remove_file(entry.path());
             }
         }
-        Ok(dropped)
+        Ok(installed)
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
         let place = DevDir::take(folder.path(), false).expect("a place");
         fs::create_dir(place.plugins()).expect("a folder");
         let mut files = project(folder.path(), "");
-        let missing = place.drop_plugin(&files).expect_err("nothing is built");
+        let missing = place.install_plugin(&files).expect_err("nothing is built");
         assert!(missing.message.contains("should have made it"), "{missing}");
         fs::write(folder.path().join("out.wasm"), "one").expect("written");
         let names = |place: &DevDir| {
@@ -200,16 +200,19 @@ mod tests {
             names
         };
         assert_eq!(
-            place.drop_plugin(&files).expect("dropped"),
-            Dropped::Changed
+            place.install_plugin(&files).expect("dropped"),
+            Installed::Changed
         );
         assert_eq!(names(&place), ["p.toml", "p.wasm"]);
-        assert_eq!(place.drop_plugin(&files).expect("dropped"), Dropped::Same);
+        assert_eq!(
+            place.install_plugin(&files).expect("dropped"),
+            Installed::Same
+        );
 
         files = project(folder.path(), "[process]\ncomponent = \"other.wasm\"\n");
         assert_eq!(
-            place.drop_plugin(&files).expect("dropped"),
-            Dropped::Changed
+            place.install_plugin(&files).expect("dropped"),
+            Installed::Changed
         );
         assert_eq!(names(&place), ["other.wasm", "p.toml"]);
     }
