@@ -350,7 +350,7 @@ fn tls_is_spoken_and_a_new_certificate_is_taken_while_old_connections_go_on() {
     std::fs::rename(new, &certificate_file).expect("renamed");
     until("the new certificate", || status(&second).0 == 0);
     let (code, _, err) = status(&first);
-    assert!(code == 5 && err.contains("does not vouch"), "{err}");
+    assert!(code == 5 && err.contains("be verified"), "{err}");
     ask_kept();
     // Plain HTTP is not answered.
     use std::io::{Read as _, Write as _};

@@ -56,7 +56,7 @@ fn an_interrupted_backup_goes_on_with_its_moment_or_begins_again() {
 
     fs::write(&partial, &start).unwrap();
     expect(&other, &backup, 4, "--force");
-    expect(&other, &format!("{backup} --force"), 0, "beginning again");
+    expect(&other, &format!("{backup} --force"), 0, "starting over");
     expect(&other, "restore b --check -o json", 0, "\"messages\":7");
 }
 
@@ -64,12 +64,12 @@ fn an_interrupted_backup_goes_on_with_its_moment_or_begins_again() {
 fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_served() {
     let (home, other) = (Dirs::new(), Dirs::new());
     let host = filled(&home);
-    expect(&home, "backup b --data-dir data", 4, "leave out --data-dir");
+    expect(&home, "backup b --data-dir data", 4, "omit --data-dir");
     expect(&home, "backup b --data-dir typo", 3, "no store");
     assert!(!home.path().join("typo").exists() && !home.path().join("b.partial").exists());
     host.kill();
-    expect(&home, "backup b --data-dir data", 0, "not in it");
-    expect(&home, "restore b --data-dir data", 4, "replaces nothing");
+    expect(&home, "backup b --data-dir data", 0, "not included");
+    expect(&home, "restore b --data-dir data", 4, "never overwrites");
     let file = home.path().join("b");
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let whole = fs::read(file).unwrap();
@@ -135,7 +135,7 @@ fn check_and_restore_accept_only_backups_that_a_host_can_start_from() {
         assert!(!other.data().join("store").exists());
     }
     write("kept", "same");
-    expect(&other, "restore b --check", 0, "is whole");
+    expect(&other, "restore b --check", 0, "is intact");
     expect(&other, "restore b --data-dir data", 0, "restored");
     assert_eq!(other.start().bodies("q"), ["same"]);
 }

@@ -65,7 +65,7 @@ fn a_command_that_loses_sight_of_a_clear_says_that_it_goes_on() {
     let output = clear(0, false);
     assert_eq!(output.status.code(), Some(5), "{output:?}");
     assert!(
-        String::from_utf8_lossy(&output.stderr).contains("it goes on clearing"),
+        String::from_utf8_lossy(&output.stderr).contains("it continues clearing"),
         "{output:?}"
     );
 }

@@ -111,12 +111,12 @@ fn listing_of(answers: impl Iterator<Item = String> + Send + 'static) -> String 
 fn answers_and_lists_without_an_end_are_given_up() {
     let head = |length: usize| format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n");
     let talk = listing_of(std::iter::once(head(1 << 30)));
-    assert!(talk.contains("answers with more than 256 MiB"), "{talk}");
+    assert!(talk.contains("a response of more than 256 MiB"), "{talk}");
     let talk = listing_of((0..3_000).map(move |page| {
         let body = json!({ "queues": [], "next": format!("page-{page}") }).to_string();
         head(body.len()) + &body
     }));
-    assert!(talk.contains("lists queues without an end"), "{talk}");
+    assert!(talk.contains("an endless list of queues"), "{talk}");
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn a_project_is_built_served_and_built_again_when_it_changes() {
     folder.prebuilt("echo");
     let host = folder.dev(&[]);
     says(&host, "plugin work: ready");
-    says(&host, "queue \"echo.out\" was made");
+    says(&host, "queue \"echo.out\" was created");
     let first = host.wait_for_plugin("work", "ready")["digest"].clone();
     put(&host, "one");
     says(&host, "put echo.out: one");
@@ -175,7 +175,7 @@ fn output_queues_follow_the_manifest_and_wait_for_no_handler() {
     let folder = Folder::new(BUILD);
     folder.prebuilt("echo");
     let host = folder.dev(&[]);
-    says(&host, "queue \"settled\" was made");
+    says(&host, "queue \"settled\" was created");
     put(&host, "one");
     says(&host, "put echo.out: one");
     let queue = host.get("/v1/queues/echo.out").json();
@@ -183,7 +183,7 @@ fn output_queues_follow_the_manifest_and_wait_for_no_handler() {
 
     let manifest = MANIFEST.replace("settled", "audit") + "[queue.settled]";
     folder.write("work.toml", manifest.as_bytes());
-    says(&host, "queue \"audit\" was made");
+    says(&host, "queue \"audit\" was created");
     host.put("settled", b"two");
     says(&host, "put echo.out: two");
     interrupt(host);

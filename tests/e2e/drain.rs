@@ -39,7 +39,7 @@ fn a_drain_of_the_host_waits_for_its_task_and_outlives_a_restart() {
     }
     assert!(oncue(host, &["doctor"]).1.contains("\"host\" is drained"));
     says(host, "drain hos", 3, "[unknown-machine]");
-    says(host, "drain host --undo", 0, "taken back in");
+    says(host, "drain host --undo", 0, "back in service");
     says(host, "workers", 0, "eu, gpu");
     says(host, "config show --labels worker", 2, "built in");
 }

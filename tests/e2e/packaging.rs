@@ -71,7 +71,7 @@ fn a_probe_sends_no_token_to_a_host_that_it_has_not_verified() {
     ];
     let (code, out, _) = run(&home, &["check", "ready"], &environment);
     // With the token the host would have told its numbers.
-    assert_eq!((code, out.trim()), (0, "ONCUE OK - the host takes work"));
+    assert_eq!((code, out.trim()), (0, "ONCUE OK - the host is ready"));
     let audit = std::fs::read_to_string(home.data().join("audit/audit.jsonl")).unwrap();
     assert!(!audit.contains("not-authorized"), "{audit}");
 }

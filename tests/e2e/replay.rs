@@ -249,7 +249,7 @@ fn what_cannot_be_replayed_is_refused_with_its_cure() {
     let mut recording = desk.recording(&letter);
     says(
         &desk.run(&["replay", &letter, "--save", &format!("{letter}.json")], 4),
-        "there already",
+        "already exists",
     );
     says(&desk.run(&["replay", "4711"], 3), "is not known");
     says(&desk.run(&["replay", "gone.json"], 3), "gone.json");

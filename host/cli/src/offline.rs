@@ -215,7 +215,7 @@ pub(crate) fn check(screen: &Screen, config: &Config, files: &[PathBuf]) -> Resu
     match (bad, absent) {
         (0, 0) => Ok(()),
         (0, _) => {
-            let message = format!("{absent} of {of} files are not there");
+            let message = format!("{absent} of {of} files do not exist");
             Err(Failure::new(Exit::NotFound, message))
         }
         _ => {

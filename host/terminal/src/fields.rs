@@ -71,7 +71,7 @@ fn header(text: &str) -> Result<(String, String), String> {
             // The host ignores any other header, so the field would be lost silently.
             if !known && !name.starts_with("oncue-") && !name.starts_with("ce-") {
                 return Err(format!(
-                    "\"{name}\" is no field of a message; use content-type, idempotency-key, \
+                    "\"{name}\" is not a message field; use content-type, idempotency-key, \
                      oncue-... or ce-..."
                 ));
             }

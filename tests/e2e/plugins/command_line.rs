@@ -50,7 +50,7 @@ fn a_good_plugin_passes_the_check() {
     check(
         &home.plugins().join("none.wasm"),
         3,
-        &["none.wasm", "does not exist", "1 of 1 files are not there"],
+        &["none.wasm", "does not exist", "1 of 1 files do not exist"],
     );
 }
 

@@ -43,7 +43,7 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     expect(&home, "restore in --store nonsense", 2, "postgres://");
     expect(&home, &restore("cut"), 1, "nothing was restored");
     expect(&home, &restore("in"), 0, "2 messages");
-    expect(&home, &restore("in"), 4, "replaces nothing");
+    expect(&home, &restore("in"), 4, "never overwrites");
     assert!(!home.data().join("uploading").exists());
 
     fs::remove_dir_all(home.data().join("store")).unwrap();

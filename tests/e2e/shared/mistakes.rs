@@ -90,7 +90,7 @@ fn the_doctor_fails_a_follower_that_does_not_reach_the_owner() {
     let home = Dirs::new();
     let b = join(&home, &database.url(), "b", &flags[..2]);
     let (code, out, _) = oncue(&b, &["doctor"]);
-    assert!(code == 1 && out.contains("owner does not answer"), "{out}");
+    assert!(code == 1 && out.contains("cannot reach the store"), "{out}");
 }
 
 #[test]

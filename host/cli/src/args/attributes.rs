@@ -74,7 +74,7 @@ impl<O: AttributeOwner> Attributes<O> {
     /// Reports all invalid attributes together. `whom` names the object in the error message.
     pub(crate) fn patch(&self, whom: &str, resets: &[String]) -> Result<Value, Failure> {
         O::patch(&self.pairs, resets).map_err(|faults| {
-            let message = format!("the definition of {whom} has faults");
+            let message = format!("the definition of {whom} is invalid");
             let faults = faults.iter().map(ToString::to_string).collect();
             Failure::coded(Code::InvalidDefinition, message).with_faults(faults)
         })

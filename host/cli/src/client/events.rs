@@ -60,7 +60,7 @@ impl Events {
             let mut line = String::new();
             let read = self.lines.by_ref().take(MAX_LINE).read_line(&mut line);
             if !matches!(read, Ok(length) if length > 0) {
-                let message = format!("host \"{}\" has ended the stream of events", self.base);
+                let message = format!("host \"{}\" closed the event stream", self.base);
                 return Err(Failure::coded(Code::Unreachable, message));
             }
             // Lines other than `data:` are event names, separators or keep-alives.

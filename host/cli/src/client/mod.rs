@@ -73,7 +73,8 @@ impl HttpResponse {
             return Ok(Value::Null);
         }
         serde_json::from_slice(&self.body).map_err(|error| {
-            let message = format!("the host's answer is not JSON ({error}); is it an oncue host?");
+            let message =
+                format!("the host's response is not JSON ({error}); is it an oncue host?");
             Failure::new(Exit::Failed, message)
         })
     }
@@ -256,10 +257,7 @@ impl Client {
 }
 
 fn malformed(error: &http::Error) -> Failure {
-    Failure::new(
-        Exit::Usage,
-        format!("the request cannot be written: {error}"),
-    )
+    Failure::new(Exit::Usage, format!("the request is invalid: {error}"))
 }
 
 fn base_of(url: &str) -> Result<String, Failure> {

@@ -16,7 +16,7 @@ const UNPAGED: [&str; 1] = ["channels"];
 /// The maximum number of entries fetched for one list.
 const MAX_ENTRIES: usize = 1_000_000;
 
-/// The maximum number of pages fetched for one list: twice the number that [`MAX_ENTRIES`] entries fill.
+/// The maximum number of pages fetched for one list: twice as many as [`MAX_ENTRIES`] needs.
 const MAX_PAGES: usize = 2 * MAX_ENTRIES / PAGE;
 
 /// The maximum total size of all pages of one list, in bytes.
@@ -56,8 +56,8 @@ impl Client {
     /// Returns the error for a list whose pagination never ends.
     pub(crate) fn endless(&self, list: &str) -> Failure {
         let message = format!(
-            "host \"{}\" lists {list} without an end; ask for fewer, or see whether --url names an \
-             oncue host",
+            "host \"{}\" returns an endless list of {list}; request fewer, or check that --url \
+             names an oncue host",
             self.base
         );
         Failure::new(Exit::Failed, message)

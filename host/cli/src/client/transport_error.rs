@@ -33,13 +33,13 @@ impl RequestTarget<'_> {
         }
         if let ureq::Error::BodyExceedsLimit(limit) = error {
             let fact = format!(
-                "host \"{base}\" answers with more than {}",
+                "host \"{base}\" sent a response of more than {}",
                 format_bytes(*limit)
             );
             return match self.when_unknown {
                 Some(unknown) => Failure::coded(Code::CommitUnknown, format!("{fact}: {unknown}")),
                 None => {
-                    let cure = "ask for less, or see whether --url names an oncue host";
+                    let cure = "request less data, or check that --url names an oncue host";
                     Failure::new(Exit::Failed, format!("{fact}; {cure}"))
                 }
             };
@@ -53,7 +53,7 @@ impl RequestTarget<'_> {
                 return Failure::coded(Code::Unreachable, message);
             }
             ureq::Error::Timeout(_) => "did not answer in time".to_owned(),
-            _ => format!("ended the connection before its answer was whole ({error})"),
+            _ => format!("closed the connection before its response was complete ({error})"),
         };
         match self.when_unknown {
             Some(unknown) => Failure::coded(
@@ -61,7 +61,9 @@ impl RequestTarget<'_> {
                 format!("host \"{base}\" {fact}: {unknown}"),
             ),
             None => {
-                let message = format!("host \"{base}\" {fact}; see whether it is busy or gone");
+                let message = format!(
+                    "host \"{base}\" {fact}; check whether it is overloaded or has stopped"
+                );
                 Failure::coded(Code::Unreachable, message)
             }
         }
@@ -70,21 +72,21 @@ impl RequestTarget<'_> {
     fn distrust(&self, why: &CertificateError) -> String {
         use CertificateError as Why;
         match (why, self.ca_file) {
-            (Why::UnknownIssuer, None) => "has a certificate that this machine does not know; if \
-                it is self-signed or of your own authority, name the file that vouches for it with \
-                --ca-file"
+            (Why::UnknownIssuer, None) => "has a certificate that this machine does not trust; \
+                 if it is self-signed or from a private CA, pass the CA certificate with \
+                 --ca-file"
                 .to_owned(),
             (Why::UnknownIssuer | Why::BadSignature, Some(file)) => format!(
-                "has a certificate for which \"{file}\" does not vouch; name the right file with \
-                 --ca-file, or leave it out to trust what this machine does"
+                "has a certificate that cannot be verified with \"{file}\"; pass the right file \
+                 with --ca-file, or omit it to use the system's CA certificates"
             ),
             (Why::NotValidForName | Why::NotValidForNameContext { .. }, _) => {
-                format!("has a certificate for another name ({why}); name it so with --url")
+                format!("has a certificate for another name ({why}); use that name in --url")
             }
             (Why::Expired | Why::ExpiredContext { .. }, _) => {
                 "has a certificate that has expired; renew it on the host".to_owned()
             }
-            _ => format!("has a certificate that cannot be believed ({why})"),
+            _ => format!("has an invalid certificate ({why})"),
         }
     }
 }
@@ -151,14 +153,14 @@ mod tests {
             let failure = ask(post().when_unknown("nobody knows"));
             assert_eq!(failure.exit, Exit::Failed, "{failure}");
             assert!(
-                failure.message.contains("ended the connection")
+                failure.message.contains("closed the connection")
                     && failure.message.ends_with(": nobody knows [commit-unknown]"),
                 "{failure}"
             );
             let failure = ask(post());
             assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
             assert!(
-                failure.message.contains("ended the connection"),
+                failure.message.contains("closed the connection"),
                 "{failure}"
             );
         }

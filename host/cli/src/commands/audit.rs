@@ -26,7 +26,7 @@ pub(super) fn run(context: &Context, args: &AuditArgs) -> Result<(), Failure> {
         .query("max", Some(args.max));
     let screen = &context.screen;
     if !args.follow {
-        let none = "nothing is in the log";
+        let none = "the audit log has no entries to show";
         return context.show(request, |page| screen.table(&table(&page), none));
     }
     let mut page = context.client.ask(request)?;

@@ -95,6 +95,7 @@ fn show(context: &Context, polls: u64, line: String) {
 
 fn connection_lost(failure: Failure, doing: &str, queue: &str) -> Failure {
     failure.with_faults(vec![format!(
-        "if the host runs, it goes on {doing}; \"oncue queue show {queue}\" says what is left"
+        "if the host is still running, it continues {doing}; \"oncue queue show {queue}\" shows \
+         how many messages remain"
     )])
 }

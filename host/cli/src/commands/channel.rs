@@ -219,7 +219,8 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let view = context
         .client
         .ask(Request::put(&["channels", name], &patch))?;
-    let sentence = format!("channel \"{name}\" is defined; \"oncue channel ping {name}\" tries it");
+    let sentence =
+        format!("channel \"{name}\" is defined; test it with \"oncue channel ping {name}\"");
     done(context, &view, &sentence)
 }
 
@@ -256,8 +257,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     ];
     if !args.resend && !args.set_aside {
         let choices = [
-            "--resend sends what may have been delivered already, at the risk of doubles",
-            "--set-aside moves it to the dead-letter queue, to be redriven or discarded",
+            "--resend sends the messages that may already have been delivered, at the risk of \
+             duplicates",
+            "--set-aside moves them to the dead-letter queue, to be redriven or discarded",
         ];
         stakes.extend(choices.map(str::to_owned));
         let message = "nothing was done; choose --resend or --set-aside";
@@ -272,7 +274,7 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let choice = if args.resend { "resend" } else { "set-aside" };
     let request = Request::post(&["channels", name, "reset"]).query("choice", Some(choice));
     let answer = context.client.ask(request)?;
-    let mut sentence = format!("channel \"{name}\" goes on");
+    let mut sentence = format!("channel \"{name}\" has resumed");
     if args.set_aside {
         let count = messages(decode::<ResetView>(&answer)?.set_aside);
         sentence += &format!("; {count} set aside, see \"oncue dlq list\"");
@@ -284,6 +286,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
     let answer = context
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
-    let sentence = format!("sender \"{name}\" is released; the next token to use the name gets it");
+    let sentence = format!(
+        "sender \"{name}\" is released; its name will be bound to the next token that uses it"
+    );
     done(context, &answer, &sentence)
 }

@@ -159,7 +159,7 @@ fn ready(context: &Context) -> Verdict {
         Ok(Some(status)) => Verdict {
             state: CheckState::Ok,
             text: format!(
-                "{} {} takes work, {}, {} running",
+                "{} {} is ready, {}, {} running",
                 status.name,
                 status.version,
                 number_of(status.queues, "queue"),
@@ -188,7 +188,7 @@ fn ready(context: &Context) -> Verdict {
         // The host is ready, but this client may not read its status.
         Ok(None) => Verdict {
             state: CheckState::Ok,
-            text: "the host takes work".to_owned(),
+            text: "the host is ready".to_owned(),
             data: Vec::new(),
         },
     }
@@ -198,7 +198,7 @@ fn live(context: &Context) -> Verdict {
     match context.client.probe(&context.config, "livez") {
         Ok(_) => Verdict {
             state: CheckState::Ok,
-            text: "the host's process answers".to_owned(),
+            text: "the host process is responding".to_owned(),
             data: Vec::new(),
         },
         Err(failure) => failed(&failure),

@@ -88,7 +88,7 @@ fn is_selected(record: &DeadLetterJson, filter: &FilterArgs) -> bool {
 
 fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if args.filter.detail.is_some() || args.filter.max.is_some() {
-        let message = "--detail and --max choose among single messages; add --messages";
+        let message = "--detail and --max apply to individual messages; add --messages";
         return Err(Failure::new(Exit::Usage, message));
     }
     let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
@@ -122,7 +122,8 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
         screen.say(&format!(
-            "{} more without a dead-letter record, put there by somebody: \"oncue browse {queue}\"",
+            "{} more without a dead-letter record, put on the queue directly; see \"oncue \
+             browse {queue}\"",
             format_number(view.without_record)
         ));
     }
@@ -132,7 +133,7 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
             count => format!("{} were", messages(count)),
         };
         screen.say(&format!(
-            "queue \"{queue}\": only the first {scanned} looked at"
+            "queue \"{queue}\": only the first {scanned} scanned"
         ));
     }
 }
@@ -181,7 +182,9 @@ fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         let table = browse::table(&page.messages, false);
         context.screen.table(&table, &none_in(&holders, true))?;
         if more {
-            context.screen.say("there are more: raise --max");
+            context
+                .screen
+                .say("there are more messages; raise --max to see them");
         }
         Ok(())
     })
@@ -240,8 +243,8 @@ fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure
     if all || !selection.id.is_empty() || selection.filter.is_some() {
         return Ok(());
     }
-    let message = "which dead letters are meant? Name their ids, --from, --reason or --detail; \
-                   --all means all of them";
+    let message =
+        "no dead letters are selected; give ids, --from, --reason or --detail, or use --all";
     Err(Failure::new(Exit::Usage, message))
 }
 
@@ -330,7 +333,7 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     stayed(
         context,
         result.stayed,
-        "their queue is gone or being cleared, or somebody has them in hand, or they need \
+        "their queue was deleted or is being cleared, or they are in flight, or they need \
          --reason not-permitted",
     );
     for plugin in &result.compiling {
@@ -338,8 +341,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     }
     for plugin in &result.quarantined {
         context.screen.say(&format!(
-            "plugin \"{plugin}\": its latest file was refused, so the version before it gets these \
-             messages; \"oncue plugin show {plugin}\" says why"
+            "plugin \"{plugin}\": its latest file was refused, so the previous version gets \
+             these messages; \"oncue plugin show {plugin}\" shows why"
         ));
     }
     Ok(answer)
@@ -355,9 +358,8 @@ fn say_done(context: &Context, sentence: &str) {
 /// Returns a warning that redriven messages go to the old plugin version, which may fail again.
 fn still_compiling(plugin: &str) -> String {
     format!(
-        "plugin \"{plugin}\": its next version is still being compiled, and until it is ready the \
-         version before it gets these messages; see \"oncue plugin list\", then redrive those that \
-         failed again"
+        "plugin \"{plugin}\": its next version is still being compiled, so the previous version \
+         gets these messages; check \"oncue plugin list\", then redrive any that fail again"
     )
 }
 
@@ -366,7 +368,7 @@ fn limit_hint(selection: u64) -> String {
     if selection < MAX_REDRIVE as u64 {
         return String::new();
     }
-    format!("one command takes {MAX_REDRIVE} dead letters at most; repeat it for the rest")
+    format!("one command handles at most {MAX_REDRIVE} dead letters; repeat it for the rest")
 }
 
 /// Prints how many dead letters were left in place, and why.
@@ -403,7 +405,11 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
             context.screen.say(&limit_hint(selection));
             let count = messages(result.discarded);
             say_done(context, &format!("queue \"{queue}\": {count} discarded"));
-            stayed(context, result.stayed, "somebody has them in hand");
+            stayed(
+                context,
+                result.stayed,
+                "a client or task is processing them",
+            );
             Ok(answer)
         },
     )?;

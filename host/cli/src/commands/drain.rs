@@ -15,7 +15,7 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     let path = ["machines", name, "drain"];
     if args.undo {
         let answer = context.client.ask(Request::delete(&path))?;
-        return done(context, &answer, &format!("\"{name}\" is taken back in"));
+        return done(context, &answer, &format!("\"{name}\" is back in service"));
     }
     let answer = context.client.ask(Request::post(&path))?;
     let view = wait(context, name, Duration::from_millis(args.wait))?;
@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
             .say("no machine is left to run tasks: messages will wait");
     }
     let sentence = match name {
-        HOST => "the host runs no tasks; it goes on serving its queues".to_owned(),
+        HOST => "the host runs no tasks; it continues to serve its queues".to_owned(),
         _ => format!("\"{name}\" is drained and can be switched off"),
     };
     done(context, &answer, &sentence)
@@ -43,8 +43,8 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, F
         };
         if begun.elapsed() >= limit {
             let fact = format!(
-                "\"{name}\" is not drained yet: {obstacle}; the drain goes on, so run this again, \
-                 or end it with --undo"
+                "\"{name}\" is not drained yet: {obstacle}; the drain continues, so run this \
+                 command again, or cancel it with --undo"
             );
             return Err(Failure::new(Exit::Failed, fact));
         }

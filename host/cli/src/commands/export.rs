@@ -84,7 +84,7 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     match fs::create_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             let message = format!(
-                "case \"{shown}\" is there already; remove it, or name another directory with -d"
+                "case \"{shown}\" already exists; remove it, or name another directory with -d"
             );
             return Err(Failure::new(Exit::Refused, message));
         }
@@ -183,6 +183,6 @@ mod tests {
 
         let again = write(&folder, &case).expect_err("it is there");
         assert_eq!(again.exit, Exit::Refused);
-        assert!(again.message.contains("is there already"), "{again}");
+        assert!(again.message.contains("already exists"), "{again}");
     }
 }

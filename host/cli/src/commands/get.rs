@@ -86,8 +86,8 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, F
                     return Err(failure);
                 }
                 context.screen.say(
-                    "an answer was lost; still waiting. If it had a message, that returns when \
-                     its lease ends",
+                    "a response was lost; still waiting. Any message in it returns to the queue \
+                     when its lease expires",
                 );
                 continue;
             }
@@ -106,9 +106,9 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, F
 fn nothing(args: &GetArgs) -> Failure {
     let queue = &args.queue;
     let which = match (&args.id, &args.correlation_id) {
-        (Some(id), _) => format!("no message \"{id}\" that can be got"),
-        (None, Some(id)) => format!("no message of correlation id \"{id}\" that can be got"),
-        (None, None) => "no message that can be got".to_owned(),
+        (Some(id), _) => format!("no available message \"{id}\""),
+        (None, Some(id)) => format!("no available message with correlation id \"{id}\""),
+        (None, None) => "no available message".to_owned(),
     };
     let waited = match args.wait {
         0 => "; wait for one with --wait".to_owned(),
@@ -140,7 +140,7 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
             screen.say(&format!("message {id}: lease {token} until {until}"));
         } else {
             screen.text(&format!("lease {token}"))?;
-            screen.say(&format!("message {id}: yours until {until}"));
+            screen.say(&format!("message {id}: leased until {until}"));
         }
     }
     let is_redirected = !io::stdout().is_terminal();

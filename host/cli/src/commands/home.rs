@@ -36,7 +36,8 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     if args.force {
         let what = format!("changing the home of queue \"{name}\" without the other managers");
         context.screen.say(&format!(
-            "force \"{to}\" first, then the others; order, leases and idempotency keys are not kept"
+            "run this with --force on \"{to}\" first, then on the other queue managers; order, \
+             leases and idempotency keys are not kept"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }
@@ -62,15 +63,16 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         }
         std::thread::sleep(pause);
         pause = (pause * 2).min(POLL_INTERVALS.1);
-        let goes_on = format!("the move goes on; see \"oncue queue home {name}\"");
+        let goes_on = format!("the move continues; see \"oncue queue home {name}\"");
         json = fetch(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
         view = decode(&json)?;
     }
     if view.home != to {
-        let message = format!("somebody has ended the move; {}", sentence(&view));
+        let message = format!("the move was cancelled; {}", sentence(&view));
         return Err(Failure::coded(Code::MoveRefused, message));
     }
-    let text =
-        format!("queue \"{name}\" has its home at \"{to}\"; say so in your definitions files");
+    let text = format!(
+        "queue \"{name}\" has its home at \"{to}\"; update your definitions files to match"
+    );
     done(context, &json, &text)
 }

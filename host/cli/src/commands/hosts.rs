@@ -27,7 +27,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
             return Ok(());
         }
         if view.database_error.is_some() {
-            screen.line("as it was seen last:")?;
+            screen.line("last known state:")?;
         }
         let machines: Option<WorkersView> = view.owner.as_ref().and_then(|_| {
             let client = context.client.waiting(OWNER_WAIT);
@@ -39,7 +39,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
             screen.line(why)?;
         }
         screen.line("")?;
-        screen.table(&takeovers(&view), "no take-over is known")
+        screen.table(&takeovers(&view), "no failover is recorded")
     })
 }
 

@@ -105,7 +105,7 @@ fn too_long(what: &str, max_size: u64) -> Failure {
 fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
     let fact = match serde_json::from_slice::<Value>(line) {
         Ok(letter) if letter.is_object() => return Ok(letter),
-        Ok(_) => "is no JSON object".to_owned(),
+        Ok(_) => "is not a JSON object".to_owned(),
         Err(_) if std::str::from_utf8(line).is_err() => "is not UTF-8".to_owned(),
         Err(error) if error.is_eof() => "ends before its JSON does".to_owned(),
         Err(error) => format!("is not JSON at column {}", error.column()),
@@ -172,7 +172,7 @@ impl Importer<'_> {
         let label = self.args.label.as_deref().unwrap_or_default();
         let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
             .json(&json!({ "messages": letters, "label": label }))
-            .when_unknown("repeat the command, which doubles nothing");
+            .when_unknown("repeat the command, which creates no duplicates");
         let part = self.context.client.read::<Imported>(request);
         let part = part.map_err(|failure| by_lines(failure, lines))?;
         let totals = &mut self.totals;

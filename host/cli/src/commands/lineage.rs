@@ -17,11 +17,17 @@ pub(super) fn run(context: &Context, args: &IdArg) -> Result<(), Failure> {
     let request = Request::get(&["messages", &id, "lineage"]);
     context.show(request, |lineage: LineageJson| {
         if lineage.earlier_unknown {
-            screen.say("what came before is forgotten, or on a queue that you may not browse");
+            screen.say(
+                "earlier messages are no longer recorded, or are on a queue that you may \
+                 not browse",
+            );
         }
         screen.text(&tree(&lineage.messages, &id).join("\n"))?;
         if lineage.truncated {
-            screen.say("only the nearest messages are shown; name another to see those around it");
+            screen.say(
+                "only the closest relatives are shown; run this command on one of them \
+                 to see more",
+            );
         }
         Ok(())
     })

@@ -113,9 +113,9 @@ fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
 
 fn nothing(args: &LogsArgs) -> &'static str {
     if args.queue.is_some() || args.plugin.is_some() || args.failed {
-        "no such task wrote to its log"
+        "no matching task has written any log output"
     } else {
-        "no task wrote to its log yet"
+        "no task has written any log output yet"
     }
 }
 

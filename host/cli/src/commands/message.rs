@@ -96,7 +96,10 @@ pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
         return Ok(text.as_bytes().to_vec());
     }
     from_base64(message.body_base64.as_deref().unwrap_or_default()).ok_or_else(|| {
-        let fact = format!("message \"{}\": its body came as broken base64", message.id);
+        let fact = format!(
+            "message \"{}\": the host sent its body as invalid base64",
+            message.id
+        );
         Failure::new(Exit::Failed, fact)
     })
 }
@@ -107,7 +110,8 @@ pub(super) fn print_body(screen: &Screen, id: &str, body: &[u8]) -> Result<(), F
         BodyText::Text(text) => screen.line(&text),
         BodyText::Base64(text) => {
             screen.say(&format!(
-                "message {id}: the body is no text; this is base64, see --raw"
+                "message {id}: the body is not text and is shown as base64; use --raw for the \
+                 bytes"
             ));
             screen.line(&text)
         }
@@ -135,7 +139,7 @@ fn release(context: &Context, args: &MessageArgs) -> Result<(), Failure> {
     done(
         context,
         &answer,
-        &format!("message {id} is free again on queue \"{queue}\""),
+        &format!("message {id} is released on queue \"{queue}\""),
     )
 }
 

@@ -47,12 +47,12 @@ impl DefinitionPatch {
             present(context, path)?
         };
         let refuse = |fault: Fault| {
-            let message = format!("the definition of {whom} has faults");
+            let message = format!("the definition of {whom} is invalid");
             Failure::coded(Code::InvalidDefinition, message).with_faults(vec![fault.to_string()])
         };
         for ((attribute, part), text) in parts {
             if changes.clone().any(|(name, _)| name == attribute) {
-                let fact = "is given as a whole and in parts; do one of them";
+                let fact = "is given both as a whole and in parts; choose one";
                 return Err(refuse(Fault::new(attribute, fact)));
             }
             let value = values.entry(attribute).or_insert_with(|| {

@@ -97,7 +97,7 @@ fn reason(plugin: &PluginView) -> String {
     let first = faults.next().unwrap_or_default();
     match faults.count() {
         0 if reason.is_empty() && plugin.state == "missing" => {
-            "its file is not there; drop it".to_owned()
+            "its file is missing; copy it into the plugins directory".to_owned()
         }
         0 => reason,
         more => format!("{first}; {more} more: oncue plugin show {}", plugin.name),
@@ -175,7 +175,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
         workers::await_loading(context, Some(name), end)?;
         let digest = short_digest(plugin.digest.as_deref().unwrap_or_default());
         let pinned = if has_fact(&plugin, PINNED) {
-            ", pinned by a rollback until its file has other bytes"
+            ", pinned by a rollback until its file changes"
         } else {
             ""
         };
@@ -273,7 +273,11 @@ mod tests {
             assert_eq!(reason(&sample(plugin)), told);
         };
         check("ready", None, "");
-        check("missing", None, "its file is not there; drop it");
+        check(
+            "missing",
+            None,
+            "its file is missing; copy it into the plugins directory",
+        );
         check("quarantined", Some("bad [x]"), "bad [x]");
         check(
             "quarantined",

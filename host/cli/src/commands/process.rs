@@ -90,7 +90,7 @@ fn define(context: &Context, args: &DefineProcessArgs) -> Result<(), Failure> {
     let what = if answer.status == 201 {
         "is defined"
     } else {
-        "was defined; it is as asked now"
+        "already existed and now has the given attributes"
     };
     let view = answer.json()?;
     patch.warn(context, &decode::<ProcessView>(&view)?.warnings);

@@ -167,7 +167,9 @@ impl Fields {
                  being put twice (for the queue's idempotency-window)"
             ),
             None if queue.contains('@') => {
-                "look at the other manager first; --idempotency-key makes a repeat safe".to_owned()
+                "check the other queue manager before you retry; --idempotency-key makes a \
+                 repeat safe"
+                    .to_owned()
             }
             None => format!(
                 "see \"oncue browse {queue}\" before you put {them} again; with \
@@ -276,7 +278,7 @@ impl Putter<'_> {
             if answer.repeated {
                 self.context
                     .screen
-                    .say("an earlier put with this key had made it");
+                    .say("an earlier put with this idempotency key already created this message");
             }
         }
         Ok(())
@@ -366,7 +368,7 @@ fn read_whole(name: &str, reader: impl Read) -> Result<Vec<u8>, Failure> {
 }
 
 fn too_long(name: &str) -> Failure {
-    let message = format!("{name} has more than {MAX_MESSAGE_LENGTH} bytes, the longest body");
+    let message = format!("{name} exceeds the maximum body length of {MAX_MESSAGE_LENGTH} bytes");
     Failure::coded(oncue_core::code::Code::TooLarge, message)
 }
 

@@ -49,8 +49,11 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
     context.present(&answer, |page: QueuesPage| {
         let none = match page.defined {
             0 => "no queue is defined".to_owned(),
-            1 => "the only queue is not as asked".to_owned(),
-            defined => format!("none of {} queues is as asked", format_number(defined)),
+            1 => "the only queue does not match the filter".to_owned(),
+            defined => format!(
+                "none of the {} queues match the filter",
+                format_number(defined)
+            ),
         };
         context.screen.table(&table(&page.queues), &none)?;
         let (shown, matching) = (page.queues.len() as u64, page.matching);
@@ -185,7 +188,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let what = if answer.status == 201 {
         "is defined"
     } else {
-        "was defined; it is as asked now"
+        "already existed and now has the given attributes"
     };
     let view = answer.json()?;
     patch.warn(context, &decode::<QueueView>(&view)?.warnings);

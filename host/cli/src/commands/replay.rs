@@ -40,7 +40,7 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
     let recording = replay::parse(&text).map_err(wrong)?;
     if let Some(other) = args.message.filter(|id| !recording.failed_on.contains(id)) {
         return Err(wrong(format!(
-            "is no failure on message {other}; leave --message out"
+            "does not record a failure on message {other}; omit --message"
         )));
     }
     if let Some(file) = &args.save {
@@ -107,9 +107,10 @@ pub(super) fn save(file: &Path, text: &str) -> Result<(), Failure> {
     let written = opened.and_then(|mut opened| opened.write_all(escape_json(text).as_bytes()));
     written.map_err(|error| {
         let (exit, fact) = match error.kind() {
-            ErrorKind::AlreadyExists => {
-                (Exit::Refused, "is there already; name another".to_owned())
-            }
+            ErrorKind::AlreadyExists => (
+                Exit::Refused,
+                "already exists; choose another name".to_owned(),
+            ),
             _ => (Exit::Failed, format!("cannot be written: {error}")),
         };
         Failure::new(exit, format!("file \"{}\" {fact}", file.display()))

@@ -25,7 +25,7 @@ pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
         .query("max", Some(args.max));
     let filtered = args.queue.is_some() || args.outcome.is_some() || args.before.is_some();
     let none = if filtered || args.failed {
-        "no such task is recorded"
+        "no matching task is recorded"
     } else {
         "no task has run yet"
     };

@@ -87,14 +87,15 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     if !Owner::of(data).is_ok_and(|owner| owner.has_served) {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         context.screen.say(&format!(
-            "no host has run on \"{}\" yet, and a host on another directory does not know this \
-             token; for that one, make it again with --data-dir",
+            "no host has run on \"{}\" yet; if your host uses another directory, create the \
+             token again with that --data-dir",
             data.display()
         ));
     }
     if tokens::shared::is_pending(path) {
         context.screen.say(
-            "it does not hold on the other hosts until this one runs and reaches the database",
+            "the token is not valid on the other hosts until this host is running and can reach \
+             the database",
         );
     }
     if is_first {
@@ -207,8 +208,8 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     }
     let then = if left == 0 {
         format!(
-            "; none is left, so a host refuses everybody until one is made, or {} is removed and \
-             the host restarted",
+            "; no tokens remain, so the host rejects all requests until you create one, or \
+             remove {} and restart the host",
             path.display()
         )
     } else {

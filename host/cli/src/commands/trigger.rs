@@ -44,7 +44,7 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     let note = args.queue.as_ref().map(|_| only_here(&answer));
     let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
-        "is paused: running tasks end, no new ones start"
+        "is paused: running tasks finish, but no new ones start"
     } else {
         "is resumed"
     };
@@ -60,6 +60,6 @@ fn only_here(answer: &Value) -> Result<String, Failure> {
     }
     let home = plain(&queue.attributes["home"]);
     Ok(format!(
-        "; that holds here only, and its tasks run at \"{home}\""
+        "; this applies here only, and the queue's tasks run at \"{home}\""
     ))
 }

@@ -64,9 +64,9 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "in doubt stop the host and remove the copy, which it then fetches anew; \"oncue \
-                backup\" through any host reads every message, and with --data-dir it saves the \
-                copy if the database is lost";
+    let cure = "if in doubt, stop the host and remove the copy, which it then downloads again; \
+         \"oncue backup\" through any host reads every message, and with --data-dir it saves \
+         the copy if the database is lost";
     refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {

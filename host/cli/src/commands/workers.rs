@@ -36,7 +36,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
 /// reporting trouble.
 pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
     let drained = |name: &String| {
-        let cure = format!("\"oncue drain {name} --undo\" takes it back in");
+        let cure = format!("\"oncue drain {name} --undo\" puts it back into service");
         (format!("machine \"{name}\" is drained"), cure)
     };
     let of_worker = |it: &WorkerView| {

@@ -48,7 +48,10 @@ impl DevDir {
         match lock_file::lock(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                let message = format!("project \"{}\" has an oncue dev already", project.display());
+                let message = format!(
+                    "project \"{}\" is already in use by another \"oncue dev\"",
+                    project.display()
+                );
                 return Err(Failure::coded(Code::StoreInUse, message));
             }
             Err(TryLockError::Error(error)) => {
@@ -152,8 +155,7 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, Failure> {
         let shown = path.display();
         let message = match error.kind() {
             io::ErrorKind::NotFound => format!(
-                "{what} \"{shown}\" is not there; the build should have made it, see \
-                 {}",
+                "{what} \"{shown}\" does not exist; the build should have created it, see {}",
                 oncue_authors::project::PROJECT_FILE
             ),
             _ => format!("{what} \"{shown}\" cannot be read: {error}"),
@@ -191,7 +193,10 @@ mod tests {
         fs::create_dir(place.plugins()).expect("a folder");
         let mut files = project(folder.path(), "");
         let missing = place.install_plugin(&files).expect_err("nothing is built");
-        assert!(missing.message.contains("should have made it"), "{missing}");
+        assert!(
+            missing.message.contains("should have created it"),
+            "{missing}"
+        );
         fs::write(folder.path().join("out.wasm"), "one").expect("written");
         let names = |place: &DevDir| {
             let entries = fs::read_dir(place.plugins()).expect("a folder").flatten();

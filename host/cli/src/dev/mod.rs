@@ -218,13 +218,13 @@ impl DevLoop<'_> {
                 Ok(())
             }
             Err(RecvError::Lagged(missed)) => {
-                let line = format!("{missed} events were too many to be shown");
+                let line = format!("{missed} events were skipped because they arrived too quickly");
                 self.reporter
                     .say("lagged", &line, json!({ "missed": missed }))
             }
             Err(RecvError::Closed) => Err(Failure::new(
                 Exit::Failed,
-                "the queue manager has ended by itself",
+                "the queue manager stopped unexpectedly",
             )),
         }
     }
@@ -234,7 +234,7 @@ impl DevLoop<'_> {
         let fields = json!({ "files": files.len() });
         if self.build.is_some() {
             self.dirty = true;
-            let line = format!("changed while it was built: {names}");
+            let line = format!("changed during the build: {names}");
             return self.reporter.say("changed", &line, fields);
         }
         self.chain = 0;
@@ -295,7 +295,7 @@ impl DevLoop<'_> {
         match ended {
             Ok(status) if status.success() => self.deploy(Some(took))?,
             Ok(status) => self.failed(&format!("the build failed ({status})"))?,
-            Err(error) => self.failed(&format!("the build was lost: {error}"))?,
+            Err(error) => self.failed(&format!("cannot wait for the build: {error}"))?,
         }
         if !self.dirty {
             self.chain = 0;
@@ -304,8 +304,8 @@ impl DevLoop<'_> {
         self.chain += 1;
         if self.chain >= MAX_CHAIN {
             self.dirty = false;
-            let line = "files changed while it was built, again and again: the next build waits \
-                        for another change; list what the build writes under ignore";
+            let line = "files keep changing during the build, so the next build waits for \
+                 another change; list the files that the build writes under ignore";
             return self.reporter.say("waiting", line, json!({}));
         }
         self.build().await
@@ -357,14 +357,14 @@ impl DevLoop<'_> {
         let line = match ended {
             Ok(_) if passed => "the golden cases pass".to_owned(),
             Ok(status) => format!("the golden cases fail ({status})"),
-            Err(error) => format!("the golden cases were lost: {error}"),
+            Err(error) => format!("cannot wait for the golden cases: {error}"),
         };
         self.reporter
             .say("tested", &line, json!({ "passed": passed }))
     }
 
     fn failed(&self, why: &str) -> Result<(), Failure> {
-        let line = format!("{why}; what served before serves on");
+        let line = format!("{why}; the previous version keeps serving");
         self.reporter
             .say("failed", &line, json!({ "message": why }))
     }

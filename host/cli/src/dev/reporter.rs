@@ -244,7 +244,7 @@ impl<'a> Reporter<'a> {
     /// its first message.
     pub(super) async fn make_queues(&self) -> Result<(), Failure> {
         for queue in super::outputs::make(&self.handle, &self.plugin).await {
-            let line = format!("queue \"{queue}\" was made: the handler may put to it");
+            let line = format!("queue \"{queue}\" was created because the handler may put to it");
             self.say("queue", &line, json!({ "queue": queue }))?;
         }
         Ok(())

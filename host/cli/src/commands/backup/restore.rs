@@ -38,7 +38,7 @@ pub(in crate::commands) fn run(
     if args.check {
         check(context, file, &mut reader)?;
         return BackupInfo::of(&reader)
-            .report(context, &format!("\"{}\" is whole", file.display()));
+            .report(context, &format!("\"{}\" is intact", file.display()));
     }
     let mut flags = args.data.flags();
     flags.extend(args.store.clone().map(|url| ("store", url)));
@@ -65,7 +65,8 @@ pub(in crate::commands) fn run(
     let _ = fs::remove_dir(&staging);
     BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
-        "plugins, tokens and settings are in no backup; put them in place, then start the host",
+        "backups do not include plugins, tokens or settings; put them in place, then start the \
+         host",
     );
     Ok(())
 }
@@ -170,8 +171,8 @@ fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     // `remove_dir` succeeds only if the store directory is empty.
     if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {
         let message = format!(
-            "\"{}\" exists, and a restore replaces nothing; stop its host and move it aside, or \
-             name another --data-dir",
+            "\"{}\" exists, and a restore never overwrites a store; stop its host and move it \
+             aside, or use another --data-dir",
             store.display()
         );
         return Err(Failure::new(Exit::Refused, message));

@@ -16,7 +16,7 @@ use super::{BackupInfo, Context, bad_file, is_standard_stream, unwritable};
 use crate::args::backup::BackupArgs;
 
 const EXCLUDED_NOTE: &str =
-    "not in it: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
+    "not included: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
 
 pub(in crate::commands) fn run(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     let Some(file) = &args.file else {
@@ -99,7 +99,7 @@ fn resume_or_begin<'a>(
             screen.say(&format!("resuming after {}", format_bytes(offset)));
             return Ok((source, offset));
         }
-        screen.say("the host has given up the interrupted backup; beginning again");
+        screen.say("the interrupted backup has expired on the host; starting over");
     }
     Ok((begin(context, args)?, 0))
 }

@@ -58,7 +58,7 @@ impl<'a> Source<'a> {
                 return failure;
             }
             failure.with_faults(vec![
-                "a stopped host is backed up with --data-dir DIR".to_owned(),
+                "to back up a stopped host, use --data-dir DIR".to_owned(),
             ])
         })?;
         let id = decode::<oncue_api_types::client::Backup>(&begun)?.id;
@@ -104,7 +104,10 @@ impl<'a> Source<'a> {
         }
         let refused = |error| match error {
             OpenError::InUse { .. } => {
-                let message = format!("a host runs on \"{data}\"; leave out --data-dir to ask it");
+                let message = format!(
+                    "a host is running on \"{data}\"; omit --data-dir to back \
+                     it up while it runs"
+                );
                 Failure::coded(Code::StoreInUse, message)
             }
             other => failed(other),
@@ -134,8 +137,8 @@ impl<'a> Source<'a> {
         let copy = copy.map_err(|error| match error {
             OpenError::InUse { .. } => {
                 let message = format!(
-                    "a host runs on \"{}\"; leave out --data-dir to ask it, or stop it if its \
-                     database is lost",
+                    "a host is running on \"{}\"; omit --data-dir to back it up while it runs, \
+                     or stop it if its database is lost",
                     data.display()
                 );
                 Failure::coded(Code::StoreInUse, message)

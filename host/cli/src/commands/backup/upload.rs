@@ -44,8 +44,8 @@ pub(super) fn run(
     done?;
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
-        "plugins, tokens and settings are in no backup; start the host that has them first, with \
-         --store",
+        "backups do not include plugins, tokens or settings; first start the host that has \
+         them, with --store",
     );
     Ok(())
 }
@@ -57,8 +57,8 @@ fn unused(url: &str) -> Result<Postgres, Failure> {
     let state = database.connect().look().map_err(failed)?;
     if state.lease.epoch > 0 || state.base.is_some() {
         let message = format!(
-            "{database} holds a store, and a restore replaces nothing; name an empty database, or \
-             another schema with ?schema=NAME"
+            "{database} already holds a store, and a restore never overwrites one; use an empty \
+             database, or another schema with ?schema=NAME"
         );
         return Err(Failure::new(Exit::Refused, message));
     }

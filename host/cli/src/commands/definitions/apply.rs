@@ -68,7 +68,8 @@ fn with_outcome(mut failure: Failure, dry_run: bool) -> Failure {
         _ if dry_run => return failure,
         // After a lost connection or a disk error, the outcome is unknown.
         Exit::Unreachable | Exit::Failed => {
-            "whether it was done is not known: the same command with --dry-run tells what is left"
+            "it is unknown whether the file was applied; repeat the command with --dry-run to \
+             see any remaining changes"
         }
         _ => "nothing was changed",
     };
@@ -83,8 +84,8 @@ fn summary(wanted: usize, changed: usize, dry_run: bool) -> String {
         "changed"
     };
     match changed {
-        0 if wanted == 1 => "nothing to change: the definition is as the file has it".to_owned(),
-        0 => format!("nothing to change: all {wanted} definitions are as the file has them"),
+        0 if wanted == 1 => "nothing to change: the definition already matches the file".to_owned(),
+        0 => format!("nothing to change: all {wanted} definitions already match the file"),
         changed => format!(
             "{changed} of {} {how}",
             number_of(wanted as u64, "definition")
@@ -151,7 +152,7 @@ mod tests {
         assert!(faults(Exit::Refused, true).is_empty());
         assert_eq!(
             summary(3, 0, false),
-            "nothing to change: all 3 definitions are as the file has them"
+            "nothing to change: all 3 definitions already match the file"
         );
         assert_eq!(summary(1, 1, false), "1 of 1 definition changed");
         assert_eq!(

@@ -32,7 +32,7 @@ pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
     let text = decode(&bytes).map_err(|error| input::unreadable(path, error))?;
     let shown = path.display();
     definitions(&text).map_err(|faults| {
-        let message = format!("file \"{shown}\" has faults; nothing was changed");
+        let message = format!("file \"{shown}\" has errors; nothing was changed");
         Failure::coded(Code::InvalidDefinition, message).with_faults(faults)
     })
 }
@@ -40,9 +40,9 @@ pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
 /// Parses TOML or JSON definitions and returns them sorted by kind (processes first) and name.
 pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
-        serde_json::from_str::<Raw>(text).map_err(|error| format!("it is no JSON: {error}"))
+        serde_json::from_str::<Raw>(text).map_err(|error| format!("it is not valid JSON: {error}"))
     } else {
-        input::parse_toml(text).map_err(|error| format!("it is no TOML: {error}"))
+        input::parse_toml(text).map_err(|error| format!("it is not valid TOML: {error}"))
     };
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     let Raw::Table(tables) = raw else {
@@ -88,7 +88,7 @@ fn unknown(word: &str) -> Fault {
         Some(meant) => format!("did you mean \"{meant}\"?"),
         None => "write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
     };
-    Fault::new(word, format!("is no kind of definition; {cure}"))
+    Fault::new(word, format!("is not a kind of definition; {cure}"))
 }
 
 fn read_tables(
@@ -101,7 +101,7 @@ fn read_tables(
     let Raw::Table(definitions) = table else {
         faults.push(Fault::new(
             word,
-            format!("is no table; write [{word}.NAME]"),
+            format!("is not a table; write [{word}.NAME]"),
         ));
         return;
     };
@@ -112,7 +112,8 @@ fn read_tables(
         let under = |fault: Fault| fault.under(&[word, name]);
         // Catches a manifest's `[process]` table, which has attributes where names are expected.
         if !matches!(raw, Raw::Table(_)) {
-            let message = format!("is no table; write [{word}.NAME], and attributes below it");
+            let message =
+                format!("is not a table; write [{word}.NAME] with the attributes below it");
             faults.push(under(Fault {
                 path: Vec::new(),
                 message,
@@ -218,8 +219,8 @@ mod tests {
             "did you mean \"max-tasks\"",
             "\"queue.q.backout-queue\" is \"q\", the queue itself",
             "\"queue.a/b\"",
-            "\"qeue\" is no kind of definition; did you mean \"queue\"?",
-            "\"process.fuel\" is no table",
+            "\"qeue\" is not a kind of definition; did you mean \"queue\"?",
+            "\"process.fuel\" is not a table",
         ] {
             assert!(text.contains(wanted), "{wanted} in {text}");
         }

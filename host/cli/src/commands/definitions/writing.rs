@@ -7,14 +7,14 @@ use super::{AttributeEntry, HostDefinition};
 
 /// The comment at the top of an exported file.
 pub(super) const HEAD: &str = "\
-# Definitions of an oncue host: what operators have set over manifests and defaults.
-# \"oncue apply -f FILE\" lays them over a host.
+# Definitions of an oncue host: the values that operators have set.
+# \"oncue apply -f FILE\" applies them to a host.
 ";
 
 /// The comment at the top of a file exported with `--all`.
 pub(super) const HEAD_ALL: &str = "\
-# Definitions of an oncue host: every value that holds, and where it comes from.
-# Applied as it is, all of it becomes the operator's: no manifest changes it any more.
+# Definitions of an oncue host: every effective value, and where it comes from.
+# Applying this file makes every value operator-set, so that manifests no longer affect it.
 ";
 
 /// Formats one definition as a TOML table, optionally with each value's origin as a comment.

@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const NAMED: usize = 5;
 
 const NO_OWNER: &str =
-    "Check the database and \"oncue hosts\"; work goes on once a host reaches it.";
+    "Check the database and \"oncue hosts\". Work resumes once a host can reach the database.";
 
 /// Returns a failed check if the host belongs to a shared store that has no owner. Such a host
 /// would block on every other request.
@@ -59,13 +59,13 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
             (lines.into_iter().map(of_host).collect(), true)
         }
         Err(failure) if failure.exit == Exit::Unreachable && view.is_some() => {
-            let fact = "it runs, but the store's owner does not answer through it";
+            let fact = "the host is running, but it cannot reach the store's owner";
             let cure = "See \"oncue hosts\" and this host's log.";
             (vec![of_host(Line::fail("host", fact, cure))], true)
         }
         Err(failure) if failure.exit == Exit::Unreachable => {
             let base = context.client.base();
-            let fact = format!("none at {base}; what follows is about a start here");
+            let fact = format!("none at {base}; the checks below are for starting a host here");
             let lines = vec![Line::ok("host", fact), address(config.text("listen"))];
             (lines, false)
         }
@@ -81,7 +81,7 @@ fn of_host(line: Line) -> Line {
 }
 
 fn refused(failure: &Failure) -> Line {
-    let cure = "Name the host with --url, and say who you are if it asks.";
+    let cure = "Specify the host with --url, and pass a token if it requires one.";
     Line::fail("host", failure.message.clone(), cure)
 }
 
@@ -93,7 +93,8 @@ fn address(listen: &str) -> Line {
         Err(error) => Line::fail(
             NAME,
             format!("{listen}: {error}"),
-            "Another program has it, or it is not this machine's: name another with --listen.",
+            "The address is in use or does not belong to this machine. Choose another with \
+             --listen.",
         ),
     }
 }
@@ -105,9 +106,15 @@ fn judge_status(status: &StatusView, base: &str) -> Line {
     let fact = format!("oncue {version} at {base}, {phase}, up {up}");
     if store != "ok" {
         let cure = match store.as_str() {
-            "full" => "Make room on the data directory's disk: it takes puts again by itself.",
+            "full" => {
+                "Free space on the data directory's disk. The host then accepts puts \
+             again automatically."
+            }
             "unconfirmed" | "moved" => NO_OWNER,
-            _ => "Read the host's log, cure the disk, restart the host: it checks what is written.",
+            _ => {
+                "Read the host's log, fix the disk and restart the host, which then checks its \
+                 store."
+            }
         };
         return Line::fail(NAME, format!("{fact}; the store is {store}"), cure);
     }
@@ -140,7 +147,7 @@ fn dead_letters(status: &StatusView, queues: &[QueueView]) -> Line {
         count => Line::warn(
             NAME,
             format_number(count),
-            "\"oncue dlq list\" says why; \"oncue dlq redrive\" puts them back once it is cured.",
+            "\"oncue dlq list\" shows the reasons. Fix the cause, then run \"oncue dlq redrive\".",
         ),
     }
 }
@@ -162,7 +169,7 @@ fn judge_plugins(plugins: &[PluginView]) -> Line {
             plugins.len(),
             some(&bad)
         ),
-        "\"oncue plugin list\" says why; put the file right, and it is loaded at once.",
+        "\"oncue plugin list\" shows the reason. Fix the file, and it is reloaded automatically.",
     )
 }
 
@@ -189,7 +196,7 @@ fn judge_queues(queues: &[QueueView]) -> Line {
     Line::warn(
         NAME,
         format!("{} held by an error: {}", bad.len(), some(&bad)),
-        "\"oncue explain QUEUE\" names the one condition and its cure.",
+        "\"oncue explain QUEUE\" shows the blocking condition and how to fix it.",
     )
 }
 

@@ -54,8 +54,8 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
         context.screen.say(
-            "a host runs and was looked at with its own settings, not those given here; --here \
-             looks at what a start with these would meet",
+            "a running host was checked with its own settings, not the ones given here; use \
+             --here to check whether a host could start with these",
         );
     }
     let worst = lines.iter().map(|line| line.state).max();
@@ -80,7 +80,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     }
     let failed = lines.iter().filter(|line| line.state == FindingState::Fail);
     let names: Vec<_> = failed.map(|line| line.name.as_ref()).collect();
-    let message = format!("not as it should be: {}", names.join(", "));
+    let message = format!("failed checks: {}", names.join(", "));
     Err(Failure::new(Exit::Failed, message))
 }
 
@@ -96,10 +96,10 @@ fn check_all(context: &Context, config: &Config) -> Vec<Line> {
             lines.extend(checks.into_iter().flatten().filter_map(parse_finding));
         }
         Err(failure) => {
-            let fact = format!("the host does not tell: {}", failure.message);
-            let cure = "What is marked \"here\" is about this shell and this machine, which need \
-                        not be the host's. Ask with a token that may observe, or run this command \
-                        with --here as the host's user.";
+            let fact = format!("the host did not report its checks: {}", failure.message);
+            let cure = "The checks marked \"here\" describe this shell and machine, which may \
+                 not be the host's. Use a token with the observer role, or run this command \
+                 with --here as the host's user.";
             lines.push(Line::warn("the host's machine", fact, cure));
             lines.extend(own(config));
         }

@@ -75,7 +75,7 @@ impl Switch {
         }
     }
 
-    /// Updates `pairs` so that the alarm is enabled or disabled as `is_on` says. `effective` returns an
+    /// Updates `pairs` to enable or disable the alarm according to `is_on`. `effective` returns an
     /// attribute's current value, if it is known.
     pub(super) fn settle(
         &self,

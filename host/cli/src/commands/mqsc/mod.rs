@@ -226,9 +226,10 @@ fn print(context: &Context, whole: &lines::SourceCommand, report: &Report) -> Re
 }
 
 fn as_json(whole: &lines::SourceCommand, report: &Report) -> Value {
-    let attributes = report.attributes.iter().map(
-        |told| json!({ "attribute": told.attribute, "fate": told.outcome.word(), "text": told.text }),
-    );
+    let attributes = report
+        .attributes
+        .iter()
+        .map(|it| json!({ "attribute": it.attribute, "fate": it.outcome.word(), "text": it.text }));
     let objects = report.objects.iter().map(|object| {
         let shown: Vec<&str> = object.iter().map(|(_, text)| text.as_str()).collect();
         shown.join(" ")

@@ -27,7 +27,7 @@ const UNBOUNDED: usize = 100_000;
 
 /// The key legend on the last line of the screen.
 const KEYS: &str =
-    "q end   d depth  n name  o oldest  p puts  l left  r growth   e empty ones   arrows move";
+    "q quit   sort: d depth  n name  o oldest  p puts  l left  r growth   e empty   arrows scroll";
 
 /// Runs `top` interactively, or prints one frame with `--once` or when stdout is not a terminal.
 pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
@@ -167,7 +167,7 @@ impl TerminalGuard {
         let taken = Self;
         enable_raw_mode()
             .and_then(|()| execute!(io::stdout(), EnterAlternateScreen, Hide))
-            .context("the terminal cannot be taken")?;
+            .context("the terminal cannot be switched to full-screen mode")?;
         Ok(taken)
     }
 }
