@@ -317,8 +317,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     let result: Redriven = decode(&answer)?;
-    let selection = result.redriven.saturating_add(result.stayed);
-    context.screen.say(&limit_hint(selection));
+    let matched = result.redriven.saturating_add(result.stayed);
+    context.screen.say(&limit_hint(matched));
     let count = messages(result.redriven);
     say_done(context, &format!("queue \"{queue}\": {count} went back"));
     let (expired, resent) = (result.skipped_expired, result.skipped_resent);
@@ -364,8 +364,8 @@ fn still_compiling(plugin: &str) -> String {
 }
 
 /// Returns a hint to repeat the command if the per-request limit was reached, or an empty string.
-fn limit_hint(selection: u64) -> String {
-    if selection < MAX_REDRIVE as u64 {
+fn limit_hint(matched: u64) -> String {
+    if matched < MAX_REDRIVE as u64 {
         return String::new();
     }
     format!("one command handles at most {MAX_REDRIVE} dead letters; repeat it for the rest")
@@ -401,8 +401,8 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
             let request = Request::post(&["queues", queue, "discard"]).json(&filter);
             let answer = bulk::ask(context, request, "discarding from", queue)?;
             let result: Discarded = decode(&answer)?;
-            let selection = result.discarded.saturating_add(result.stayed);
-            context.screen.say(&limit_hint(selection));
+            let matched = result.discarded.saturating_add(result.stayed);
+            context.screen.say(&limit_hint(matched));
             let count = messages(result.discarded);
             say_done(context, &format!("queue \"{queue}\": {count} discarded"));
             stayed(

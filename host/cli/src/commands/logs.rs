@@ -121,12 +121,12 @@ fn nothing(args: &LogsArgs) -> &'static str {
 
 /// Prints the logs of the matching finished tasks, oldest first. Returns whether there were any.
 fn show_ended(context: &Context, args: &LogsArgs, records: &[Record]) -> Result<bool, Failure> {
-    let meant = records.iter().filter(|it| is_selected(&it.task, args));
-    let meant: Vec<_> = meant.take(args.max as usize).collect();
-    for record in meant.iter().rev() {
+    let selected = records.iter().filter(|it| is_selected(&it.task, args));
+    let selected: Vec<_> = selected.take(args.max as usize).collect();
+    for record in selected.iter().rev() {
         show(&context.screen, record)?;
     }
-    Ok(!meant.is_empty())
+    Ok(!selected.is_empty())
 }
 
 fn ended(context: &Context, args: &LogsArgs) -> Result<Vec<Record>, Failure> {

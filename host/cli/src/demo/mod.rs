@@ -303,10 +303,10 @@ impl Demo {
         runtime.block_on(async {
             let mut signals = Signals::catch().context("catch signals")?;
             while !self.host.has_ended() {
-                let look = tokio::time::sleep(POLL_INTERVAL * 4);
+                let tick = tokio::time::sleep(POLL_INTERVAL * 4);
                 tokio::select! {
                     _ = signals.next(|| {}) => break,
-                    () = look => {}
+                    () = tick => {}
                 }
             }
             Ok(())

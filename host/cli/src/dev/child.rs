@@ -136,13 +136,13 @@ mod tests {
     #[test]
     fn the_end_of_a_command_is_told() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, on_host_event) = mpsc::sync_channel(1);
+        let (say, ended_rx) = mpsc::sync_channel(1);
         let running =
             RunningCommand::shell("touch made; exit 3", folder.path(), move |ended, _| {
                 let _ = say.send(ended);
             });
         let _running = running.expect("it runs");
-        let ended = on_host_event.recv_timeout(WAIT_MAX).expect("an end");
+        let ended = ended_rx.recv_timeout(WAIT_MAX).expect("an end");
         assert_eq!(ended.expect("a status").code(), Some(3));
         assert!(folder.path().join("made").exists());
     }
@@ -150,13 +150,13 @@ mod tests {
     #[test]
     fn what_a_command_left_in_the_background_ends_when_it_does() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, on_host_event) = mpsc::sync_channel(1);
+        let (say, ended_rx) = mpsc::sync_channel(1);
         let line = "sleep 1000 >/dev/null 2>&1 & echo $! > pid";
         let running = RunningCommand::shell(line, folder.path(), move |ended, _| {
             let _ = say.send(ended);
         });
         let _running = running.expect("it runs");
-        let ended = on_host_event.recv_timeout(WAIT_MAX).expect("an end");
+        let ended = ended_rx.recv_timeout(WAIT_MAX).expect("an end");
         assert!(ended.expect("a status").success());
         let pid = std::fs::read_to_string(folder.path().join("pid")).expect("the number");
         let begun = Instant::now();
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn all_that_a_command_started_ends_with_it() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (say, on_host_event) = mpsc::sync_channel(1);
+        let (say, ended_rx) = mpsc::sync_channel(1);
         let running = RunningCommand::shell(
             "sleep 1000 & echo $! > part && mv part pid; wait",
             folder.path(),
@@ -198,6 +198,6 @@ mod tests {
         }
         assert!(!runs(pid.trim()));
         // Nobody tells of an end that was asked for.
-        assert!(on_host_event.recv_timeout(WAIT_MAX).is_err());
+        assert!(ended_rx.recv_timeout(WAIT_MAX).is_err());
     }
 }

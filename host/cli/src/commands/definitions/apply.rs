@@ -64,7 +64,7 @@ pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<
 
 /// Adds a note to `failure` that says whether the host's definitions were changed.
 fn with_outcome(mut failure: Failure, dry_run: bool) -> Failure {
-    let with_outcome = match failure.exit {
+    let note = match failure.exit {
         _ if dry_run => return failure,
         // After a lost connection or a disk error, the outcome is unknown.
         Exit::Unreachable | Exit::Failed => {
@@ -73,7 +73,7 @@ fn with_outcome(mut failure: Failure, dry_run: bool) -> Failure {
         }
         _ => "nothing was changed",
     };
-    failure.faults.push(with_outcome.to_owned());
+    failure.faults.push(note.to_owned());
     failure
 }
 
