@@ -78,7 +78,7 @@ struct PoolUsage {
     /// The amount that each token holds. Tokens that hold nothing have no entry.
     by_token: HashMap<u64, usize>,
     /// Whether a request was rejected since the last release, and may be waiting for the next one.
-    is_wanted: bool,
+    has_waiters: bool,
 }
 
 /// The limit that a request has hit.
@@ -129,14 +129,14 @@ impl Pool {
                 format!("one token holds {held} of the host's {total} {unit}, which is its share")
             }
         };
-        let cure = self
+        let hint = self
             .setting
             .map(|name| format!(", or raise {name}"))
             .unwrap_or_default();
         if self.warnings.is_due() {
-            tracing::warn!("requests are refused: {fact}; send fewer at once{cure}");
+            tracing::warn!("requests are refused: {fact}; send fewer at once{hint}");
         }
-        ApiError::new(Code::TooManyRequests, format!("{fact}; try again{cure}"))
+        ApiError::new(Code::TooManyRequests, format!("{fact}; try again{hint}"))
     }
 }
 
@@ -208,14 +208,14 @@ impl Share {
         let mut held = self.pool.held.lock();
         // The only request in the pool, or in its token's share, is admitted whatever the limit.
         if held.all > self.amount && held.all.saturating_add(rest) > total {
-            held.is_wanted = true;
+            held.has_waiters = true;
             return Err(Full::Pool);
         }
         if let Some(token) = self.holder.0 {
             let own = held.by_token.get(&token).copied().unwrap_or(0);
             let left = total.saturating_sub(held.all - own);
             if own > self.amount && own.saturating_add(rest) > share_of(left) {
-                held.is_wanted = true;
+                held.has_waiters = true;
                 return Err(Full::Token(own));
             }
             if more > 0 {
@@ -243,7 +243,7 @@ impl Drop for Share {
                 held.by_token.remove(&token);
             }
         }
-        if std::mem::take(&mut held.is_wanted) {
+        if std::mem::take(&mut held.has_waiters) {
             drop(held);
             self.pool.freed.notify_waiters();
         }

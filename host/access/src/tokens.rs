@@ -118,7 +118,7 @@ pub(crate) fn hash_of(token: &str) -> Hash {
 /// A token's entry in the tokens file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Written {
+struct TokenEntry {
     name: String,
     role: Role,
     hash: String,
@@ -127,12 +127,12 @@ struct Written {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<u64>,
     #[serde(default, skip_serializing_if = "WrittenGrants::is_empty")]
-    grants: WrittenGrants,
+    grants: GrantsEntry,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct WrittenGrants {
+struct GrantsEntry {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     put: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -155,7 +155,7 @@ struct WrittenGrants {
     sends_as: Option<ManagerName>,
 }
 
-impl WrittenGrants {
+impl GrantsEntry {
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -176,7 +176,7 @@ impl WrittenGrants {
     }
 }
 
-impl From<&Grants> for WrittenGrants {
+impl From<&Grants> for GrantsEntry {
     fn from(grants: &Grants) -> Self {
         let texts = |patterns: &[Pattern]| {
             let texts = patterns.iter().map(|pattern| pattern.as_str().to_owned());
@@ -209,9 +209,9 @@ pub fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenFile {
+struct TokensFile {
     #[serde(default, rename = "token")]
-    tokens: Vec<Written>,
+    tokens: Vec<TokenEntry>,
 }
 
 /// A token's identity, lifetime and hash. It does not contain the secret.
@@ -261,7 +261,7 @@ impl Tokens {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let file: WrittenFile =
+        let file: TokensFile =
             toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         if file.tokens.len() > MAX_TOKENS {
             return Err(format!(
@@ -298,21 +298,21 @@ impl Tokens {
         self.by_hash.get(hash).and_then(|at| self.all.get(*at))
     }
 
-    fn written(&self) -> Vec<Written> {
-        let tokens = self.all.iter().map(|token| Written {
+    fn written(&self) -> Vec<TokenEntry> {
+        let tokens = self.all.iter().map(|token| TokenEntry {
             name: token.identity.name.clone(),
             role: token.identity.role,
             hash: written_hash(&token.hash),
             created: token.created,
             expires: token.expires,
-            grants: WrittenGrants::from(&token.identity.grants),
+            grants: GrantsEntry::from(&token.identity.grants),
         });
         tokens.collect()
     }
 }
 
-fn text_of(tokens: Vec<Written>) -> String {
-    let file = WrittenFile { tokens };
+fn text_of(tokens: Vec<TokenEntry>) -> String {
+    let file = TokensFile { tokens };
     let body = toml::to_string(&file).expect("names, numbers and lists can be written");
     format!("{HEAD}{body}")
 }
@@ -337,7 +337,7 @@ fn read_hash(text: &str) -> Option<Hash> {
     Some(hash)
 }
 
-fn read_token(written: Written) -> Result<Token, String> {
+fn read_token(written: TokenEntry) -> Result<Token, String> {
     check_name(&written.name)?;
     let hash = read_hash(&written.hash)
         .ok_or_else(|| "\"hash\" is not sha256: and 64 hexadecimal digits".to_owned())?;
@@ -405,12 +405,12 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     let token = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random));
     change(path, |tokens| {
         if tokens.all.iter().any(|it| it.identity.name == name) {
-            let cure = "is there already; revoke it first, or choose another name";
-            return Err(TokensError::Refused(name, cure));
+            let reason = "is there already; revoke it first, or choose another name";
+            return Err(TokensError::Refused(name, reason));
         }
         if tokens.all.len() >= MAX_TOKENS {
-            let cure = "is one too many: a host has at most 1000; revoke some";
-            return Err(TokensError::Refused(name, cure));
+            let reason = "is one too many: a host has at most 1000; revoke some";
+            return Err(TokensError::Refused(name, reason));
         }
         tokens.insert(Token {
             identity: Arc::new(new.identity),
@@ -428,8 +428,8 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
 pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
     change(path, |tokens| {
         let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {
-            let cure = "was changed by somebody else meanwhile; look at it again";
-            return Err(TokensError::Refused(wanted.identity.name, cure));
+            let reason = "was changed by somebody else meanwhile; look at it again";
+            return Err(TokensError::Refused(wanted.identity.name, reason));
         };
         token.identity = Arc::new(wanted.identity);
         token.expires = wanted.expires;

@@ -9,7 +9,7 @@ use oncue_core::time::Millis;
 use oncue_manager::Handle;
 use oncue_runtime::Secrets;
 use oncue_runtime::plugin::PluginFiles;
-use oncue_service::Supplies;
+use oncue_service::WorkerAssets;
 use oncue_terminal::exit::Failure;
 
 use crate::config::Config;
@@ -22,12 +22,12 @@ pub(super) fn timeout(config: &Config) -> Result<Millis, Failure> {
         .ok_or_else(|| Failure::coded(Code::InvalidConfiguration, message))
 }
 
-pub(super) fn supplies(config: &Config) -> Supplies {
+pub(super) fn supplies(config: &Config) -> WorkerAssets {
     let [plugins, data] = ["plugins-dir", "data-dir"].map(|name| Path::new(config.text(name)));
     let files = Arc::new(PluginFiles::new(plugins, data));
     let signed = Arc::clone(&files);
     let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
-    Supplies {
+    WorkerAssets {
         piece: Arc::new(move |version, offset, max_bytes| files.read(version, offset, max_bytes)),
         signatures: Arc::new(move |version| signed.signatures(version)),
         secret: Arc::new(move |name| secrets.find(name).map_err(|error| error.to_string())),

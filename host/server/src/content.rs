@@ -3,7 +3,7 @@
 
 use std::io;
 
-use axum::body::Body as AnswerBody;
+use axum::body::Body as ResponseBody;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
@@ -55,19 +55,19 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 pub(crate) async fn one(
     session: &Session,
     message: &Message,
-    place: MessageContext<'_>,
+    context: MessageContext<'_>,
     asked: &HeaderMap,
 ) -> RouteResult<Response> {
     if wants_json(asked) {
-        let error = place
+        let error = context
             .state
             .and_then(|state| session.messages().contents().last_error(message, state));
-        return JsonAnswer::new(Shape::Object, [(message, place)])
+        return JsonAnswer::new(Shape::Object, [(message, context)])
             .with_last_error(error)
             .respond(session)
             .await;
     }
-    let mut headers = message_headers(message, place);
+    let mut headers = message_headers(message, context);
     // A body is untrusted, so a browser must not sniff its type or run it.
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
@@ -78,7 +78,7 @@ pub(crate) async fn one(
         HeaderValue::from_static("sandbox"),
     );
     let body = match &message.body {
-        Body::Whole(bytes) => AnswerBody::from(bytes.clone()),
+        Body::Whole(bytes) => ResponseBody::from(bytes.clone()),
         stored @ Body::Stored { size, .. } => {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(*size));
             in_parts(session.messages().contents(), stored.clone())
@@ -89,7 +89,7 @@ pub(crate) async fn one(
 
 /// Streams a large body at the client's pace. If the message is removed meanwhile, the response
 /// ends short of its declared length, which clients detect.
-fn in_parts(contents: Contents, body: Body) -> AnswerBody {
+fn in_parts(contents: Contents, body: Body) -> ResponseBody {
     let (sender, receiver) = mpsc::channel::<io::Result<Bytes>>(WAITING_PARTS);
     tokio::spawn(async move {
         let mut offset = 0;
@@ -102,7 +102,7 @@ fn in_parts(contents: Contents, body: Body) -> AnswerBody {
             }
         }
     });
-    AnswerBody::from_stream(Parts(receiver))
+    ResponseBody::from_stream(Parts(receiver))
 }
 
 async fn part(contents: &Contents, body: &Body, offset: u64) -> io::Result<Bytes> {

@@ -18,7 +18,7 @@ pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// The number of validation errors that a problem's `detail` repeats. Its `faults` list has all of
 /// them.
-const TOLD_FAULTS: usize = 3;
+const MAX_QUOTED_FAULTS: usize = 3;
 
 /// The `Retry-After` value for a request that was rejected because of load, in seconds.
 const RETRY_AFTER: u16 = 1;
@@ -45,12 +45,12 @@ impl Problem {
     pub fn with_faults(code: Code, faults: Vec<Fault>) -> Self {
         let mut told: Vec<String> = faults
             .iter()
-            .take(TOLD_FAULTS)
+            .take(MAX_QUOTED_FAULTS)
             .map(ToString::to_string)
             .collect();
         if let Some(more) = faults
             .len()
-            .checked_sub(TOLD_FAULTS)
+            .checked_sub(MAX_QUOTED_FAULTS)
             .filter(|more| *more > 0)
         {
             told.push(format!("{more} more faults are in the list"));
@@ -89,7 +89,7 @@ impl Problem {
 
     /// Returns whether the problem is a bug or corruption in the host, which must be logged as an
     /// error.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn is_internal(&self) -> bool {
         matches!(self.code.class(), Class::Internal | Class::Corrupt)
     }
 
@@ -305,7 +305,7 @@ mod tests {
             assert!(problem.status().as_u16() >= 400, "{code}");
             assert_eq!(
                 problem.status().as_u16() == 500,
-                problem.is_ours(),
+                problem.is_internal(),
                 "{code}"
             );
         }

@@ -242,7 +242,7 @@ fn write_problem(
     span: &tracing::Span,
     id: &str,
 ) -> Response {
-    if problem.is_ours() {
+    if problem.is_internal() {
         tracing::error!(parent: span, code = %problem.code(), "{}", problem.detail());
     } else {
         tracing::debug!(parent: span, code = %problem.code(), "{}", problem.detail());

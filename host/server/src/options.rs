@@ -3,7 +3,7 @@
 use crate::routing::Pages;
 use crate::security::Security;
 use oncue_net::client::Peers;
-use oncue_service::{Doctor, Supplies};
+use oncue_service::{Doctor, WorkerAssets};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub struct ServerOptions {
     /// reverse proxy.
     pub allowed_hosts: Vec<String>,
     /// Provides the plugin files and secrets that are sent to workers.
-    pub supplies: Option<Supplies>,
+    pub supplies: Option<WorkerAssets>,
     /// The settings for authentication, TLS and the audit log.
     pub security: Security,
     /// Runs diagnostic checks on the host's machine, if available.

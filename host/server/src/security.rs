@@ -11,7 +11,7 @@ use oncue_service::Service;
 use tokio::sync::Notify;
 
 /// The interval at which the token and certificate files are checked for changes.
-const LOOK: Duration = Duration::from_millis(500);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The server's settings for authentication, TLS and the audit log.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +56,7 @@ impl Security {
 
     pub(crate) async fn watch_files(self, service: Option<Service>) {
         let mut reported = None;
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let always = tokio::select! {
@@ -64,8 +64,8 @@ impl Security {
                 () = self.reload.0.notified() => true,
             };
             let security = self.clone();
-            let looked = tokio::task::spawn_blocking(move || security.look(always)).await;
-            if looked.is_err() {
+            let reloaded = tokio::task::spawn_blocking(move || security.reload_files(always)).await;
+            if reloaded.is_err() {
                 tracing::error!("a look at tokens and certificates panicked");
             }
             let fault = self.access.fault();
@@ -78,18 +78,18 @@ impl Security {
         }
     }
 
-    fn look(&self, always: bool) {
+    fn reload_files(&self, always: bool) {
         // After an error, reload even an unchanged file, because the error may be transient.
-        self.look_at_tokens(always || self.access.fault().is_some());
-        self.look_at_certificate(always);
+        self.reload_tokens(always || self.access.fault().is_some());
+        self.reload_certificate(always);
     }
 
     /// Reloads the tokens if their file has changed, or unconditionally if `always` is set.
-    pub(crate) fn look_at_tokens(&self, always: bool) {
+    pub(crate) fn reload_tokens(&self, always: bool) {
         self.access.refresh(self.audit.as_ref(), always);
     }
 
-    fn look_at_certificate(&self, always: bool) {
+    fn reload_certificate(&self, always: bool) {
         let Some(tls) = &self.tls else {
             return;
         };

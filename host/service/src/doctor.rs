@@ -16,7 +16,8 @@ use crate::error::Result;
 /// The result of a diagnostic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Standing {
+#[schema(as = Standing)]
+pub enum CheckState {
     /// The check found no problem.
     Ok,
     /// The host works, but may be degraded or fail soon.
@@ -32,7 +33,7 @@ pub struct Finding {
     /// The name of the check, such as `open files` or `sync`.
     pub name: String,
     /// Whether the check passed, warned or failed.
-    pub state: Standing,
+    pub state: CheckState,
     /// A description of what the check found.
     pub fact: String,
     /// A suggested fix, if action is needed.
@@ -45,18 +46,18 @@ type Diagnose = dyn Fn() -> Vec<Finding> + Send + Sync;
 /// Runs diagnostic checks on the host's process and machine. Cheap to clone.
 #[derive(Clone)]
 pub struct Doctor {
-    look: Arc<Diagnose>,
-    turn: Arc<Semaphore>,
+    checks: Arc<Diagnose>,
+    permit: Arc<Semaphore>,
 }
 
 impl Doctor {
-    /// Creates a doctor whose checks are `look`. The function may block, because it runs on a
+    /// Creates a doctor whose checks are `checks`. The function may block, because it runs on a
     /// blocking thread, for one request at a time.
     #[must_use]
-    pub fn new(look: impl Fn() -> Vec<Finding> + Send + Sync + 'static) -> Self {
+    pub fn new(checks: impl Fn() -> Vec<Finding> + Send + Sync + 'static) -> Self {
         Self {
-            look: Arc::new(look),
-            turn: Arc::new(Semaphore::new(1)),
+            checks: Arc::new(checks),
+            permit: Arc::new(Semaphore::new(1)),
         }
     }
 }
@@ -66,13 +67,13 @@ impl Doctor {
 /// # Errors
 /// `not-found` if the host has no doctor.
 pub async fn diagnose(doctor: Option<&Doctor>) -> Result<Vec<Finding>> {
-    let Some(Doctor { look, turn }) = doctor else {
+    let Some(Doctor { checks, permit }) = doctor else {
         let detail = "this host does not look at its own machine";
         return Err(ApiError::new(Code::NotFound, detail));
     };
-    let _permit = turn.acquire().await;
-    let look = Arc::clone(look);
-    off_the_loop(move || look()).await
+    let _guard = permit.acquire().await;
+    let checks = Arc::clone(checks);
+    off_the_loop(move || checks()).await
 }
 
 impl fmt::Debug for Doctor {

@@ -32,7 +32,7 @@ type ReadSecret = dyn Fn(&str) -> Result<String, String> + Send + Sync;
 /// The functions that read the plugin files and secrets that a host sends to its workers. Each may
 /// block.
 #[derive(Clone)]
-pub struct Supplies {
+pub struct WorkerAssets {
     /// Reads a chunk of a plugin version's file, given an offset and a maximum length.
     pub piece: Arc<ReadPiece>,
     pub signatures: Arc<ReadSignatures>,
@@ -40,9 +40,9 @@ pub struct Supplies {
     pub secret: Arc<ReadSecret>,
 }
 
-impl std::fmt::Debug for Supplies {
+impl std::fmt::Debug for WorkerAssets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Supplies")
+        f.write_str("WorkerAssets")
     }
 }
 

@@ -8,20 +8,20 @@ use oncue_manager::contract::hosts::{HostsView, hosts_view};
 use tokio::sync::Mutex;
 
 /// How long a request waits for the database before it uses the last known list of hosts.
-const PATIENCE: Duration = Duration::from_millis(500);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Ensures that at most one thread waits for the database on behalf of requests.
-static TURN: Mutex<()> = Mutex::const_new(());
+static REFRESH_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Returns a freshly read list of hosts, so that a script sees a handover that it has just made.
 pub async fn view(member: &Arc<Member>) -> HostsView {
     let refresh = async {
-        let (turn, member) = (TURN.lock().await, Arc::clone(member));
-        tokio::task::spawn_blocking(move || drop((member.refresh(), turn))).await
+        let (guard, member) = (REFRESH_LOCK.lock().await, Arc::clone(member));
+        tokio::task::spawn_blocking(move || drop((member.refresh(), guard))).await
     };
     if member.unreachable().is_none() {
         // The view reports a failed refresh itself.
-        let _ = tokio::time::timeout(PATIENCE, refresh).await;
+        let _ = tokio::time::timeout(REFRESH_TIMEOUT, refresh).await;
     }
     hosts_view(member)
 }

@@ -21,14 +21,14 @@ mod limits;
 mod need;
 mod operation;
 pub mod operations;
+mod redaction;
 mod service;
 mod session;
-mod sight;
 
 pub use blocking::off_the_loop;
 pub use call::{Call, Reply};
-pub use doctor::{Doctor, Finding, Standing, diagnose};
-pub use entrance::Supplies;
+pub use doctor::{CheckState, Doctor, Finding, diagnose};
+pub use entrance::WorkerAssets;
 pub use homes::{Home, HomeLink};
 pub use hosts::view as hosts_view;
 pub use limits::{Bounds, Limits};

@@ -17,7 +17,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
 use crate::doctor::Doctor;
-use crate::entrance::Supplies;
+use crate::entrance::WorkerAssets;
 use crate::homes::HomeLink;
 use crate::limits::{Bounds, Limits};
 
@@ -52,7 +52,7 @@ pub struct Config {
     /// The sizes of the limits.
     pub bounds: Bounds,
     /// The files and secrets that workers are sent.
-    pub supplies: Option<Supplies>,
+    pub supplies: Option<WorkerAssets>,
     /// Examines the host's machine.
     pub doctor: Option<Doctor>,
     /// Carries a put to its queue's home.

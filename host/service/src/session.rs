@@ -20,8 +20,8 @@ use crate::journal::{Journal, Record};
 use crate::limits::Limits;
 use crate::need::{Need, Scope, printable};
 use crate::operation::{AtHome, Effect, Operation};
+use crate::redaction;
 use crate::service::{Config, Service};
-use crate::sight;
 
 /// The service as one principal may use it. The operations are in [`crate::operations`].
 #[derive(Clone)]
@@ -99,7 +99,7 @@ impl Session {
     pub(crate) fn redact(&self, mut error: ApiError) -> ApiError {
         if let Some(advice) = error.advice.take() {
             error.message =
-                ApiError::new(error.code, sight::advice(self.identity(), &advice)).message;
+                ApiError::new(error.code, redaction::advice(self.identity(), &advice)).message;
         }
         error
     }

@@ -6,7 +6,7 @@
 //! logged, because each message records who put it. An entry is written before the response is sent
 //! but is not synced, so it survives a crash of the process but not always a power failure.
 
-mod back;
+mod backward;
 mod read;
 mod retention;
 
@@ -113,7 +113,7 @@ impl Audit {
     fn write(&self, open: &mut Open, line: &[u8]) -> io::Result<()> {
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
-            *open = turn_over(&self.0.directory, self.0.file_bytes)?;
+            *open = rotate(&self.0.directory, self.0.file_bytes)?;
         }
         open.file.write_all(line)?;
         open.length += length;
@@ -134,7 +134,7 @@ fn open(path: &Path) -> io::Result<Open> {
 }
 
 /// Returns the path of an audit file. Number 0 is the current file.
-fn name_of(directory: &Path, number: usize) -> PathBuf {
+fn path_of(directory: &Path, number: usize) -> PathBuf {
     match number {
         0 => directory.join(FILE),
         number => directory.join(format!("{FILE}.{number}")),
@@ -143,21 +143,21 @@ fn name_of(directory: &Path, number: usize) -> PathBuf {
 
 /// Rotates the audit files and opens a new current file. The two oldest files are merged into one
 /// of at most `file_bytes`.
-fn turn_over(directory: &Path, file_bytes: u64) -> io::Result<Open> {
-    let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| name_of(directory, number));
+fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
+    let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| path_of(directory, number));
     if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {
         // On a full disk, dropping the file is what makes room for new entries.
         let oldest = oldest.display();
         tracing::error!("audit file \"{oldest}\" cannot be merged and is dropped whole: {error}");
     }
     for number in (0..FILES - 1).rev() {
-        let moved = std::fs::rename(name_of(directory, number), name_of(directory, number + 1));
+        let moved = std::fs::rename(path_of(directory, number), path_of(directory, number + 1));
         match moved {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
     }
-    open(&name_of(directory, 0))
+    open(&path_of(directory, 0))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::Path;
 use oncue_core::cursor;
 use serde_json::Value;
 
-use super::{DONE, FILES, back, name_of};
+use super::{DONE, FILES, backward, path_of};
 
 /// The maximum number of entries that one query returns.
 pub const MAX_ENTRIES: usize = 1_000;
@@ -18,7 +18,7 @@ pub const MAX_ENTRIES: usize = 1_000;
 pub(super) const MAX_SCAN: u64 = 16 << 20;
 
 /// An upper bound on the length of a line in the audit log, in bytes.
-const LONGEST: u64 = 64 << 10;
+const MAX_LINE_BYTES: u64 = 64 << 10;
 
 /// The list name that is sealed into audit cursors, so that cursors of other lists are rejected.
 const LIST: [&str; 1] = ["audit"];
@@ -55,16 +55,16 @@ impl AuditFilter {
     /// Returns whether an entry matches the filter.
     pub(super) fn is(&self, entry: &Value) -> bool {
         let field = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
-        let bears = |name: &str, text: &str| {
+        let contains = |name: &str, text: &str| {
             let (field, text) = (field(name).as_bytes(), text.as_bytes());
             text.is_empty()
                 || field
                     .windows(text.len())
                     .any(|part| part.eq_ignore_ascii_case(text))
         };
-        bears("identity", &self.identity)
-            && bears("action", &self.action)
-            && bears("object", &self.object)
+        contains("identity", &self.identity)
+            && contains("action", &self.action)
+            && contains("object", &self.object)
             && !(self.refused && field("result") == DONE)
     }
 }
@@ -131,18 +131,18 @@ impl AuditEntries {
 }
 
 /// An open audit file. It stays readable if rotation renames it during a query.
-pub(super) struct Part {
+pub(super) struct AuditFile {
     pub(super) file: File,
     pub(super) inode: u64,
     pub(super) length: u64,
     changed: u64,
 }
 
-impl Part {
+impl AuditFile {
     /// Returns the position after the file's last complete line.
-    pub(super) fn whole_lines(&mut self) -> io::Result<Cursor> {
-        let start = self.length.saturating_sub(LONGEST);
-        let bytes = lines(self, start, LONGEST)?;
+    pub(super) fn end_of_last_line(&mut self) -> io::Result<Cursor> {
+        let start = self.length.saturating_sub(MAX_LINE_BYTES);
+        let bytes = lines(self, start, MAX_LINE_BYTES)?;
         Ok(Cursor {
             file: self.inode,
             offset: start + bytes.len() as u64,
@@ -151,10 +151,10 @@ impl Part {
 }
 
 /// Opens all audit files, oldest first.
-fn parts(directory: &Path) -> io::Result<Vec<Part>> {
-    let mut parts: Vec<Part> = Vec::new();
+fn parts(directory: &Path) -> io::Result<Vec<AuditFile>> {
+    let mut parts: Vec<AuditFile> = Vec::new();
     for number in 0..FILES {
-        let file = match File::open(name_of(directory, number)) {
+        let file = match File::open(path_of(directory, number)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
@@ -164,7 +164,7 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
             continue;
         }
         let changed = u64::try_from(meta.mtime()).unwrap_or_default();
-        parts.push(Part {
+        parts.push(AuditFile {
             file,
             inode: meta.ino(),
             length: meta.len(),
@@ -182,7 +182,7 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
 pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut parts = parts(directory)?;
     match (query.cursor, query.since) {
-        _ if query.before.is_some() => back::read(&mut parts, query),
+        _ if query.before.is_some() => backward::read(&mut parts, query),
         (Some(cursor), _) => {
             let at = parts.iter().position(|part| part.inode == cursor.file);
             // If the cursor's file was rotated away, all remaining files come after it.
@@ -194,12 +194,12 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
             let first = first.unwrap_or(parts.len().saturating_sub(1));
             forward(&mut parts[first..], 0, query)
         }
-        (None, None) => back::read(&mut parts, query),
+        (None, None) => backward::read(&mut parts, query),
     }
 }
 
 /// Reads the complete lines among the `most` bytes that start at `offset`.
-fn lines(part: &mut Part, offset: u64, most: u64) -> io::Result<Vec<u8>> {
+fn lines(part: &mut AuditFile, offset: u64, most: u64) -> io::Result<Vec<u8>> {
     part.file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();
     (&part.file).take(most).read_to_end(&mut bytes)?;
@@ -208,7 +208,7 @@ fn lines(part: &mut Part, offset: u64, most: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn forward(parts: &mut [Part], offset: u64, query: &AuditQuery) -> io::Result<AuditEntries> {
+fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Result<AuditEntries> {
     let since = query.since.unwrap_or_default();
     let mut entries = Vec::new();
     let mut left = MAX_SCAN;

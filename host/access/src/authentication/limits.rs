@@ -13,10 +13,10 @@ use crate::quota::network_of;
 const BURST: u32 = 2;
 
 /// The number of failures that an address may cause in a burst.
-const FAILURES_AT_ONCE: NonZeroU32 = NonZeroU32::new(20).expect("above zero");
+const FAILURE_BURST: NonZeroU32 = NonZeroU32::new(20).expect("above zero");
 
 /// The number of failures per second that an address may cause after its burst is used up.
-const FAILURES_A_SECOND: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
+const FAILURES_PER_SECOND: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
 /// The number of failure counters. Addresses are hashed onto them, so memory use does not grow with
 /// the number of addresses. A collision does not affect a client with a valid token, because only
@@ -37,7 +37,7 @@ pub(super) struct Failures {
 
 impl Default for Failures {
     fn default() -> Self {
-        let quota = Quota::per_second(FAILURES_A_SECOND).allow_burst(FAILURES_AT_ONCE);
+        let quota = Quota::per_second(FAILURES_PER_SECOND).allow_burst(FAILURE_BURST);
         let counters = std::iter::repeat_with(|| RateLimiter::direct(quota));
         Self {
             counters: counters.take(COUNTERS).collect(),
@@ -75,7 +75,7 @@ mod tests {
         let failures = Failures::default();
         let address = |text: &str| text.parse::<IpAddr>().expect("an address");
         let first = address("2001:db8::1");
-        for _ in 0..FAILURES_AT_ONCE.get() {
+        for _ in 0..FAILURE_BURST.get() {
             assert!(failures.count(first));
         }
         assert!(!failures.count(first));

@@ -184,7 +184,7 @@ impl Access {
         if mode == Mode::Off {
             return Ok(access);
         }
-        *access.stamp_read() = access.stamp();
+        *access.lock_loaded_stamp() = access.stamp();
         let tokens = Tokens::read(&path)?;
         let some = tokens
             .as_ref()
@@ -228,7 +228,7 @@ impl Access {
 
     /// Locks the stamp that the tokens file had when it was last read. The lock is held during a
     /// reload.
-    fn stamp_read(&self) -> MutexGuard<'_, Option<Stamp>> {
+    fn lock_loaded_stamp(&self) -> MutexGuard<'_, Option<Stamp>> {
         self.0.stamp.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -39,7 +39,7 @@ impl Access {
             return false;
         };
         let now = self.stamp();
-        let mut read = self.stamp_read();
+        let mut read = self.lock_loaded_stamp();
         if *read == now && !always {
             return false;
         }
@@ -80,7 +80,7 @@ impl Access {
             // has no tokens file.
             Err(_) if now.is_none() && !self.is_enforced() => false,
             Err(error) => {
-                self.cannot_use(&error);
+                self.handle_unusable_file(&error);
                 false
             }
         }
@@ -89,7 +89,7 @@ impl Access {
     /// Handles a tokens file that cannot be used. An unreadable file might revoke any token, so all
     /// tokens stop working. A syntax error or wrong file mode keeps the previous tokens in effect.
     /// In both cases a host that required no tokens starts to require them.
-    fn cannot_use(&self, error: &TokensError) {
+    fn handle_unusable_file(&self, error: &TokensError) {
         let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
         let closes = is_unreadable || self.has_no_tokens();
         let effect = if closes {

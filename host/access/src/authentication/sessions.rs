@@ -38,7 +38,7 @@ struct Session {
 
 /// The valid session that a request's cookie refers to.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct InSession {
+pub(super) struct ActiveSession {
     /// The hash of the session id.
     pub(super) id: Hash,
     /// The hash of the token that was used to log in.
@@ -94,7 +94,7 @@ impl Sessions {
     }
 
     /// Returns the session with this id, and restarts its idle time.
-    pub(super) fn of(&self, id: &str, now: u64) -> Option<InSession> {
+    pub(super) fn of(&self, id: &str, now: u64) -> Option<ActiveSession> {
         let id = hash_of(id);
         self.with(|sessions| {
             let session = sessions.get_mut(&id)?;
@@ -103,7 +103,7 @@ impl Sessions {
                 return None;
             }
             session.idle = session.idle.max(now + MAX_IDLE);
-            Some(InSession {
+            Some(ActiveSession {
                 id,
                 token: session.token,
                 csrf: session.csrf.clone(),

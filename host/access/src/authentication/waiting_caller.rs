@@ -15,7 +15,7 @@ use crate::identity::Identity;
 use crate::tokens::Hash;
 
 /// The longest interval between two checks of a credential, in case the system clock is changed.
-const LOOK: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The credential with which a caller was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +57,13 @@ impl WaitingCaller {
         let mut changes = self.access.changes();
         loop {
             let now = now();
-            let Some(end) = self.access.stands_until(&self.proof, now) else {
+            let Some(end) = self.access.valid_until(&self.proof, now) else {
                 return;
             };
             if self.was_altered() {
                 return;
             }
-            let left = Duration::from_millis(end.saturating_sub(now)).min(LOOK);
+            let left = Duration::from_millis(end.saturating_sub(now)).min(RECHECK_INTERVAL);
             // `self.access` owns the sender, so the channel cannot close.
             let _ = timeout(left, changes.changed()).await;
         }
@@ -96,7 +96,7 @@ impl WaitingCaller {
 
 impl Access {
     /// Returns the time until which a credential is valid, or `None` if it is no longer valid.
-    fn stands_until(&self, proof: &Proof, now: u64) -> Option<u64> {
+    fn valid_until(&self, proof: &Proof, now: u64) -> Option<u64> {
         let (token, until) = match proof {
             Proof::None if self.is_enforced() => return None,
             Proof::None => return Some(u64::MAX),

@@ -12,14 +12,14 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, read_token, replace};
+use super::{MAX_TOKENS, TokenEntry, Tokens, TokensError, lock, read_token, replace};
 use crate::files::Stamp;
 
 /// The interval at which a host checks its tokens file and the database for changes.
 pub const POLL: Duration = Duration::from_millis(200);
 
 /// How long a token change waits for this host to publish it and for the others to confirm it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of revocations after which no token can be added, which leaves room to revoke all
 /// existing tokens.
@@ -29,7 +29,7 @@ const MAX_REVOKED: usize = 100_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TokenSet {
     /// The valid tokens, or `None` until some host has a tokens file.
-    tokens: Option<Vec<Written>>,
+    tokens: Option<Vec<TokenEntry>>,
     /// The last 16 hexadecimal digits of the hash of each revoked token.
     revoked: BTreeSet<String>,
 }
@@ -51,17 +51,17 @@ impl TokenSet {
     }
 }
 
-fn mark(token: &Written) -> String {
+fn hash_suffix(token: &TokenEntry) -> String {
     let from = token.hash.len().saturating_sub(16);
     token.hash.get(from..).unwrap_or_default().to_owned()
 }
 
-fn memory_of(path: &Path) -> PathBuf {
+fn merged_set_path(path: &Path) -> PathBuf {
     path.with_file_name("tokens-shared.json")
 }
 
 fn remembered(path: &Path) -> Result<Option<TokenSet>, TokensError> {
-    let path = memory_of(path);
+    let path = merged_set_path(path);
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| TokensError::io(&path, "read", error))?,
@@ -72,7 +72,7 @@ fn remembered(path: &Path) -> Result<Option<TokenSet>, TokensError> {
 
 fn remember(path: &Path, set: &TokenSet) -> Result<(), TokensError> {
     let text = serde_json::to_string(set).expect("names, numbers and lists can be written");
-    replace(&memory_of(path), &text)
+    replace(&merged_set_path(path), &text)
 }
 
 /// Records a revocation for the other hosts, if the store is shared. The caller holds the lock.
@@ -81,7 +81,7 @@ pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(
         return Ok(());
     };
     for token in tokens.written().into_iter().filter(|it| it.name == name) {
-        set.revoked.insert(mark(&token));
+        set.revoked.insert(hash_suffix(&token));
         // This makes the saved set differ from the file, which marks the change as pending.
         set.tokens.get_or_insert_default().push(token);
     }
@@ -104,11 +104,12 @@ pub fn is_pending(path: &Path) -> bool {
 pub(super) fn is_revocation_pending(path: &Path, name: &str) -> bool {
     let set = remembered(path).ok().flatten().unwrap_or_default();
     let mut tokens = set.tokens.iter().flatten();
-    is_of_shared_store(path) && tokens.any(|it| it.name == name && set.revoked.contains(&mark(it)))
+    is_of_shared_store(path)
+        && tokens.any(|it| it.name == name && set.revoked.contains(&hash_suffix(it)))
 }
 
 fn is_of_shared_store(path: &Path) -> bool {
-    memory_of(path).exists() && path.with_file_name("copy").exists()
+    merged_set_path(path).exists() && path.with_file_name("copy").exists()
 }
 
 /// Waits until the host has published a change and the other hosts have had time to see it.
@@ -116,7 +117,7 @@ pub(super) fn wait(path: &Path) {
     if !is_of_shared_store(path) {
         return;
     }
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + CONFIRM_TIMEOUT;
     while is_pending(path) && Instant::now() < end {
         std::thread::sleep(POLL / 8);
     }
@@ -128,7 +129,7 @@ pub(super) fn wait(path: &Path) {
 pub struct Local {
     path: PathBuf,
     stamps: [Option<Stamp>; 2],
-    file: Result<Option<Vec<Written>>, TokensError>,
+    file: Result<Option<Vec<TokenEntry>>, TokensError>,
     remembered: Option<TokenSet>,
 }
 
@@ -141,7 +142,7 @@ impl Local {
         let _lock = lock(path)?;
         Ok(Self {
             path: path.to_owned(),
-            stamps: [Stamp::of(path), Stamp::of(&memory_of(path))],
+            stamps: [Stamp::of(path), Stamp::of(&merged_set_path(path))],
             file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
             remembered: match remembered(path) {
                 // A damaged file is rewritten, so that it cannot block revocations on this host.
@@ -154,7 +155,11 @@ impl Local {
     /// Returns whether both files are unchanged since this snapshot was taken.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        self.stamps == [Stamp::of(&self.path), Stamp::of(&memory_of(&self.path))]
+        self.stamps
+            == [
+                Stamp::of(&self.path),
+                Stamp::of(&merged_set_path(&self.path)),
+            ]
     }
 
     /// Returns whether a token was revoked on this host since the last [`Self::adopt`]. The command
@@ -163,11 +168,11 @@ impl Local {
     pub fn has_new_revocation(&self) -> bool {
         self.remembered.as_ref().is_some_and(|set| {
             let mut tokens = set.tokens.iter().flatten();
-            tokens.any(|token| set.revoked.contains(&mark(token)))
+            tokens.any(|token| set.revoked.contains(&hash_suffix(token)))
         })
     }
 
-    fn tokens(&self) -> Option<&Vec<Written>> {
+    fn tokens(&self) -> Option<&Vec<TokenEntry>> {
         self.file.as_ref().ok()?.as_ref()
     }
 
@@ -181,9 +186,14 @@ impl Local {
             return set;
         }
         let all = set.tokens.get_or_insert_default();
-        let holds = |token: &Written| !set.revoked.contains(&mark(token));
-        all.retain(holds);
-        for token in self.tokens().into_iter().flatten().filter(|it| holds(it)) {
+        let is_valid = |token: &TokenEntry| !set.revoked.contains(&hash_suffix(token));
+        all.retain(is_valid);
+        for token in self
+            .tokens()
+            .into_iter()
+            .flatten()
+            .filter(|it| is_valid(it))
+        {
             if all
                 .iter()
                 .any(|it| it.name == token.name && it.hash != token.hash)
@@ -208,9 +218,9 @@ impl Local {
     /// Fails if the files cannot be written.
     pub fn adopt(&self, set: &TokenSet) -> Result<(), TokensError> {
         let _lock = lock(&self.path)?;
-        let is_news = self.remembered.as_ref() != Some(set);
+        let has_changed = self.remembered.as_ref() != Some(set);
         // A malformed file is left for its editor to fix, until it would block a new change.
-        if !self.is_current() || (self.file.is_err() && !is_news) {
+        if !self.is_current() || (self.file.is_err() && !has_changed) {
             return Ok(());
         }
         if let Some(all) = set
@@ -227,19 +237,20 @@ impl Local {
             replace(&self.path, &super::text_of(all.clone()))?;
             self.warn_of_undone(all, &set.revoked);
         }
-        if is_news {
+        if has_changed {
             remember(&self.path, set)
         } else {
             Ok(())
         }
     }
 
-    fn warn_of_undone(&self, all: &[Written], revoked: &BTreeSet<String>) {
+    fn warn_of_undone(&self, all: &[TokenEntry], revoked: &BTreeSet<String>) {
         let Some(here) = self.tokens() else { return };
-        let has = |list: &[Written], token: &Written| list.iter().any(|it| it.hash == token.hash);
+        let has =
+            |list: &[TokenEntry], token: &TokenEntry| list.iter().any(|it| it.hash == token.hash);
         for token in here
             .iter()
-            .filter(|it| !has(all, it) && !revoked.contains(&mark(it)))
+            .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
                 "token \"{}\" of this host does not hold: the shared store has another of that \

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use oncue_service::{Finding, Standing};
+use oncue_service::{CheckState, Finding};
 
 /// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,9 +91,9 @@ impl From<Line> for Finding {
         Self {
             name: line.name.into_owned(),
             state: match line.state {
-                FindingState::Ok => Standing::Ok,
-                FindingState::Warn => Standing::Warn,
-                FindingState::Fail => Standing::Fail,
+                FindingState::Ok => CheckState::Ok,
+                FindingState::Warn => CheckState::Warn,
+                FindingState::Fail => CheckState::Fail,
             },
             fact: line.fact,
             cure: (!line.cure.is_empty()).then_some(line.cure),

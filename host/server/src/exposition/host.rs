@@ -30,7 +30,7 @@ const STOP_REASONS: [&str; 6] = [
 ];
 
 /// A message counter's name, help text and accessor.
-type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);
+type MetricSpec = (&'static str, &'static str, fn(&MessageCounts) -> u64);
 
 /// A snapshot of the host's metrics.
 #[derive(Debug)]
@@ -166,7 +166,7 @@ impl HostPage {
         let sides = |of: fn(&MessageCounts) -> u64| {
             [("handler", of(handlers)), ("consumer", of(applications))]
         };
-        let families: [Shown; 4] = [
+        let families: [MetricSpec; 4] = [
             ("oncue_messages_got", "Messages taken", |m| m.got),
             (
                 "oncue_messages_committed",

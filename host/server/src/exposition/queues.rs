@@ -36,7 +36,7 @@ impl Family {
 }
 
 /// A per-queue metric's name, help text and accessor.
-type Shown = (&'static str, &'static str, fn(&QueueNumbers) -> u64);
+type MetricSpec = (&'static str, &'static str, fn(&QueueNumbers) -> u64);
 
 /// A snapshot of the metrics of selected queues.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl QueuesPage {
     }
 
     fn messages(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
-        let rows: [Shown; 8] = [
+        let rows: [MetricSpec; 8] = [
             (
                 "ready",
                 "Messages that may be taken now",
@@ -151,7 +151,7 @@ impl QueuesPage {
     }
 
     fn trigger(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
-        let rows: [Shown; 5] = [
+        let rows: [MetricSpec; 5] = [
             (
                 "messages_counted",
                 "Messages that count for its trigger",

@@ -188,8 +188,8 @@ async fn every_name_is_documented_and_every_documented_name_is_there() {
     // The memory store has no disk, but the family stands there.
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `"));
     let documented = rows.filter_map(|row| row.split_once('`'));
-    let is_ours = |name: &&str| name.starts_with("oncue_") || name.starts_with("process_");
-    let documented = documented.map(|(name, _)| name).filter(is_ours);
+    let is_internal = |name: &&str| name.starts_with("oncue_") || name.starts_with("process_");
+    let documented = documented.map(|(name, _)| name).filter(is_internal);
     let documented: BTreeSet<String> = documented.map(ToOwned::to_owned).collect();
     assert_eq!(found, documented);
 }

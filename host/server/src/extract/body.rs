@@ -196,13 +196,13 @@ fn holder_of(parts: &Parts) -> Holder {
 
 fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Problem {
     let length = length.map_or_else(|| "more".to_owned(), |n| format!("{n} bytes"));
-    let cure = if limit == options.body_limit {
+    let hint = if limit == options.body_limit {
         ", or raise the limit"
     } else {
         ""
     };
     let limit = format_bytes(limit as u64);
-    let detail = format!("the body has {length} of {limit}; send less{cure}");
+    let detail = format!("the body has {length} of {limit}; send less{hint}");
     Problem::new(Code::BodyTooLarge, detail)
 }
 

@@ -68,7 +68,7 @@ fn has_parameters(body: &[u8]) -> bool {
 pub(crate) fn refuse_headers(
     headers: &HeaderMap,
     is_misplaced: impl Fn(&str) -> bool,
-    cure: &str,
+    hint: &str,
 ) -> Result<(), Problem> {
     let mut faults = Faults::default();
     for name in headers.keys().filter(|name| *name != REQUEST_ID) {
@@ -79,7 +79,7 @@ pub(crate) fn refuse_headers(
         {
             faults.add(
                 name.as_str(),
-                format!("is not a header of this request; {cure}"),
+                format!("is not a header of this request; {hint}"),
             );
         }
     }

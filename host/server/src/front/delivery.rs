@@ -22,7 +22,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long the owner remembers a forwarded put to detect duplicates, as a multiple of the time
 /// that a request may wait for an owner.
-const REMEMBERED: u32 = 6;
+const DEDUP_WINDOW_FACTOR: u32 = 6;
 
 /// The outcome of one attempt to deliver a request to the owner.
 pub(super) enum Outcome {
@@ -38,7 +38,7 @@ pub(super) enum Outcome {
 
 /// The state that is carried from one delivery attempt to the next.
 #[derive(Default)]
-struct Tries {
+struct Attempts {
     id: Option<u128>,
     /// The start time of the first attempt that may have committed the puts.
     doubt: Option<Instant>,
@@ -48,11 +48,11 @@ struct Tries {
     why: String,
 }
 
-impl Tries {
-    fn puts(&mut self, patience: Duration) -> Repeatable {
+impl Attempts {
+    fn puts(&mut self, owner_timeout: Duration) -> Repeatable {
         Repeatable {
             id: *self.id.get_or_insert_with(proof::unique),
-            window: millis(patience * REMEMBERED),
+            window: millis(owner_timeout * DEDUP_WINDOW_FACTOR),
             in_doubt_for: self.doubt.map(|since| millis(since.elapsed())),
         }
     }
@@ -62,36 +62,40 @@ impl Front {
     pub(super) async fn deliver(
         self: &Arc<Self>,
         request: &Buffered,
-        mut place: Option<Share>,
+        mut permit: Option<Share>,
     ) -> Result<Response, Problem> {
         let mut route = self.route.subscribe();
-        let mut tries = Tries::default();
+        let mut attempts = Attempts::default();
         loop {
             let began = Instant::now();
-            let (outcome, has_key) = self.try_once(request, &mut tries, &mut place).await?;
+            let (outcome, has_key) = self.try_once(request, &mut attempts, &mut permit).await?;
             let why = match outcome {
-                Outcome::Answered(response) if tries.doubt.is_some() && lacks_lease(&response) => {
+                Outcome::Answered(response)
+                    if attempts.doubt.is_some() && lacks_lease(&response) =>
+                {
                     return Err(unknown(
                         "its answer was lost, and the lease has ended since",
                     ));
                 }
-                Outcome::Answered(response) if has_key && leaves_doubt(&response, &tries) => {
-                    tries.doubt.get_or_insert(began);
+                Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
+                    attempts.doubt.get_or_insert(began);
                     "the owner could not tell whether it was done".to_owned()
                 }
-                Outcome::Answered(response) if tries.doubt.is_some() && is_shut_out(&response) => {
+                Outcome::Answered(response)
+                    if attempts.doubt.is_some() && is_rejected_before_key_check(&response) =>
+                {
                     let status = response.status();
                     return Err(unknown(&format!("its repeat was refused with {status}")));
                 }
-                Outcome::Answered(response) => return Ok(occupying(response, request, place)),
+                Outcome::Answered(response) => return Ok(occupying(response, request, permit)),
                 Outcome::Interrupted => {
-                    tries = Tries::default();
+                    attempts = Attempts::default();
                     "the owner is changing".to_owned()
                 }
                 Outcome::NotDone(why) => why,
                 Outcome::InDoubt(why) if request.effect() == Effect::Read => why,
                 Outcome::InDoubt(why) if has_key => {
-                    tries.doubt.get_or_insert(began);
+                    attempts.doubt.get_or_insert(began);
                     why
                 }
                 Outcome::InDoubt(why) => return Err(unknown(&why)),
@@ -100,17 +104,17 @@ impl Front {
             if is_stopping && request.is_waiting_get() {
                 return Ok(StatusCode::NO_CONTENT.into_response());
             }
-            let deadline = *tries
+            let deadline = *attempts
                 .deadline
                 .get_or_insert_with(|| self.deadline(request.arrived));
-            if tries.count == 0 || tries.doubt.is_some() || Instant::now() < deadline {
-                tries.why = why;
+            if attempts.count == 0 || attempts.doubt.is_some() || Instant::now() < deadline {
+                attempts.why = why;
             }
-            tries.count += 1;
-            let next = Instant::now() + MAX_PAUSE.min(RETRY * tries.count);
+            attempts.count += 1;
+            let next = Instant::now() + MAX_PAUSE.min(RETRY * attempts.count);
             // A host that is stopping will not learn about a new owner.
-            if next >= deadline || (is_stopping && self.look_at_owner().await.is_none()) {
-                return Err(self.give_up(&tries, is_stopping));
+            if next >= deadline || (is_stopping && self.poll_owner().await.is_none()) {
+                return Err(self.give_up(&attempts, is_stopping));
             }
             let _ = tokio::time::timeout_at(next, route.changed()).await;
         }
@@ -121,25 +125,28 @@ impl Front {
     async fn try_once(
         self: &Arc<Self>,
         request: &Buffered,
-        tries: &mut Tries,
-        place: &mut Option<Share>,
+        attempts: &mut Attempts,
+        permit: &mut Option<Share>,
     ) -> Result<(Outcome, bool), Problem> {
         if let Some(admitted) = self.admit(request.effect()) {
             // A local response cannot be lost, so a first attempt need not store a key.
-            let puts = tries.doubt.is_some().then(|| tries.puts(self.patience()));
+            let puts = attempts
+                .doubt
+                .is_some()
+                .then(|| attempts.puts(self.owner_timeout()));
             let outcome = self.answer_here(admitted, request, puts).await;
-            return Ok((outcome, tries.doubt.is_some()));
+            return Ok((outcome, attempts.doubt.is_some()));
         }
-        if place.is_none() {
-            *place = Some(self.places.take_one(request.holder)?);
+        if permit.is_none() {
+            *permit = Some(self.permits.take_one(request.holder)?);
         }
         let Some(owner) = self.other_owner() else {
             return Ok((Outcome::NotDone(self.why_unserved()), false));
         };
-        let deadline = tries
+        let deadline = attempts
             .deadline
             .unwrap_or_else(|| self.deadline(request.arrived));
-        let puts = || tries.puts(self.patience());
+        let puts = || attempts.puts(self.owner_timeout());
         let outcome = Box::pin(self.forward(owner, request, deadline, puts)).await;
         Ok((
             outcome,
@@ -147,9 +154,9 @@ impl Front {
         ))
     }
 
-    fn give_up(&self, tries: &Tries, is_stopping: bool) -> Problem {
-        let why = &tries.why;
-        if tries.doubt.is_some() {
+    fn give_up(&self, attempts: &Attempts, is_stopping: bool) -> Problem {
+        let why = &attempts.why;
+        if attempts.doubt.is_some() {
             return unknown(why);
         }
         if is_stopping {
@@ -159,7 +166,7 @@ impl Front {
             Some(error) if !why.contains(&error) => format!("{why}; from here, {error}"),
             _ => why.clone(),
         };
-        let waited = format_millis(millis(self.patience()));
+        let waited = format_millis(millis(self.owner_timeout()));
         let detail = format!(
             "no owner of the store has taken the request within {waited}: {why}; nothing was \
              done, so try again, and see \"oncue hosts\""
@@ -170,7 +177,7 @@ impl Front {
 
 /// Returns whether it is still unknown after this response if a put was committed. A host that
 /// rejects a retry because of load has not checked its idempotency key.
-fn leaves_doubt(response: &Response, tries: &Tries) -> bool {
+fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {
     let status = response.status();
     match response.extensions().get::<Code>() {
         Some(Code::CommitUnknown) => true,
@@ -178,14 +185,14 @@ fn leaves_doubt(response: &Response, tries: &Tries) -> bool {
         _ => {
             let is_turned_away =
                 status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            tries.doubt.is_some() && is_turned_away
+            attempts.doubt.is_some() && is_turned_away
         }
     }
 }
 
 /// Returns whether a put was rejected before its idempotency key was checked, for a reason that may
 /// have arisen since an earlier attempt: its token, its queue or the owner's `body-limit`.
-fn is_shut_out(response: &Response) -> bool {
+fn is_rejected_before_key_check(response: &Response) -> bool {
     [
         StatusCode::UNAUTHORIZED,
         StatusCode::FORBIDDEN,
@@ -211,10 +218,10 @@ fn lacks_lease(response: &Response) -> bool {
 
 /// Attaches the permit to the connection if the response is an event stream, so that it is held
 /// until the connection closes.
-fn occupying(response: Response, request: &Buffered, place: Option<Share>) -> Response {
-    match place.filter(|_| body::is_event_stream(request, &response)) {
-        Some(place) => {
-            request.connection.carry_stream(place);
+fn occupying(response: Response, request: &Buffered, permit: Option<Share>) -> Response {
+    match permit.filter(|_| body::is_event_stream(request, &response)) {
+        Some(permit) => {
+            request.connection.carry_stream(permit);
             service::closing(response)
         }
         None => response,

@@ -28,10 +28,10 @@ const IN_DOUBT: &str = "in-doubt";
 
 /// How long to keep waiting for a response from an owner that was replaced, since the response may
 /// be in transit.
-const LAST_ANSWER: Duration = Duration::from_secs(1);
+const LATE_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// The size in bytes up to which a response is read completely before it is sent to the client.
-const SHORT_ANSWER: usize = 64 << 10;
+const MAX_BUFFERED_RESPONSE: usize = 64 << 10;
 
 impl Front {
     /// Handles a request that a follower has forwarded to this host.
@@ -102,10 +102,10 @@ impl Front {
         puts: impl FnOnce() -> Repeatable,
     ) -> Outcome {
         let silent = || format!("host \"{}\" has not answered", owner.identity.name);
-        let will_do = |greeting| self.check_greeting(&owner, greeting).is_ok();
+        let accepts = |greeting| self.check_greeting(&owner, greeting).is_ok();
         let link = tokio::select! {
             biased;
-            link = self.links.open(&owner, will_do) => link,
+            link = self.links.open(&owner, accepts) => link,
             () = self.replaced(&owner) => Err(silent()),
             () = tokio::time::sleep_until(deadline) => Err(silent()),
         };
@@ -117,12 +117,12 @@ impl Front {
             self.links.pool.keep(link);
             return Outcome::NotDone(why);
         }
-        *self.heard.lock() = Some(link.answered);
+        *self.last_served.lock() = Some(link.answered);
         // The old owner responds to a handover only after it has been replaced.
         let grace = if request.effect() == Effect::Handover {
-            self.patience()
+            self.owner_timeout()
         } else {
-            LAST_ANSWER
+            LATE_RESPONSE_GRACE
         };
         tokio::select! {
             biased;
@@ -164,11 +164,11 @@ impl Front {
             None => {}
         }
         let length = response.body().size_hint().exact();
-        if length.is_none_or(|length| length > SHORT_ANSWER as u64) {
+        if length.is_none_or(|length| length > MAX_BUFFERED_RESPONSE as u64) {
             return Outcome::Answered(self.streamed(link, owner, request, response));
         }
         let (parts, body) = response.into_parts();
-        let Ok(bytes) = axum::body::to_bytes(body, SHORT_ANSWER).await else {
+        let Ok(bytes) = axum::body::to_bytes(body, MAX_BUFFERED_RESPONSE).await else {
             return Outcome::InDoubt(broken());
         };
         self.links.pool.keep(link);
@@ -186,7 +186,7 @@ impl Front {
         let (front, owner) = (Arc::clone(self), Arc::clone(owner));
         if !body::is_event_stream(request, &response) {
             let at_end = move || front.links.pool.keep(link);
-            return response.map(|body| Watched::finite(body, self.patience(), at_end));
+            return response.map(|body| Watched::finite(body, self.owner_timeout(), at_end));
         }
         let end = async move {
             tokio::select! {
@@ -211,7 +211,7 @@ impl Front {
     async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
         tokio::select! {
             () = self.replaced(owner) => tokio::time::sleep(grace).await,
-            () = self.silence(since) => {}
+            () = self.deadline_passed(since) => {}
         }
     }
 }

@@ -41,8 +41,8 @@ impl Front {
     ///
     /// # Errors
     /// Returns a message that explains why no follower can take over.
-    pub async fn choose_successor(&self, turn: &Turn) -> Result<String, String> {
-        let drained = turn.drained_hosts();
+    pub async fn choose_successor(&self, term: &Turn) -> Result<String, String> {
+        let drained = term.drained_hosts();
         let found = match self.find_successor(None, &drained).await {
             Err(_) if !drained.is_empty() => self.find_successor(None, &BTreeSet::new()).await,
             found => found,
@@ -60,11 +60,11 @@ impl Front {
 
     /// Resolves to the successor's name once this host is drained or unfit and another host can
     /// take over.
-    pub async fn handover_due(&self, turn: &Turn) -> String {
+    pub async fn handover_due(&self, term: &Turn) -> String {
         let name = &self.member.identity().name;
-        let is_drained = || turn.drained_hosts().contains(name);
+        let is_drained = || term.drained_hosts().contains(name);
         let should_leave = || is_drained() || self.member.is_unfit();
-        let (mut changes, mut logged) = (turn.app.service.drained(), String::new());
+        let (mut changes, mut logged) = (term.app.service.drained(), String::new());
         loop {
             // A host that took over while drained or unfit first serves for one lease period,
             // because its successor may be the host that failed.
@@ -75,8 +75,8 @@ impl Front {
             if !should_leave() {
                 continue;
             }
-            match self.find_successor(None, &turn.drained_hosts()).await {
-                Ok(to) if should_leave() && turn.name_successor(&to) => return to,
+            match self.find_successor(None, &term.drained_hosts()).await {
+                Ok(to) if should_leave() && term.name_successor(&to) => return to,
                 Err(why) if why != logged => {
                     let state = if is_drained() { "drained" } else { "unfit" };
                     tracing::warn!("this host is {state} and must stay the owner: {why}");
@@ -167,15 +167,15 @@ impl Front {
             return Ok((from.clone(), from));
         }
         let under_way = || refused("the owner is changing already");
-        let turn = self.turn().ok_or_else(under_way)?;
+        let term = self.term().ok_or_else(under_way)?;
         let successor = self
-            .find_successor(to, &turn.drained_hosts())
+            .find_successor(to, &term.drained_hosts())
             .await
             .map_err(|why| refused(&why))?;
-        if !turn.name_successor(&successor) {
+        if !term.name_successor(&successor) {
             return Err(under_way());
         }
-        self.until(|route| !route.has_turn(&turn)).await;
+        self.until(|route| !route.has_term(&term)).await;
         match self.next_owner().await {
             Some(owner) if owner == successor || (to.is_none() && owner != from) => {
                 Ok((from, owner))
@@ -223,13 +223,13 @@ impl Front {
     async fn next_owner(&self) -> Option<String> {
         let found = async {
             loop {
-                if let Some(owner) = self.look_at_owner().await {
+                if let Some(owner) = self.poll_owner().await {
                     return owner;
                 }
                 sleep(RETRY).await;
             }
         };
-        timeout(self.patience(), found).await.ok()
+        timeout(self.owner_timeout(), found).await.ok()
     }
 
     async fn fresh_roster(&self) -> Result<Arc<Roster>, String> {

@@ -42,7 +42,7 @@ pub(super) struct Remote {
 pub(super) struct Links {
     secret: Secret,
     pub(super) pool: Pool<Remote>,
-    has_met_tokens: AtomicBool,
+    peer_requires_tokens: AtomicBool,
 }
 
 impl Links {
@@ -50,13 +50,13 @@ impl Links {
         Ok(Self {
             secret,
             pool: Pool::new(Trust::from(Arc::new(roots)), max_idle, UNUSED)?,
-            has_met_tokens: AtomicBool::new(false),
+            peer_requires_tokens: AtomicBool::new(false),
         })
     }
 
     /// Returns whether any other host has reported that it requires tokens.
-    pub(super) fn has_met_tokens(&self) -> bool {
-        self.has_met_tokens.load(Ordering::Relaxed)
+    pub(super) fn peer_requires_tokens(&self) -> bool {
+        self.peer_requires_tokens.load(Ordering::Relaxed)
     }
 
     /// Asks another host's process for its current status.
@@ -68,15 +68,15 @@ impl Links {
     }
 
     /// Returns a connection on which the process has just responded. The handshake is skipped on a
-    /// recently used connection if `will_do` accepts its last greeting.
+    /// recently used connection if `accepts` accepts its last greeting.
     pub(super) async fn open(
         &self,
         to: &Process,
-        will_do: impl Fn(Greeting) -> bool,
+        accepts: impl Fn(Greeting) -> bool,
     ) -> Result<Link, String> {
         let opened = async {
             while let Some(mut link) = self.pool.take().await {
-                let is_known = link.answered.elapsed() < FRESH && will_do(link.state.greeting);
+                let is_known = link.answered.elapsed() < FRESH && accepts(link.state.greeting);
                 if link.state.nonce == to.nonce && (is_known || self.hello(&mut link).await.is_ok())
                 {
                     return Ok(link);
@@ -84,14 +84,14 @@ impl Links {
             }
             self.connect(to).await
         };
-        in_words(to, tokio::time::timeout(GREETING_TIME, opened).await)
+        describe_failure(to, tokio::time::timeout(GREETING_TIME, opened).await)
     }
 
     /// Performs a handshake on a new connection, because a pooled connection would hide an expired
     /// certificate.
     pub(super) async fn probe(&self, to: &Process) -> Result<Greeting, String> {
         let opened = tokio::time::timeout(GREETING_TIME, self.connect(to)).await;
-        in_words(to, opened).map(|link| link.state.greeting)
+        describe_failure(to, opened).map(|link| link.state.greeting)
     }
 
     /// Opens a new connection and performs the hello handshake.
@@ -118,13 +118,13 @@ impl Links {
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
             .ok_or("another process answers there; if that lasts, correct its setting advertise")?;
         link.answered = Instant::now();
-        self.has_met_tokens
+        self.peer_requires_tokens
             .fetch_or(link.state.greeting.has_tokens, Ordering::Relaxed);
         Ok(link.sender.ready().await?)
     }
 }
 
-fn in_words(
+fn describe_failure(
     to: &Process,
     opened: Result<Result<Link, DialError>, Elapsed>,
 ) -> Result<Link, String> {

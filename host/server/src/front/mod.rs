@@ -18,18 +18,18 @@
 
 mod body;
 mod delivery;
-mod dropped;
 mod forward;
 mod handover;
 mod link;
 mod own;
+mod plugin_files;
 mod process;
 mod proof;
 mod reach;
 mod request;
 mod rivals;
 mod service;
-mod turn;
+mod term;
 
 use std::io;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ use self::process::Process;
 use self::proof::Secret;
 
 use self::service::FrontService;
-pub use self::turn::Turn;
+pub use self::term::Turn;
 use crate::app::{App, RequestIds};
 use crate::extract::{ExchangeBodies, LargeBatches};
 use crate::listener::{self, Stopped};
@@ -60,7 +60,7 @@ use crate::routing::Site;
 
 /// The minimum time that a request waits for an owner. It waits for two lease periods if that is
 /// longer.
-const LEAST_PATIENCE: Duration = Duration::from_secs(10);
+const MIN_OWNER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between checks of an owner that is not serving yet.
 const RETRY: Duration = Duration::from_millis(25);
@@ -68,7 +68,7 @@ const RETRY: Duration = Duration::from_millis(25);
 /// The current destination of requests: this host's own routes, or another host.
 #[derive(Default)]
 struct Route {
-    turn: Option<Arc<Turn>>,
+    term: Option<Arc<Turn>>,
     /// The last known owner. It may still be serving while this host cannot reach the database.
     owner: Option<Arc<Process>>,
     is_stopping: bool,
@@ -84,11 +84,11 @@ pub struct Front {
     links: Links,
     route: watch::Sender<Route>,
     /// The last time at which an owner, on this host or another, was known to be serving.
-    heard: Mutex<Option<Instant>>,
+    last_served: Mutex<Option<Instant>>,
     /// The reason why no owner was serving at the last failed check.
     trouble: Mutex<String>,
     is_leaving: AtomicBool,
-    places: Arc<Pool>,
+    permits: Arc<Pool>,
     bodies: Arc<Pool>,
     exchanges: ExchangeBodies,
     /// The body memory for clients whose token this host does not know, so that they cannot exhaust
@@ -97,7 +97,7 @@ pub struct Front {
     large_batches: LargeBatches,
     ids: RequestIds,
     warnings: Throttle,
-    dropped: std::sync::OnceLock<Arc<dropped::Dropped>>,
+    plugin_files: std::sync::OnceLock<Arc<plugin_files::PluginFiles>>,
 }
 
 impl Front {
@@ -120,10 +120,10 @@ impl Front {
             secret,
             site: crate::routes::site(&options),
             route: watch::Sender::default(),
-            heard: Mutex::default(),
+            last_served: Mutex::default(),
             trouble: Mutex::new("this host is starting".to_owned()),
             is_leaving: AtomicBool::new(false),
-            places: Pool::new(
+            permits: Pool::new(
                 options.max_connections,
                 "connections",
                 Some("max-connections"),
@@ -134,7 +134,7 @@ impl Front {
             exchanges: ExchangeBodies::new(&options),
             ids: RequestIds::new(),
             warnings: Throttle::default(),
-            dropped: std::sync::OnceLock::new(),
+            plugin_files: std::sync::OnceLock::new(),
             options,
         }))
     }
@@ -174,7 +174,7 @@ impl Front {
     /// Returns this host's queue manager, or `None` if this host is not the owner.
     #[must_use]
     pub fn backend(&self) -> Option<Backend> {
-        self.turn().map(|turn| turn.backend.clone())
+        self.term().map(|term| term.backend.clone())
     }
 
     /// Returns the certificate authorities that are trusted for connections to other hosts.
@@ -197,8 +197,8 @@ impl Front {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    fn turn(&self) -> Option<Arc<Turn>> {
-        self.route.borrow().turn.clone()
+    fn term(&self) -> Option<Arc<Turn>> {
+        self.route.borrow().term.clone()
     }
 
     fn owner(&self) -> Option<Arc<Process>> {
@@ -211,24 +211,24 @@ impl Front {
     }
 
     fn serves(&self) -> bool {
-        self.route.borrow().turn.is_some() && self.member.is_confirmed()
+        self.route.borrow().term.is_some() && self.member.is_confirmed()
     }
 
-    fn patience(&self) -> Duration {
-        LEAST_PATIENCE.max(self.member.lease() * 2)
+    fn owner_timeout(&self) -> Duration {
+        MIN_OWNER_TIMEOUT.max(self.member.lease() * 2)
     }
 
     /// Returns the time at which a request stops waiting for an owner. The deadline moves whenever
     /// an owner is seen serving.
     fn deadline(&self, arrived: Instant) -> Instant {
-        self.heard
+        self.last_served
             .lock()
-            .map_or(arrived, |heard| heard.max(arrived))
-            + self.patience()
+            .map_or(arrived, |last_served| last_served.max(arrived))
+            + self.owner_timeout()
     }
 
     /// Resolves when the deadline of a request that arrived at `arrived` has passed.
-    async fn silence(&self, arrived: Instant) {
+    async fn deadline_passed(&self, arrived: Instant) {
         while Instant::now() < self.deadline(arrived) {
             tokio::time::sleep_until(self.deadline(arrived)).await;
         }
@@ -266,24 +266,24 @@ impl Front {
     async fn watch_owner(&self) {
         let mut route = self.route.subscribe();
         loop {
-            let look = async {
-                let looks_a_beat = if self.look_at_owner().await.is_some() {
+            let poll = async {
+                let polls_per_beat = if self.poll_owner().await.is_some() {
                     1
                 } else {
                     4
                 };
                 self.links.pool.close_unused();
-                tokio::time::sleep(self.member.beat() / looks_a_beat).await;
+                tokio::time::sleep(self.member.beat() / polls_per_beat).await;
             };
             tokio::select! {
-                () = look => {}
+                () = poll => {}
                 _ = route.changed() => {}
             }
         }
     }
 
     /// Checks whether the owner is serving requests, and returns its name if so.
-    async fn look_at_owner(&self) -> Option<String> {
+    async fn poll_owner(&self) -> Option<String> {
         let found = match self.other_owner() {
             _ if self.serves() => Ok(self.member.identity().name.clone()),
             Some(owner) => self
@@ -293,7 +293,7 @@ impl Front {
             None => Err(self.why_unserved()),
         };
         match &found {
-            Ok(_) => *self.heard.lock() = Some(Instant::now()),
+            Ok(_) => *self.last_served.lock() = Some(Instant::now()),
             Err(why) => self.trouble.lock().clone_from(why),
         }
         found.ok()

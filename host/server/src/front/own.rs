@@ -39,9 +39,9 @@ impl Front {
         if any_role && self.is_leaving() {
             return Err(Problem::new(Code::Draining, "this host is stopping"));
         }
-        if let Some(turn) = self.turn().filter(|_| !is_readyz || self.serves()) {
-            let response = turn.call(request, request.copy()).await;
-            if !response.status().is_server_error() || self.route.borrow().has_turn(&turn) {
+        if let Some(term) = self.term().filter(|_| !is_readyz || self.serves()) {
+            let response = term.call(request, request.copy()).await;
+            if !response.status().is_server_error() || self.route.borrow().has_term(&term) {
                 return Ok(response);
             }
         }
@@ -80,11 +80,11 @@ impl Front {
     /// owner, because otherwise all hosts would leave the load balancer during a failover. The
     /// probe needs no token, so its errors name no host.
     fn check_follower_is_ready(&self, any_role: bool) -> Result<(), Problem> {
-        let is_heard = self
-            .heard
+        let was_served_recently = self
+            .last_served
             .lock()
-            .is_some_and(|heard| heard.elapsed() < self.patience());
-        let detail = match (is_heard, any_role) {
+            .is_some_and(|last_served| last_served.elapsed() < self.owner_timeout());
+        let detail = match (was_served_recently, any_role) {
             (true, true) => return Ok(()),
             (true, false) => "this host is not the store's confirmed owner; ?role=any takes that",
             (false, _) => "this host reaches no owner of the store; see its log",
@@ -95,8 +95,8 @@ impl Front {
     /// Returns whether this host can confirm by itself that the caller has the required right.
     fn is_surely_allowed(&self, request: &Buffered) -> Result<bool, Problem> {
         let (security, parts) = (&self.options.security, &request.parts);
-        security.look_at_tokens(false);
-        let lacks_tokens = !security.access.is_enforced() && self.links.has_met_tokens();
+        security.reload_tokens(false);
+        let lacks_tokens = !security.access.is_enforced() && self.links.peer_requires_tokens();
         let Some(identity) = security
             .access
             .peek(crate::credentials::bearer(&parts.headers))

@@ -78,7 +78,7 @@ impl FrontService {
         let received = self
             .receive(&parts, &mut body, endpoint.operation, known, client)
             .await;
-        let (payload, place) = match received {
+        let (payload, permit) = match received {
             Ok(received) => received,
             Err(problem) => {
                 if forwarded.is_some() {
@@ -110,7 +110,7 @@ impl FrontService {
         let answer = match forwarded {
             Some(forwarded) => Ok(front.answer_follower(&request, forwarded.puts).await),
             None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
-            None => front.deliver(&request, place).await,
+            None => front.deliver(&request, permit).await,
         };
         let answer = answer.or_else(|problem| front.refuse(&request, known, problem));
         let response = front.finish(&request.parts.headers, answer);
@@ -158,8 +158,8 @@ impl FrontService {
         let front = &self.front;
         let kind = operation.effect();
         let occupant = known.filter(|_| kind != Effect::Read);
-        let place = occupant
-            .map(|holder| front.places.take_one(holder))
+        let permit = occupant
+            .map(|holder| front.permits.take_one(holder))
             .transpose()?;
         let _working = occupant.map(|_| self.connection.work());
         if let Some(holder) = known.filter(|_| {
@@ -168,13 +168,13 @@ impl FrontService {
             let read = front
                 .large_batches
                 .read(&front.options, holder, parts, body);
-            return Ok((Box::pin(read).await?, place));
+            return Ok((Box::pin(read).await?, permit));
         }
         let share = match known {
             Some(holder) if operation == Operation::Exchange => {
                 return Ok((
                     Box::pin(front.exchanges.read(holder, parts, body)).await?,
-                    place,
+                    permit,
                 ));
             }
             Some(holder) => front.bodies.share(holder),
@@ -187,7 +187,7 @@ impl FrontService {
         };
         Ok((
             Payload::buffer(&front.options, share, parts, body).await?,
-            place,
+            permit,
         ))
     }
 

@@ -150,7 +150,7 @@ impl Modify for Schemes {
 }
 
 /// Appends the required right to an operation's description.
-fn say_right(operation: &mut Operation, need: Need) {
+fn describe_right(operation: &mut Operation, need: Need) {
     if need == Need::Nothing {
         operation.security = Some(Vec::new());
     }
@@ -185,7 +185,7 @@ pub(crate) fn finish(mut document: OpenApi, endpoints: &Endpoints) -> OpenApi {
             let Some(operation) = operation else {
                 continue;
             };
-            say_right(
+            describe_right(
                 operation,
                 endpoints.find(&method, path, None).operation.need(),
             );

@@ -170,12 +170,12 @@ fn reason(raw: &Raw) -> Result<String, String> {
     if DeadLetterReason::every_word().any(|known| known == word) {
         return Ok(word.to_owned());
     }
-    let cure = match nearest(word, DeadLetterReason::every_word()) {
+    let hint = match nearest(word, DeadLetterReason::every_word()) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
         None => {
             let known: Vec<_> = DeadLetterReason::every_word().collect();
             format!("use {}", known.join(", "))
         }
     };
-    Err(format!("is {}; {cure}", shown(raw)))
+    Err(format!("is {}; {hint}", shown(raw)))
 }

@@ -1,7 +1,7 @@
 //! The route that runs diagnostic checks on the host's process and machine.
 
 use axum::Json;
-use oncue_service::{Finding, Operation, Session, Standing};
+use oncue_service::{CheckState, Finding, Operation, Session};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
@@ -20,7 +20,7 @@ pub(super) fn routes() -> Routes {
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Findings {
     /// The worst state of all checks.
-    worst: Standing,
+    worst: CheckState,
     /// The result of each check.
     checks: Vec<Finding>,
 }
@@ -41,7 +41,7 @@ async fn ask_doctor(session: Session, _: NoQuery) -> RouteResult<Json<Findings>>
 pub(crate) fn findings(checks: Vec<Finding>) -> Json<Findings> {
     let worst = checks.iter().map(|check| check.state).max();
     Json(Findings {
-        worst: worst.unwrap_or(Standing::Ok),
+        worst: worst.unwrap_or(CheckState::Ok),
         checks,
     })
 }

@@ -108,8 +108,8 @@ async fn get_messages(
     let response = match got.leased.as_slice() {
         [] => StatusCode::NO_CONTENT.into_response(),
         [one] if !is_list => {
-            let place = place(&queue, one, names_queue);
-            content::one(&session, &one.message, place, &headers).await?
+            let context = context(&queue, one, names_queue);
+            content::one(&session, &one.message, context, &headers).await?
         }
         several => list(&queue, several, names_queue).respond(&session).await?,
     };
@@ -122,7 +122,7 @@ fn list(queue: &QueueName, leased: &[Leased], names_queue: bool) -> JsonAnswer {
         Shape::List,
         leased
             .iter()
-            .map(|one| (&one.message, place(queue, one, names_queue))),
+            .map(|one| (&one.message, context(queue, one, names_queue))),
     )
 }
 
@@ -141,7 +141,7 @@ pub(super) enum GotSchema {
     Several(Vec<MessageJson>),
 }
 
-fn place<'a>(queue: &'a QueueName, leased: &Leased, names_queue: bool) -> MessageContext<'a> {
+fn context<'a>(queue: &'a QueueName, leased: &Leased, names_queue: bool) -> MessageContext<'a> {
     let lease = Some((leased.token, leased.until));
     MessageContext {
         queue,

@@ -341,13 +341,13 @@ async fn show_message(
 ) -> RouteResult<Response> {
     let mut browsed = session.messages().show(&queue, id).await?;
     crate::homes::name_reply_for(&session, &headers, &mut browsed.message.header);
-    let place = MessageContext {
+    let context = MessageContext {
         queue: &queue,
         state: Some(browsed.state),
         lease: None,
         names_queue: false,
     };
-    content::one(&session, &browsed.message, place, &headers).await
+    content::one(&session, &browsed.message, context, &headers).await
 }
 
 /// Deletes a message permanently.

@@ -125,8 +125,8 @@ fn read_families(raw: &Raw) -> Result<Vec<Family>, String> {
             let names = Family::ALL.map(|(_, name)| name);
             let meant = nearest(word, names);
             let meant = meant.map(|meant| format!("; did you mean \"{meant}\"?"));
-            let cure = meant.unwrap_or_else(|| format!("; use {}", names.join(", ")));
-            return Err(format!("is {}{cure}", shown(raw)));
+            let hint = meant.unwrap_or_else(|| format!("; use {}", names.join(", ")));
+            return Err(format!("is {}{hint}", shown(raw)));
         };
         if !families.contains(&family) {
             families.push(family);

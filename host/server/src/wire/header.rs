@@ -38,7 +38,7 @@ pub(crate) const DEAD_LETTER_REASON: &str = "oncue-dead-letter-reason";
 pub(crate) const DEAD_LETTER_QUEUE: &str = "oncue-dead-letter-queue";
 
 /// The headers that appear only in responses, and are rejected in a put.
-pub(crate) const ANSWER_ONLY: [&str; 11] = [
+pub(crate) const RESPONSE_ONLY: [&str; 11] = [
     BACKOUT_COUNT,
     PUT_TIME,
     LEASE,

@@ -77,17 +77,17 @@ pub(super) fn properties(header: &Header) -> Map<String, Value> {
 }
 
 /// Returns the message without its body.
-pub(crate) fn to_json(message: &Message, place: MessageContext<'_>) -> MessageJson {
+pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> MessageJson {
     let Message {
         header,
         attempts,
         dead_letter,
         ..
     } = message;
-    let (state, until) = place.state.map(state_words).unzip();
+    let (state, until) = context.state.map(state_words).unzip();
     MessageJson {
         id: header.id.to_string(),
-        queue: place.queue.to_string(),
+        queue: context.queue.to_string(),
         state,
         until: until.flatten(),
         correlation_id: header.correlation_id.clone(),
@@ -107,8 +107,8 @@ pub(crate) fn to_json(message: &Message, place: MessageContext<'_>) -> MessageJs
         size: header.size,
         dead_letter: dead_letter.as_deref().map(DeadLetterJson::from),
         last_error: None,
-        lease: place.lease.map(|(token, until)| LeaseJson {
-            token: place.token_text(token),
+        lease: context.lease.map(|(token, until)| LeaseJson {
+            token: context.token_text(token),
             until: until.0,
         }),
         preview: None,
@@ -120,7 +120,7 @@ pub(crate) fn to_json(message: &Message, place: MessageContext<'_>) -> MessageJs
 
 /// Returns a browsed message as an entry of a list.
 pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<String>) -> MessageJson {
-    let place = MessageContext {
+    let context = MessageContext {
         queue,
         state: Some(browsed.state),
         lease: None,
@@ -128,12 +128,12 @@ pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<Strin
     };
     MessageJson {
         preview,
-        ..to_json(&browsed.message, place)
+        ..to_json(&browsed.message, context)
     }
 }
 
 /// Returns a message's fields as headers, for a response whose body is the message's body.
-pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap {
+pub(crate) fn headers(message: &Message, context: MessageContext<'_>) -> HeaderMap {
     let Message {
         header,
         attempts,
@@ -147,9 +147,9 @@ pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap
         }
     };
     let text = |value: &Option<String>| value.as_deref().map(text::encode);
-    let (state, until) = place.state.map(state_words).unzip();
+    let (state, until) = context.state.map(state_words).unzip();
     add(header::ID, Some(text::encode(&header.id.to_string())));
-    add(header::QUEUE, Some(text::encode(place.queue.as_str())));
+    add(header::QUEUE, Some(text::encode(context.queue.as_str())));
     add(header::STATE, state.map(HeaderValue::from_static));
     add(header::STATE_UNTIL, until.flatten().map(HeaderValue::from));
     add("oncue-correlation-id", text(&header.correlation_id));
@@ -176,8 +176,11 @@ pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap
     add(header::BACKOUT_COUNT, Some(attempts.backout_count.into()));
     add(header::HOP_COUNT, Some(u16::from(header.hop_count).into()));
     add(header::PUT_BY, text(&header.put_by));
-    if let Some((token, until)) = place.lease {
-        add(header::LEASE, Some(text::encode(&place.token_text(token))));
+    if let Some((token, until)) = context.lease {
+        add(
+            header::LEASE,
+            Some(text::encode(&context.token_text(token))),
+        );
         add(header::LEASE_UNTIL, Some(until.0.into()));
     }
     if let Some(record) = dead_letter {
@@ -246,7 +249,7 @@ mod tests {
         }
     }
 
-    fn place(queue: &QueueName) -> MessageContext<'_> {
+    fn context(queue: &QueueName) -> MessageContext<'_> {
         MessageContext {
             queue,
             state: None,
@@ -259,12 +262,12 @@ mod tests {
     fn headers_of_an_answer_make_the_same_put_again() {
         let queue = QueueName::new("orders").expect("a name");
         let message = message();
-        let mut answered = headers(&message, place(&queue));
+        let mut answered = headers(&message, context(&queue));
         assert_eq!(answered[header::LEASE], format!("{:032x}", 66));
         assert_eq!(answered[header::LEASE_UNTIL], "9000");
         assert_eq!(answered[header::PUT_TIME], "1000");
         assert_eq!(answered[header::BACKOUT_COUNT], "4");
-        for name in header::ANSWER_ONLY.iter().chain([&header::ID]) {
+        for name in header::RESPONSE_ONLY.iter().chain([&header::ID]) {
             answered.remove(*name);
         }
         let options = from_headers(&answered).expect("no faults");
@@ -286,7 +289,7 @@ mod tests {
     #[test]
     fn json_has_the_same_names() {
         let queue = QueueName::new("orders").expect("a name");
-        let json = to_json(&message(), place(&queue)).with_body(b"hi");
+        let json = to_json(&message(), context(&queue)).with_body(b"hi");
         let json = serde_json::to_value(json).expect("serialises");
         assert_eq!(json["id"], "000000010000000000000002");
         assert_eq!(json["persistence"], "non-persistent");
@@ -298,7 +301,7 @@ mod tests {
         assert_eq!(json["lease"]["until"], 9_000);
         assert_eq!(json["expires"], 61_000);
         assert_eq!(json.get("body-base64"), None);
-        let json = to_json(&message(), place(&queue)).with_body(b"\xff\x00");
+        let json = to_json(&message(), context(&queue)).with_body(b"\xff\x00");
         assert_eq!(
             serde_json::to_value(json).expect("serialises")["body-base64"],
             "/wA="
@@ -311,13 +314,13 @@ mod tests {
         let mut message = message();
         let property = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         message.header.properties = vec![property("ce-id", "1"), property("x", "y")];
-        let plain = headers(&message, place(&queue));
+        let plain = headers(&message, context(&queue));
         assert_eq!(plain["oncue-property-ce-id"], "1");
         message
             .header
             .properties
             .push(property(SPEC_VERSION, "1.0"));
-        let event = headers(&message, place(&queue));
+        let event = headers(&message, context(&queue));
         assert_eq!(event["ce-id"], "1");
         assert_eq!(event["ce-specversion"], "1.0");
         assert_eq!(event["oncue-property-x"], "y");

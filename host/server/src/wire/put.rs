@@ -242,10 +242,10 @@ fn field_of(name: &str, faults: &mut Faults) -> Option<&'static str> {
 
 fn unknown_header(name: &str) -> String {
     if name == header::ID {
-        let cure = "leave it out, and make a repeat harmless by idempotency-key";
-        return format!("is given by the queue manager; {cure}");
+        let hint = "leave it out, and make a repeat harmless by idempotency-key";
+        return format!("is given by the queue manager; {hint}");
     }
-    if header::ANSWER_ONLY.contains(&name) {
+    if header::RESPONSE_ONLY.contains(&name) {
         return "is only in answers; leave it out".to_owned();
     }
     let names: Vec<String> = FIELDS.iter().map(|field| header::of(field)).collect();

@@ -25,16 +25,16 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// A configuration error, such as a wrong token or URL, that retrying does not fix.
 #[derive(Clone)]
-struct Mistake {
+struct ConfigError {
     code: Code,
     why: String,
     since: Instant,
     /// The earliest time of the next attempt. The pause grows with the error's age, because each
     /// rejection adds an entry to the host's audit log.
-    ask_again: Instant,
+    retry_at: Instant,
 }
 
-impl Mistake {
+impl ConfigError {
     fn error(&self) -> LinkError {
         LinkError::Refused {
             code: self.code.to_string(),
@@ -48,7 +48,7 @@ pub struct OwnerClient {
     hosts: Failover,
     token: Mutex<Option<String>>,
     /// The configuration error, if any, from the last exchange with each host.
-    mistakes: watch::Sender<Vec<Option<Mistake>>>,
+    config_errors: watch::Sender<Vec<Option<ConfigError>>>,
 }
 
 impl OwnerClient {
@@ -56,7 +56,7 @@ impl OwnerClient {
     #[must_use]
     pub fn new(hosts: Vec<Peer>, token: Option<String>) -> Option<Self> {
         (!hosts.is_empty()).then(|| Self {
-            mistakes: watch::Sender::new(vec![None; hosts.len()]),
+            config_errors: watch::Sender::new(vec![None; hosts.len()]),
             hosts: Failover::new(hosts, 0),
             token: Mutex::new(token),
         })
@@ -64,7 +64,7 @@ impl OwnerClient {
 
     pub fn set_token(&self, token: String) {
         if self.token.lock().replace(token.clone()) != Some(token) {
-            self.mistakes.send_modify(|all| all.fill(None));
+            self.config_errors.send_modify(|all| all.fill(None));
         }
     }
 
@@ -76,8 +76,8 @@ impl OwnerClient {
 
     /// Resolves to the first error once every host has returned a configuration error.
     pub async fn shut_out(&self) -> (Code, String) {
-        let mut mistakes = self.mistakes.subscribe();
-        let all = mistakes
+        let mut config_errors = self.config_errors.subscribe();
+        let all = config_errors
             .wait_for(|all| all.iter().all(Option::is_some))
             .await;
         let first = all.ok().and_then(|all| all.first()?.clone());
@@ -132,8 +132,8 @@ impl OwnerLink for OwnerClient {
         Box::pin(async move {
             let index = self.hosts.current();
             let attempt = self.hosts.attempt(index);
-            let known = self.mistakes.borrow()[index].clone();
-            if let Some(known) = known.as_ref().filter(|it| Instant::now() < it.ask_again) {
+            let known = self.config_errors.borrow()[index].clone();
+            if let Some(known) = known.as_ref().filter(|it| Instant::now() < it.retry_at) {
                 return Err(known.error());
             }
             let (host, token) = (self.hosts.host(index), self.token.lock().clone());
@@ -150,25 +150,25 @@ impl OwnerLink for OwnerClient {
             let found = answer
                 .as_ref()
                 .err()
-                .and_then(|error| mistake(host.url(), error));
+                .and_then(|error| config_error(host.url(), error));
             let found = found.map(|(code, why)| {
                 let since = known.map_or_else(Instant::now, |known| known.since);
-                let ask_again = Instant::now() + MAX_PAUSE.min(since.elapsed() / 2);
-                Mistake {
+                let retry_at = Instant::now() + MAX_PAUSE.min(since.elapsed() / 2);
+                ConfigError {
                     code,
                     why,
                     since,
-                    ask_again,
+                    retry_at,
                 }
             });
             let answer = found.as_ref().map_or(answer, |found| Err(found.error()));
-            self.mistakes.send_modify(|all| all[index] = found);
+            self.config_errors.send_modify(|all| all[index] = found);
             answer
         })
     }
 }
 
-fn mistake(url: &str, error: &LinkError) -> Option<(Code, String)> {
+fn config_error(url: &str, error: &LinkError) -> Option<(Code, String)> {
     let (code, message) = match error {
         LinkError::Refused { code, message } => (code, message),
         LinkError::NotSent(why) | LinkError::Unanswered(why) => {

@@ -1,7 +1,7 @@
 //! The host, triggering, plugins, and what stands before every route.
 
 use oncue_server::ServerOptions;
-use oncue_service::{Doctor, Finding, Standing};
+use oncue_service::{CheckState, Doctor, Finding};
 use serde_json::json;
 
 use crate::harness::Server;
@@ -186,8 +186,8 @@ async fn a_host_looks_at_its_own_machine_when_it_is_asked() {
     };
     let doctor = Doctor::new(move || {
         vec![
-            find(Standing::Ok, None),
-            find(Standing::Warn, Some("a quicker disk")),
+            find(CheckState::Ok, None),
+            find(CheckState::Warn, Some("a quicker disk")),
         ]
     });
     let options = ServerOptions {

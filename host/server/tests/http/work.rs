@@ -12,7 +12,7 @@ use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response,
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::worker::{MAX_WORKERS, Offer};
 use oncue_server::ServerOptions;
-use oncue_service::Supplies;
+use oncue_service::WorkerAssets;
 
 use crate::guarded::{Guarded, patterns};
 use crate::harness::Answered;
@@ -27,7 +27,7 @@ async fn start() -> (Guarded, Vec<String>) {
         (name, Role::Application, grants)
     };
     let options = ServerOptions {
-        supplies: Some(Supplies {
+        supplies: Some(WorkerAssets {
             piece: Arc::new(|version, offset, _| {
                 Ok(format!("{} at {offset}", version.plugin).into())
             }),

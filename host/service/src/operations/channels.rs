@@ -16,8 +16,8 @@ use oncue_manager::contract::status::VisibleQueues;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(Channels, channels, "channels");
 
@@ -65,7 +65,7 @@ impl Channels<'_> {
         let view = self
             .perform(StopChannel, OnObject(name.as_str()), work)
             .await?;
-        Ok(sight::channel(self.identity(), view))
+        Ok(redaction::channel(self.identity(), view))
     }
 
     /// Starts a channel.
@@ -74,7 +74,7 @@ impl Channels<'_> {
         let view = self
             .perform(StartChannel, OnObject(name.as_str()), work)
             .await?;
-        Ok(sight::channel(self.identity(), view))
+        Ok(redaction::channel(self.identity(), view))
     }
 
     /// Makes a stopped channel continue from the receiver's sequence number.
@@ -87,7 +87,7 @@ impl Channels<'_> {
         let mut view = self
             .perform_with(ResetChannel, subject, work, count)
             .await?;
-        view.channel = sight::channel(self.identity(), view.channel);
+        view.channel = redaction::channel(self.identity(), view.channel);
         Ok(view)
     }
 

@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(DeadLetters, dead_letters, "dead letters");
 
@@ -46,7 +46,7 @@ impl DeadLetters<'_> {
     pub async fn summary(self, queue: QueueName) -> Result<DeadLettersView> {
         let work = self.blocking(move |handle| handle.dead_letters().summary(&queue, false));
         let mut view = self.perform(ShowDeadLetters, OnHost, work).await?;
-        sight::dead_letters(self.identity(), &mut view);
+        redaction::dead_letters(self.identity(), &mut view);
         view.backout_queues = self.handle().dead_letters().backout_queues();
         Ok(view)
     }

@@ -11,8 +11,8 @@ use oncue_manager::contract::plugin::PluginView;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(Plugins, plugins, "plugins");
 
@@ -40,7 +40,7 @@ impl Plugins<'_> {
         };
         let mut plugins = self.perform(ListPlugins, OnHost, work).await?;
         for plugin in &mut plugins {
-            sight::reveal_cause(self.identity(), plugin.failures.as_mut());
+            redaction::reveal_cause(self.identity(), plugin.failures.as_mut());
         }
         Ok((plugins, self.handle().plugins().ignored_files()))
     }
@@ -52,7 +52,7 @@ impl Plugins<'_> {
             self.handle().plugins().get(name).await
         };
         let mut view = self.perform(ShowPlugin, OnHost, work).await?;
-        sight::reveal_cause(self.identity(), view.failures.as_mut());
+        redaction::reveal_cause(self.identity(), view.failures.as_mut());
         Ok(view)
     }
 

@@ -7,8 +7,8 @@ use oncue_manager::contract::status::ProcessView;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(Processes, processes, "process definitions");
 
@@ -63,6 +63,6 @@ impl Processes<'_> {
         let view = self
             .perform(operation, OnObject(name.as_str()), work)
             .await?;
-        Ok(sight::process(self.identity(), view))
+        Ok(redaction::process(self.identity(), view))
     }
 }

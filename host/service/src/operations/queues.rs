@@ -14,8 +14,8 @@ use super::facet::facet;
 use crate::error::Result;
 use crate::homes::Home;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(Queues, queues, "queues");
 
@@ -29,7 +29,7 @@ impl Queues<'_> {
         };
         let mut page = self.perform(ListQueues, OnHost, work).await?;
         for queue in &mut page.queues {
-            sight::reveal_cause(self.identity(), queue.failures.as_mut());
+            redaction::reveal_cause(self.identity(), queue.failures.as_mut());
         }
         Ok(page)
     }
@@ -48,7 +48,7 @@ impl Queues<'_> {
             self.handle().queues().get(queue.clone()).await
         };
         let mut view = self.perform(ShowQueue, OnQueue(queue), work).await?;
-        sight::reveal_cause(self.identity(), view.failures.as_mut());
+        redaction::reveal_cause(self.identity(), view.failures.as_mut());
         Ok(view)
     }
 
@@ -79,12 +79,12 @@ impl Queues<'_> {
         let mut view = self.perform(ExplainQueue, OnQueue(queue), work).await?;
         view.cause = view.cause.filter(|_| with_cause);
         let home = self.home_of(&view.queue);
-        Ok((sight::explanation(self.identity(), view), home))
+        Ok((redaction::explanation(self.identity(), view), home))
     }
 
     /// Redacts the verdict that a queue's home has given.
     pub fn redact_verdict(self, queue: &QueueName, reason: Option<&str>, sentence: &mut String) {
-        sight::remote_explanation(self.identity(), queue, reason, sentence);
+        redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }
 
     /// Removes a queue's messages, and returns how many there were.

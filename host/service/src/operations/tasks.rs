@@ -12,8 +12,8 @@ use oncue_manager::contract::task_record::TaskRecord;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
-use crate::sight;
 
 facet!(Tasks, tasks, "tasks");
 
@@ -23,14 +23,14 @@ impl Tasks<'_> {
         filter.seen = self.visible();
         let work = self.handle().tasks().list(filter);
         let records = self.perform(ListTasks, OnHost, work).await?;
-        Ok(sight::tasks(self.identity(), records))
+        Ok(redaction::tasks(self.identity(), records))
     }
 
     /// Returns one task. A task of a queue that the caller may not see is reported as unknown.
     pub async fn show(self, task: TaskId) -> Result<TaskRecord> {
         let work = self.handle().tasks().get(task);
         let record = self.perform(ShowTask, OnHost, work).await?;
-        sight::task(self.identity(), record).ok_or_else(|| {
+        redaction::task(self.identity(), record).ok_or_else(|| {
             let detail = format!("task {task} is not known, or of a queue that you do not see");
             ApiError::new(Code::UnknownTask, detail)
         })
@@ -47,7 +47,7 @@ impl Tasks<'_> {
             self.handle().tasks().failed_unit(task, message).await
         };
         let mut failure = self.perform(ShowCase, OnHost, work).await?;
-        let withheld = sight::failed_unit(self.identity(), &mut failure.unit);
+        let withheld = redaction::failed_unit(self.identity(), &mut failure.unit);
         Ok((failure, withheld))
     }
 

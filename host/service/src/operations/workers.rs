@@ -12,7 +12,7 @@ use oncue_manager::contract::worker::{WorkerRights, WorkersView};
 
 use super::facet::facet;
 use crate::blocking::off_the_loop;
-use crate::entrance::{AuditedEntrance, Supplies};
+use crate::entrance::{AuditedEntrance, WorkerAssets};
 use crate::error::Result;
 use crate::operation::Operation::*;
 use crate::session::Subject::*;
@@ -96,7 +96,7 @@ impl Workers<'_> {
 
     /// Finds a version that the caller may run. A missing one and a forbidden one give the same
     /// error.
-    async fn version(self, digest: String) -> Result<(ComponentVersion, Supplies)> {
+    async fn version(self, digest: String) -> Result<(ComponentVersion, WorkerAssets)> {
         let unknown = |detail| ApiError::new(Code::UnknownPlugin, detail);
         let version = self
             .handle()

@@ -25,7 +25,7 @@ use crate::guard::Api;
 use crate::options::ServerOptions;
 
 /// How long requests in flight may delay the end of a term, while new requests wait.
-const LAST_REQUESTS: Duration = Duration::from_secs(4);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One period in which this host owns the store, from [`Front::begin_term`] to [`Front::end_term`].
 pub struct Turn {
@@ -42,7 +42,7 @@ pub struct Turn {
 
 /// A request in flight. The end of the term waits until it is dropped.
 pub(super) struct Admitted {
-    turn: Arc<Turn>,
+    term: Arc<Turn>,
     counted: watch::Receiver<()>,
 }
 
@@ -78,8 +78,8 @@ impl Turn {
 }
 
 impl Route {
-    pub(super) fn has_turn(&self, turn: &Arc<Turn>) -> bool {
-        self.turn.as_ref().is_some_and(|own| Arc::ptr_eq(own, turn))
+    pub(super) fn has_term(&self, term: &Arc<Turn>) -> bool {
+        self.term.as_ref().is_some_and(|own| Arc::ptr_eq(own, term))
     }
 }
 
@@ -92,10 +92,10 @@ impl Front {
             ..self.options.clone()
         };
         // The shared store may have supplied this host's first token.
-        options.security.look_at_tokens(false);
+        options.security.reload_tokens(false);
         let app = App::new(backend.clone(), options);
         let upkeep = tokio::spawn(essential(app.upkeep()));
-        let turn = Arc::new(Turn {
+        let term = Arc::new(Turn {
             api: Api::new(app.clone(), self.site.clone()),
             app,
             backend,
@@ -105,25 +105,25 @@ impl Front {
             upkeep: upkeep.abort_handle(),
         });
         self.route
-            .send_modify(|route| route.turn = Some(Arc::clone(&turn)));
-        turn
+            .send_modify(|route| route.term = Some(Arc::clone(&term)));
+        term
     }
 
     /// Ends a term, so that new requests wait for the next owner. Resolves when the requests in
     /// flight have finished or timed out.
-    pub async fn end_turn(&self, turn: Arc<Turn>) {
-        self.route.send_modify(|route| route.turn = None);
-        let deadline = Instant::now() + LAST_REQUESTS;
+    pub async fn end_turn(&self, term: Arc<Turn>) {
+        self.route.send_modify(|route| route.term = None);
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         // The drain ends a bulk request that takes longer, which then reports its progress.
-        let _ = timeout(LAST_REQUESTS / 2, turn.bulk_requests.closed()).await;
+        let _ = timeout(DRAIN_TIMEOUT / 2, term.bulk_requests.closed()).await;
         // Unlike stopping the service, draining lets a get finish that has found a message.
-        turn.app.service.drain();
-        let answered = async { tokio::join!(turn.requests.closed(), turn.bulk_requests.closed()) };
+        term.app.service.drain();
+        let answered = async { tokio::join!(term.requests.closed(), term.bulk_requests.closed()) };
         if timeout_at(deadline, answered).await.is_err() {
             tracing::warn!("the store is given up while requests are still under way");
         }
-        turn.app.service.stop();
-        turn.upkeep.abort();
+        term.app.service.stop();
+        term.upkeep.abort();
     }
 
     /// Admits a request to the current term, or returns `None` unless this host is the confirmed
@@ -131,17 +131,17 @@ impl Front {
     pub(super) fn admit(&self, kind: Effect) -> Option<Admitted> {
         // The request is counted while the route is borrowed, so that `end_term` cannot miss it.
         let route = self.route.borrow();
-        let turn = route.turn.clone().filter(|_| self.member.is_confirmed())?;
+        let term = route.term.clone().filter(|_| self.member.is_confirmed())?;
         let counted = match kind {
-            Effect::Bulk => turn.bulk_requests.subscribe(),
-            _ => turn.requests.subscribe(),
+            Effect::Bulk => term.bulk_requests.subscribe(),
+            _ => term.requests.subscribe(),
         };
-        Some(Admitted { turn, counted })
+        Some(Admitted { term, counted })
     }
 
     pub(super) async fn answer_here(
         self: &Arc<Self>,
-        Admitted { turn, counted }: Admitted,
+        Admitted { term, counted }: Admitted,
         request: &Buffered,
         puts: Option<Repeatable>,
     ) -> Outcome {
@@ -153,15 +153,15 @@ impl Front {
             // A handover outlasts the term, and must be audited even if its client disconnects.
             drop(counted);
             copy.extensions_mut().insert(Arc::clone(self));
-            let ended = tokio::spawn(turn.call(request, copy)).await;
+            let ended = tokio::spawn(term.call(request, copy)).await;
             return ended.map_or_else(|_| Outcome::InDoubt(self.why_unserved()), Outcome::Answered);
         }
         let response = tokio::select! {
             biased;
-            response = turn.call(request, copy) => response,
-            () = self.silence(request.arrived) => return Outcome::InDoubt(self.why_unserved()),
+            response = term.call(request, copy) => response,
+            () = self.deadline_passed(request.arrived) => return Outcome::InDoubt(self.why_unserved()),
         };
-        let has_ended = || !self.route.borrow().has_turn(&turn);
+        let has_ended = || !self.route.borrow().has_term(&term);
         let status = response.status();
         let is_refused = match (request.effect(), response.extensions().get::<Code>()) {
             (Effect::Bulk, _) | (_, None) => false,

@@ -2,19 +2,19 @@
 
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
-use super::read::{AuditEntries, AuditQuery, Cursor, MAX_SCAN, Part, entry, time_of};
+use super::read::{AuditEntries, AuditFile, AuditQuery, Cursor, MAX_SCAN, entry, time_of};
 
 /// The number of bytes read at a time. It is larger than any line.
 const CHUNK: u64 = 256 << 10;
 
 /// Reads the newest entries, or those before the query's `before` cursor if it has one. `parts` is
 /// ordered oldest first.
-pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEntries> {
-    let mut looking = Looking {
+pub(super) fn read(parts: &mut [AuditFile], query: &AuditQuery) -> io::Result<AuditEntries> {
+    let mut scan = BackwardScan {
         query,
         found: Vec::new(),
         left: MAX_SCAN,
-        is_over: false,
+        reached_since: false,
     };
     let (mut parts, mut end) = match query.before {
         None => (parts, None),
@@ -27,24 +27,24 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEn
     };
     let newest = match (end, parts.last_mut()) {
         (Some(before), _) => before,
-        (None, Some(part)) => part.whole_lines()?,
+        (None, Some(part)) => part.end_of_last_line()?,
         (None, None) => Cursor::START,
     };
     let mut previous = None;
     while let Some((part, older)) = parts.split_last_mut() {
         let length = part.length;
         let offset = end.take().map_or(length, |end| end.offset.min(length));
-        let stopped = looking.go_back(part, offset)?;
+        let stopped = scan.scan_file(part, offset)?;
         // There is no previous page at the start of the oldest file.
         previous = stopped.filter(|point| point.offset > 0 || !older.is_empty());
-        if stopped.is_some() || looking.is_over {
+        if stopped.is_some() || scan.reached_since {
             break;
         }
         parts = older;
     }
-    looking.found.reverse();
+    scan.found.reverse();
     Ok(AuditEntries {
-        entries: looking.found,
+        entries: scan.found,
         next: newest,
         previous,
         more: false,
@@ -52,19 +52,19 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEn
 }
 
 /// The state of a backward scan, with the entries found so far, newest first.
-struct Looking<'a> {
+struct BackwardScan<'a> {
     query: &'a AuditQuery,
     found: Vec<serde_json::Value>,
     /// The number of bytes that the scan may still read.
     left: u64,
     /// Whether the scan has reached entries older than the query's `since` time.
-    is_over: bool,
+    reached_since: bool,
 }
 
-impl Looking<'_> {
+impl BackwardScan<'_> {
     /// Scans a file backwards from offset `end`. Returns the position at which a limit stopped the
     /// scan, or `None` if it reached the start of the file or the query's `since` time.
-    fn go_back(&mut self, part: &mut Part, mut end: u64) -> io::Result<Option<Cursor>> {
+    fn scan_file(&mut self, part: &mut AuditFile, mut end: u64) -> io::Result<Option<Cursor>> {
         let stop = |offset| {
             let file = part.inode;
             Ok(Some(Cursor { file, offset }))
@@ -99,7 +99,7 @@ impl Looking<'_> {
                 let whole = line.ends_with(b"\n").then(|| entry(line)).flatten();
                 let Some(entry) = whole else { continue };
                 if time_of(&entry) < self.query.since.unwrap_or_default() {
-                    self.is_over = true;
+                    self.reached_since = true;
                     return Ok(None);
                 }
                 self.found

@@ -17,7 +17,7 @@ const MAX_WAITS: usize = 8;
 
 type Wait = dyn Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync;
 
-pub(super) struct Dropped {
+pub(super) struct PluginFiles {
     wait: Box<Wait>,
     threads: Arc<Semaphore>,
 }
@@ -31,8 +31,8 @@ impl Front {
         wait: impl Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync + 'static,
     ) {
         let (wait, threads) = (Box::new(wait), Arc::new(Semaphore::new(MAX_WAITS)));
-        self.dropped
-            .get_or_init(|| Arc::new(Dropped { wait, threads }));
+        self.plugin_files
+            .get_or_init(|| Arc::new(PluginFiles { wait, threads }));
     }
 
     /// Waits for this host's plugin files. Returns an error if the request would otherwise act on
@@ -44,23 +44,24 @@ impl Front {
             Operation::RedriveMessages | Operation::RollBackPlugin | Operation::PromotePlugin
         );
         // The owner waits for its own files anyway, but only for those that it can read.
-        if operation != Operation::AwaitPlugins && (!is_change || self.turn().is_some()) {
+        if operation != Operation::AwaitPlugins && (!is_change || self.term().is_some()) {
             return None;
         }
-        let dropped = Arc::clone(self.dropped.get()?);
+        let plugin_files = Arc::clone(self.plugin_files.get()?);
         let [plugin, _] = endpoint.names(request.uri.path());
         let is_of_plugin = operation != Operation::RedriveMessages;
         let plugin = plugin.filter(|_| is_of_plugin).map(String::from);
         let waited = async {
-            let thread = Arc::clone(&dropped.threads).acquire_owned().await;
+            let thread = Arc::clone(&plugin_files.threads).acquire_owned().await;
             tokio::task::spawn_blocking(move || {
-                let sent = (dropped.wait)(plugin.as_deref());
+                let sent = (plugin_files.wait)(plugin.as_deref());
                 drop(thread);
                 sent
             })
             .await
         };
-        let Ok(Ok(Err((code, why)))) = tokio::time::timeout(self.patience(), waited).await else {
+        let Ok(Ok(Err((code, why)))) = tokio::time::timeout(self.owner_timeout(), waited).await
+        else {
             return None;
         };
         // An unauthorised caller gets its error from the owner instead.
@@ -69,7 +70,7 @@ impl Front {
             .security
             .access
             .peek(crate::credentials::bearer(&request.headers))?;
-        let is_late = code == Code::PluginLoading && self.turn().is_none();
+        let is_late = code == Code::PluginLoading && self.term().is_none();
         let is_stopped = if is_change {
             // A stalled copy must not block a rollback.
             is_late && !is_of_plugin
