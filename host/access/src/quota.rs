@@ -126,7 +126,10 @@ impl Pool {
         let fact = match full {
             Full::Pool => format!("the host's {total} {unit} are in use"),
             Full::Token(held) => {
-                format!("one token holds {held} of the host's {total} {unit}, which is its share")
+                format!(
+                    "one token holds {held} of the host's {total} {unit}, which is its \
+                     maximum share"
+                )
             }
         };
         let hint = self

@@ -45,13 +45,12 @@ const MAX_FILE: u64 = 8 << 20;
 /// Permission bits with which others could write the file.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
-const HEAD: &str = "# Who may ask this host; written by \"oncue token\". The tokens themselves are \
-                    not here, only\n# their hashes. While this file is there, every request needs \
-                    a token.\n";
+const HEAD: &str = "# The tokens of this host, written by \"oncue token\". Only their hashes are \
+                    stored.\n# While this file exists, every request needs a token.\n";
 
-const UNCONFIRMED: &str = "is revoked here, but the other hosts do not know yet, or one has not \
-                           confirmed it; see \"oncue hosts\" and this host's log. If this host is \
-                           stopped or does not reach the database, revoke it on one that runs";
+const UNCONFIRMED: &str = "is revoked here, but not all other hosts have confirmed the revocation; \
+                           see \"oncue hosts\" and this host's log. If this host is stopped or \
+                           cannot reach the database, revoke the token on a running host";
 
 /// An error from reading or changing the tokens file.
 #[derive(Debug, thiserror::Error)]
@@ -80,10 +79,10 @@ pub enum TokensError {
     #[error("tokens file \"{0}\" can be written by others (mode {1:o}); run chmod 600 on it")]
     Writable(PathBuf, u32),
     /// The file's content is invalid.
-    #[error("tokens file \"{0}\" has a fault: {1}")]
+    #[error("tokens file \"{0}\" is invalid: {1}")]
     Malformed(PathBuf, String),
     /// No token has the given name.
-    #[error("token \"{0}\" is not there; see \"oncue token list\"")]
+    #[error("token \"{0}\" does not exist; see \"oncue token list\"")]
     Unknown(String),
     /// The requested change to the named token was rejected, for the given reason.
     #[error("token \"{0}\" {1}")]
@@ -201,7 +200,9 @@ pub fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
     let fault = |fact: String| Fault::new(right, fact).under(&["grants"]);
     if texts.len() > MAX_PATTERNS {
         let count = texts.len();
-        return Err(fault(format!("has {count} patterns of {MAX_PATTERNS}")));
+        return Err(fault(format!(
+            "has {count} patterns; the limit is {MAX_PATTERNS}"
+        )));
     }
     let read = texts.iter().map(|text| Pattern::new(text));
     read.collect::<Result<_, _>>().map_err(fault)
@@ -265,7 +266,7 @@ impl Tokens {
             toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         if file.tokens.len() > MAX_TOKENS {
             return Err(format!(
-                "it has {} tokens of {MAX_TOKENS}",
+                "it has {} tokens; the limit is {MAX_TOKENS}",
                 file.tokens.len()
             ));
         }
@@ -275,7 +276,7 @@ impl Tokens {
             let name = written.name.clone();
             let token = read_token(written).map_err(|fact| format!("token \"{name}\": {fact}"))?;
             if !names.insert(name.clone()) {
-                return Err(format!("token \"{name}\" is there twice"));
+                return Err(format!("token \"{name}\" appears twice"));
             }
             tokens.insert(token);
         }
@@ -360,7 +361,7 @@ fn check_name(name: &str) -> Result<(), String> {
         .map(|_name| ())
         .map_err(|error| error.to_string())?;
     if name == LOCAL {
-        return Err("the name is that of whoever asks a host without tokens".to_owned());
+        return Err("the name is reserved for callers of a host without tokens".to_owned());
     }
     Ok(())
 }
@@ -405,11 +406,11 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     let token = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random));
     change(path, |tokens| {
         if tokens.all.iter().any(|it| it.identity.name == name) {
-            let reason = "is there already; revoke it first, or choose another name";
+            let reason = "already exists; revoke it first, or choose another name";
             return Err(TokensError::Refused(name, reason));
         }
         if tokens.all.len() >= MAX_TOKENS {
-            let reason = "is one too many: a host has at most 1000; revoke some";
+            let reason = "exceeds the limit of 1000 tokens per host; revoke some";
             return Err(TokensError::Refused(name, reason));
         }
         tokens.insert(Token {
@@ -428,7 +429,7 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
 pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
     change(path, |tokens| {
         let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {
-            let reason = "was changed by somebody else meanwhile; look at it again";
+            let reason = "was changed by somebody else in the meantime; review it and try again";
             return Err(TokensError::Refused(wanted.identity.name, reason));
         };
         token.identity = Arc::new(wanted.identity);

@@ -78,18 +78,20 @@ attribute_schema!(
     /// Attributes of a queue.
     QueueAttributesJson = "QueueAttributes",
     QUEUE_ATTRIBUTES,
-    "Attributes of a queue. In a request, those left out stay; null takes an operator's value away."
+    "Attributes of a queue. In a request, omitted attributes are unchanged, and null removes \
+     an operator's value."
 );
 attribute_schema!(
     /// Attributes of a process definition.
     ProcessAttributesJson = "ProcessAttributes",
     PROCESS_ATTRIBUTES,
-    "Attributes of a process. In a request, those left out stay; null takes an operator's value \
-     away."
+    "Attributes of a process. In a request, omitted attributes are unchanged, and null \
+     removes an operator's value."
 );
 attribute_schema!(
     /// Attributes of a channel.
     ChannelAttributesJson = "ChannelAttributes",
     CHANNEL_ATTRIBUTES,
-    "Attributes of a channel. In a request, those left out stay; null restores the default."
+    "Attributes of a channel. In a request, omitted attributes are unchanged, and null \
+     restores the default."
 );

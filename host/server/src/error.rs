@@ -53,7 +53,7 @@ impl Problem {
             .checked_sub(MAX_QUOTED_FAULTS)
             .filter(|more| *more > 0)
         {
-            told.push(format!("{more} more faults are in the list"));
+            told.push(format!("{more} more errors are in the list"));
         }
         Self {
             faults,
@@ -72,8 +72,8 @@ impl Problem {
 
     /// Returns the problem for an internal error. The cause goes to the log, not to the client.
     pub fn internal() -> Self {
-        let detail = "the request could not be finished for a fault of the queue manager; \
-                      report it with the request id";
+        let detail =
+            "the request failed because of an internal error; report it with the request id";
         Self::new(Code::Internal, detail)
     }
 
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(
             problem.detail(),
             "\"a.0\" is odd; also \"a.1\" is odd; also \"a.2\" is odd; \
-             also 2 more faults are in the list [invalid-parameter]"
+             also 2 more errors are in the list [invalid-parameter]"
         );
         assert_eq!(problem.faults.len(), 5);
     }

@@ -53,10 +53,10 @@ pub fn check_address(address: SocketAddr, security: &Security) -> Result<(), Add
     }
     let missing = match (security.access.is_enforced(), security.is_secure()) {
         (true, true) => return Ok(()),
-        (false, _) => "no token is asked for; make one with \"oncue token create\"",
+        (false, _) => "no token is required; create one with \"oncue token create\"",
         (true, false) => {
-            "tokens would pass in the clear; set tls-cert and tls-key, or insecure-http where a \
-             proxy in front does TLS"
+            "tokens would be sent unencrypted; set tls-cert and tls-key, or set insecure-http \
+             if a proxy terminates TLS"
         }
     };
     Err(AddressRefused { address, missing })
@@ -230,7 +230,7 @@ mod tests {
         check("[::1]:7373", Ok(()));
         check("[::ffff:127.0.0.1]:7373", Ok(()));
         let sentence = "refuses to listen on 0.0.0.0:7373, where other machines could reach it: \
-                        no token is asked for; make one with \"oncue token create\", or use \
+                        no token is required; create one with \"oncue token create\", or use \
                         127.0.0.1";
         check("0.0.0.0:7373", Err(sentence));
         check("10.0.0.1:7373", Err("refuses to listen on 10.0.0.1:7373"));

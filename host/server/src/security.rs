@@ -66,7 +66,7 @@ impl Security {
             let security = self.clone();
             let reloaded = tokio::task::spawn_blocking(move || security.reload_files(always)).await;
             if reloaded.is_err() {
-                tracing::error!("a look at tokens and certificates panicked");
+                tracing::error!("reloading tokens and certificates panicked");
             }
             let fault = self.access.fault();
             if let Some(service) = &service

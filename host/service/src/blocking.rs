@@ -10,7 +10,7 @@ pub async fn off_the_loop<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
-        tracing::error!("a blocking read ended: {error}");
+        tracing::error!("a blocking task failed: {error}");
         internal()
     })
 }

@@ -68,7 +68,7 @@ impl Doctor {
 /// `not-found` if the host has no doctor.
 pub async fn diagnose(doctor: Option<&Doctor>) -> Result<Vec<Finding>> {
     let Some(Doctor { checks, permit }) = doctor else {
-        let detail = "this host does not look at its own machine";
+        let detail = "this host has no diagnostic checks";
         return Err(ApiError::new(Code::NotFound, detail));
     };
     let _guard = permit.acquire().await;

@@ -7,7 +7,6 @@ pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
 /// Returns the error for a fault of the host. The cause goes to the log, not to the caller.
 pub(crate) fn internal() -> ApiError {
-    let detail = "the request could not be finished for a fault of the queue manager; report it \
-                  with the request id";
+    let detail = "the request failed because of an internal error; report it with the request id";
     ApiError::new(Code::Internal, detail)
 }

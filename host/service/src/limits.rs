@@ -60,16 +60,16 @@ pub struct Limits {
 impl Limits {
     pub(crate) fn new(bounds: Bounds) -> Self {
         let (connections, body_limit) = (Some("max-connections"), Some("body-limit"));
-        let waiting = "places for waiting gets and event streams";
+        let waiting = "permits for waiting gets and event streams";
         // Use at least two threads, so that one token cannot occupy all of them.
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
-            reads: Pool::new(bounds.reads, "places for reads", None),
-            changes: Pool::new(bounds.changes, "places for changes", connections),
+            reads: Pool::new(bounds.reads, "permits for reads", None),
+            changes: Pool::new(bounds.changes, "permits for changes", connections),
             waiting: Pool::new(bounds.waiting, waiting, connections),
-            workers: Pool::new(MAX_WORKERS * WORKER_REQUESTS, "places for workers", None),
+            workers: Pool::new(MAX_WORKERS * WORKER_REQUESTS, "permits for workers", None),
             bodies: Pool::new(bounds.body_memory, "bytes for bodies", body_limit),
-            answers: Pool::new(bounds.body_memory, "bytes for answers", body_limit),
+            answers: Pool::new(bounds.body_memory, "bytes for responses", body_limit),
             threads: Pool::new(cores.clamp(2, 4), "threads for large bodies", None),
             bounds,
             defining: Mutex::new(()),

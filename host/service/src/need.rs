@@ -68,8 +68,8 @@ impl Need {
         };
         let (name, role) = (&identity.name, identity.role);
         let detail = format!(
-            "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; an administrator \
-             can make one that has it"
+            "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; ask an \
+             administrator for a token that has it"
         );
         ApiError::new(Code::NotPermitted, detail)
     }

@@ -275,7 +275,7 @@ impl Session {
             biased;
             result = work => result,
             () = self.service.stopped() => {
-                Err(ApiError::new(Code::Draining, "this host is stopping; ask again"))
+                Err(ApiError::new(Code::Draining, "this host is stopping; try again"))
             }
         }
     }

@@ -96,7 +96,7 @@ fn waits_for_a_plugin_leave_connections_for_probes_and_puts() {
     let paths = ["GET /v1/plugins?wait=1h", "GET /v1/plugins/p?w%61it=1h"].repeat(20);
     let _waits: Vec<_> = paths.iter().map(|path| begin(&host, path)).collect();
     until("a wait to be refused", || {
-        host.log().contains("places for waiting")
+        host.log().contains("permits for waiting")
     });
     check(&host, "check live", 0);
     until("a put to pass", || {

@@ -325,7 +325,7 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
         .request("POST", "/v1/handover", &admin, b"")
         .unwrap()
         .expect(409);
-    assert!(refused.json().to_string().contains("setting auth"));
+    assert!(refused.json().to_string().contains("auth setting"));
     guarded.stop();
     hosts::owner([&open]);
     // An owner that others cannot forward to hands over after a few leases.
@@ -342,7 +342,7 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
             .expect(503)
             .json()
             .to_string()
-            .contains("setting auth")
+            .contains("auth setting")
     );
 }
 

@@ -34,7 +34,7 @@ fn tokens_hold_on_all_hosts_and_no_old_file_brings_a_revoked_one_back() {
     let old = fs::read(homes[1].data().join("tokens.toml")).unwrap();
     let (code, _, said) = revoke(&homes[1], "late");
     assert!(
-        code != 0 && said.contains("other hosts do not know"),
+        code != 0 && said.contains("not all other hosts have confirmed"),
         "{said}"
     );
     a.freeze();
@@ -79,7 +79,11 @@ fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
         .unwrap()
         .expect(200);
     assert_eq!(status(&b, &second), 401);
-    assert!(b.log().contains("another of that name"), "{}", b.log());
+    assert!(
+        b.log().contains("another token of that name"),
+        "{}",
+        b.log()
+    );
     let left = database.psql("SELECT length(body) FROM oncue.documents WHERE name = 'sessions'");
     assert_eq!(left.trim(), "0");
 }
@@ -129,7 +133,11 @@ fn a_revocation_fails_until_every_running_host_has_confirmed_it() {
     let gone = token(&homes[1], &["gone", "--role", "admin"]);
     until("the owner to know it", || status(&a, "none") == 401);
     a.freeze();
-    let is_unconfirmed = || revoke(&homes[1], "gone").2.contains("not confirmed");
+    let is_unconfirmed = || {
+        revoke(&homes[1], "gone")
+            .2
+            .contains("not all other hosts have confirmed")
+    };
     assert!(is_unconfirmed() && is_unconfirmed());
     a.signal("CONT");
     until("the confirmation", || !is_unconfirmed());

@@ -102,7 +102,7 @@ impl std::str::FromStr for Cursor {
                     offset: read(offset)?,
                 })
             })
-            .ok_or("the cursor is not one that the audit log gave; start without it")
+            .ok_or("the cursor was not issued by the audit log; start again without it")
     }
 }
 

@@ -48,8 +48,8 @@ pub enum AccessError {
     Tokens(#[from] TokensError),
     /// Tokens are required, but the tokens file at this path is missing or empty.
     #[error(
-        "setting \"auth\" is required and there is no token in \"{0}\"; make one with \"oncue \
-         token create\" [invalid-configuration]"
+        "setting \"auth\" is required and there is no token in \"{0}\"; create one with \
+         \"oncue token create\" [invalid-configuration]"
     )]
     NoTokens(PathBuf),
 }
@@ -344,8 +344,8 @@ impl Access {
             session.ok_or_else(|| refused("the session has ended; log in or send a token"))?;
         let identity = self.identity(&session.token)?;
         if csrf.is_some_and(|sent| sent != session.csrf.as_bytes()) {
-            let detail = "the request comes with a cookie and without the oncue-csrf token of its \
-                          session; load the page again";
+            let detail = "the request has a session cookie but not the session's oncue-csrf \
+                          token; reload the page";
             return Err(ApiError::new(Code::ForeignOrigin, detail));
         }
         Ok(Principal {
@@ -361,7 +361,7 @@ impl Access {
     fn identity(&self, hash: &tokens::Hash) -> Result<Arc<Identity>, ApiError> {
         let held = self.0.held.load();
         let token = held.tokens.find(hash).ok_or_else(|| {
-            refused("the token is not one of this host; it may have been revoked")
+            refused("the token is not known to this host; it may have been revoked")
         })?;
         if token.expires.is_some_and(|end| end <= now()) {
             let name = &token.identity.name;
@@ -376,7 +376,8 @@ impl Access {
         if address.is_none_or(|address| self.0.failures.count(address)) {
             return self.why_closed().map_or(problem, refused);
         }
-        let detail = "too many requests without a valid token came from this address; wait";
+        let detail =
+            "too many requests without a valid token came from this address; wait and try again";
         ApiError::new(Code::RateLimited, detail)
     }
 
@@ -418,7 +419,7 @@ impl Access {
         }
         let name = &identity.name;
         let detail = format!(
-            "\"{name}\" makes more than {rate} requests a second; make fewer, or raise rate-limit"
+            "\"{name}\" exceeds {rate} requests per second; slow down, or raise rate-limit"
         );
         Err(ApiError::new(Code::RateLimited, detail))
     }

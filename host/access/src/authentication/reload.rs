@@ -62,15 +62,15 @@ impl Access {
         }
         match tokens {
             Ok(Some(tokens)) => {
-                tracing::info!(tokens = tokens.all().len(), "the tokens were read again");
+                tracing::info!(tokens = tokens.all().len(), "tokens reloaded");
                 self.take(tokens);
                 true
             }
             Ok(None) if self.is_enforced() => {
                 let path = path.display();
                 tracing::warn!(
-                    "tokens file \"{path}\" is gone: nobody has access; make a token, or restart \
-                     the host to go without"
+                    "tokens file \"{path}\" no longer exists, so nobody has access; create a \
+                     token, or restart the host to run without tokens"
                 );
                 self.take(Tokens::default());
                 true
@@ -95,7 +95,7 @@ impl Access {
         let effect = if closes {
             "nobody has access"
         } else {
-            "the tokens read before hold"
+            "the previous tokens stay in effect"
         };
         self.0
             .fault
@@ -117,6 +117,7 @@ impl Access {
     /// Returns the message for callers while an unusable tokens file locks everyone out.
     pub fn why_closed(&self) -> Option<&'static str> {
         let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
-        is_closed.then_some("the host cannot use its tokens file and lets nobody in; see its log")
+        is_closed
+            .then_some("the host cannot use its tokens file and rejects all requests; see its log")
     }
 }

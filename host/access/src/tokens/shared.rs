@@ -253,15 +253,18 @@ impl Local {
             .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
-                "token \"{}\" of this host does not hold: the shared store has another of that \
-                 name, or too many; make a new one",
+                "token \"{}\" of this host is not in effect, because the shared store has \
+                 another token of that name or too many tokens; create a new one",
                 token.name
             );
         }
         let before = self.remembered.iter().flat_map(|set| &set.tokens).flatten();
         for token in before.filter(|it| has(all, it) && !has(here, it)) {
             let name = &token.name;
-            tracing::warn!("token \"{name}\" is put back; end it with \"oncue token revoke\"");
+            tracing::warn!(
+                "token \"{name}\" was restored from the shared store; to remove it, use \
+                 \"oncue token revoke\""
+            );
         }
     }
 }

@@ -50,11 +50,7 @@ fn names_are_taken_once_and_revoked_by_name() {
     let first = create(&path, new("a", Role::Admin)).expect("created");
     create(&path, new("b", Role::Observer)).expect("created");
     let again = create(&path, new("a", Role::Admin)).expect_err("taken");
-    assert!(
-        again
-            .to_string()
-            .starts_with("token \"a\" is there already")
-    );
+    assert!(again.to_string().starts_with("token \"a\" already exists"));
     assert_eq!(revoke(&path, "a").expect("revoked"), 1);
     assert!(revoke(&path, "a").is_err());
     let tokens = Tokens::read(&path).expect("readable").expect("a file");

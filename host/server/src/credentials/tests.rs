@@ -82,7 +82,7 @@ fn a_token_is_known_and_what_is_none_is_refused() {
     refused(
         &access,
         Some(&format!("Bearer {good}x")),
-        "is not one of this host",
+        "is not known to this host",
     );
     refused(&access, Some("Bearer "), "is not \"Bearer\"");
     refused(&access, Some(&format!("Basic {good}")), "is not \"Bearer\"");
@@ -106,7 +106,7 @@ fn a_running_host_reads_tokens_again_and_never_opens_itself() {
     let second = create(&path, new("b", None)).expect("created");
     revoke(&path, "a").expect("revoked");
     assert!(access.reload(false));
-    refused(&access, Some(&first), "is not one of this host");
+    refused(&access, Some(&first), "is not known to this host");
     let second = format!("Bearer {second}");
     assert_eq!(ask(&access, Some(&second)), Ok("b".to_owned()));
     // A file with a fault changes nothing.
@@ -117,7 +117,7 @@ fn a_running_host_reads_tokens_again_and_never_opens_itself() {
     std::fs::remove_file(&path).expect("removed");
     assert!(access.reload(false));
     assert!(access.is_enforced());
-    refused(&access, Some(&second), "is not one of this host");
+    refused(&access, Some(&second), "is not known to this host");
 }
 
 #[test]

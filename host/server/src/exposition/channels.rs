@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use super::{Labels, MetricsPage, seconds};
 
 pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Result {
-    let help = "1 for the state of a channel";
+    let help = "1 for the current state of a channel";
     page.family("oncue_channel_state", help, MetricType::Gauge, |family| {
         for channel in &view.channels {
             for state in CHANNEL_STATES {
@@ -23,25 +23,25 @@ pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Re
         let channels = view.channels.iter();
         channels.map(move |channel| (channel.name.as_str(), value(channel)))
     };
-    let (help, values) = ("Messages that are not confirmed", each(|it| it.depth));
+    let (help, values) = ("Messages not yet confirmed", each(|it| it.depth));
     page.gauges("oncue_channel_waiting_messages", help, "channel", values)?;
-    let help = "The age of the oldest message that is not confirmed";
+    let help = "Age of the oldest message that the receiver has not confirmed";
     let values = each(|it| it.lag.unwrap_or(0)).map(|(name, lag)| (name, seconds(lag)));
     page.gauges("oncue_channel_lag_seconds", help, "channel", values)?;
-    let help = "Messages of the batch that awaits its answer";
+    let help = "Messages in the batch that is awaiting confirmation";
     let values = each(|it| it.in_doubt.map_or(0, |batch| batch.messages));
     page.gauges("oncue_channel_in_doubt_messages", help, "channel", values)?;
     let (help, values) = ("Confirmed batches", each(|it| it.sent_batches));
     page.counters("oncue_channel_sent_batches", help, "channel", values)?;
     let (help, values) = ("Confirmed messages", each(|it| it.sent_messages));
     page.counters("oncue_channel_sent_messages", help, "channel", values)?;
-    let (help, values) = ("Tries that failed", each(|it| it.failed_tries));
+    let (help, values) = ("Failed send attempts", each(|it| it.failed_tries));
     page.counters("oncue_channel_failures", help, "channel", values)?;
     let senders = || view.senders.iter();
-    let help = "Messages that another queue manager has delivered";
+    let help = "Messages received from another queue manager";
     let values = senders().map(|it| (it.name.as_str(), it.messages));
     page.counters("oncue_channel_received_messages", help, "sender", values)?;
-    let help = "Delivered messages that went to the dead-letter queue";
+    let help = "Received messages that went to the dead-letter queue";
     let values = senders().map(|it| (it.name.as_str(), it.dead_letters));
     page.counters("oncue_channel_dead_letters", help, "sender", values)
 }

@@ -70,7 +70,7 @@ impl HostPage {
     fn identity(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let status = &self.view.state.status;
         let facts: Labels<'_> = &[("version", status.version)];
-        page.info("oncue_build", "The program that runs", facts)?;
+        page.info("oncue_build", "Version of the running program", facts)?;
         let draining = u64::from(status.phase != "running");
         page.gauge("oncue_draining", "1 while the host is stopping", draining)?;
         let help = "1 while an operator has paused all triggering";
@@ -84,7 +84,7 @@ impl HostPage {
             ("lost", spans.lost),
             ("full", spans.full),
         ];
-        let help = "Spans of traces, by what became of them";
+        let help = "Trace spans, by export result";
         page.counters("oncue_spans", help, "result", spans)
     }
 
@@ -100,7 +100,7 @@ impl HostPage {
             "alarm",
             of(|count| count.active),
         )?;
-        let help = "How often an alarm was raised";
+        let help = "Number of times that an alarm was raised";
         page.counters(
             "oncue_alarms_raised",
             help,
@@ -114,11 +114,11 @@ impl HostPage {
         let counts = &state.counts;
         page.gauge("oncue_queues", "Queues defined", state.status.queues)?;
         let ready = unsigned(counts.ready.iter().sum());
-        let help = "Messages that may be taken now";
+        let help = "Messages available for delivery";
         page.gauge("oncue_queue_messages_ready", help, ready)?;
         let locked = [("task", counts.in_unit), ("consumer", counts.leased)];
         let locked = locked.map(|(by, count)| (by, unsigned(count)));
-        let help = "Messages in the hand of tasks or of consumers";
+        let help = "Messages in flight in tasks or leased to consumers";
         page.gauges("oncue_queue_messages_locked", help, "by", locked)?;
         let waiting = [
             ("delay", counts.delayed),
@@ -127,17 +127,17 @@ impl HostPage {
             ("group", counts.group_held),
         ];
         let waiting = waiting.map(|(why, count)| (why, unsigned(count)));
-        let help = "Messages that may not be taken yet";
+        let help = "Messages not yet available for delivery";
         page.gauges("oncue_queue_messages_waiting", help, "reason", waiting)?;
-        let help = "Messages set aside because nothing could take them; a person must act";
+        let help = "Failed messages that no backout or dead-letter queue could accept";
         page.gauge("oncue_queue_messages_parked", help, unsigned(counts.parked))?;
-        let help = "Bytes of all bodies on queues";
+        let help = "Total size of all message bodies";
         page.gauge("oncue_queue_bytes", help, unsigned(counts.bytes))?;
         let age = self.view.oldest_age.unwrap_or(0);
         let name = "oncue_queue_oldest_message_age_seconds";
-        let help = "Age of the oldest message that may be taken now; 0 when there is none";
+        let help = "Age of the oldest available message, or 0 if there is none";
         page.gauge(name, help, seconds(age))?;
-        let help = "Unselective gets of applications that wait now";
+        let help = "Waiting gets that accept any message";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
         let help = "Messages on the dead-letter queue";
@@ -161,33 +161,33 @@ impl HostPage {
             ),
             (&[("result", "durable"), ("by", "handler")], handlers.put),
         ];
-        let help = "Puts, by what became of them and by who made them";
+        let help = "Puts, by result and by kind of producer";
         page.labelled_counters("oncue_messages_put", help, put)?;
         let sides = |of: fn(&MessageCounts) -> u64| {
             [("handler", of(handlers)), ("consumer", of(applications))]
         };
         let families: [MetricSpec; 4] = [
-            ("oncue_messages_got", "Messages taken", |m| m.got),
+            ("oncue_messages_got", "Messages delivered", |m| m.got),
             (
                 "oncue_messages_committed",
-                "Messages settled well: their unit of work is durable, or their lease was acked",
+                "Messages completed by a durable unit of work or an ack",
                 |m| m.committed,
             ),
             (
                 "oncue_messages_backed_out",
-                "Attempts charged to messages",
+                "Failed attempts to process a message",
                 |m| m.backed_out,
             ),
             (
                 "oncue_messages_deferred",
-                "Messages put off by their handler",
+                "Messages deferred by their handler",
                 |m| m.deferred,
             ),
         ];
         for (name, help, of) in families {
             page.counters(name, help, "by", sides(of))?;
         }
-        let help = "Messages removed unread because their life was over";
+        let help = "Messages that expired before they were handled";
         page.counter("oncue_messages_expired", help, self.view.expired)?;
         let help = "Messages moved to a backout or dead-letter queue";
         let reasons = self.view.dead_lettered;
@@ -196,32 +196,32 @@ impl HostPage {
 
     fn triggers(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let state = &self.view.state;
-        let help = "Triggers that have led to a task";
+        let help = "Triggers that started a task";
         page.counters("oncue_trigger_fired", help, "type", state.fired)?;
-        let help = "Questions to the trigger rule that ended in a hold";
+        let help = "Evaluations of the trigger rule that started no task";
         let of = |name: &str| state.suppressed.iter().find(|(held, _)| *held == name);
         let counts = ALL_NAMES.map(|name| (name, of(name).map_or(0, |(_, count)| *count)));
         page.counters("oncue_trigger_suppressed", help, "reason", counts)?;
-        let help = "How often the trigger rule was asked";
+        let help = "Evaluations of the trigger rule";
         page.counter("oncue_trigger_evaluations", help, state.status.asked)?;
-        let help = "Queues that hold messages and start nothing, by the reason";
+        let help = "Queues that have messages but start no task, by reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
-        let help = "Queues with a trigger between steps 10 and 66";
+        let help = "Queues with a trigger in progress (steps 10 to 66)";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
-        let help = "Messages that count for their queue's trigger";
+        let help = "Messages that are eligible to fire their queue's trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
-        let help = "Messages that count and for which no start is under way";
+        let help = "Eligible messages for which no task is starting yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 
     fn tasks(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let state = &self.view.state;
-        let help = "Tasks in process";
+        let help = "Running tasks";
         page.gauge("oncue_handler_inflight", help, state.status.running)?;
-        let help = "Tasks whose first get is not yet answered";
+        let help = "Tasks that have not yet received their first message";
         page.gauge("oncue_handler_starting", help, state.starting)?;
-        let help = "Calls of handlers: one for each message, or one for a task of trigger style";
+        let help = "Handler calls: one per message, or one per task for a trigger-style handler";
         let calls = self.view.calls.iter().copied();
         page.counters("oncue_handler_invocations", help, "outcome", calls)?;
         let outcomes = self.view.calls.iter().map(|(name, _)| {
@@ -229,13 +229,13 @@ impl HostPage {
             (*name, ended.unwrap_or(0))
         });
         page.counters("oncue_tasks_ended", "Tasks ended", "outcome", outcomes)?;
-        let help = "How long a call of a handler took, with the making of its instance";
+        let help = "Duration of a handler call, including instantiation";
         page.times(
             "oncue_handler_duration_seconds",
             help,
             &self.view.call_times,
         )?;
-        let help = "From the commit that made a queue trigger until its handler was entered";
+        let help = "Time from the commit that triggered a queue until its handler was called";
         page.times("oncue_start_latency_seconds", help, &self.view.start_times)
     }
 
@@ -254,9 +254,9 @@ impl HostPage {
             "process",
             of(|p| p.failed),
         )?;
-        let help = "Fuel burnt by ended tasks, by process definition";
+        let help = "Fuel used by finished tasks, by process definition";
         page.counters("oncue_process_fuel", help, "process", of(|p| p.fuel))?;
-        let help = "Time inside the guests of ended tasks, by process definition";
+        let help = "Time spent in handler code by finished tasks, by process definition";
         let guest = of(|p| p.guest_micros / 1000);
         let guest = guest.map(|(name, millis)| (name, seconds(millis)));
         page.counters("oncue_process_guest_seconds", help, "process", guest)?;
@@ -272,7 +272,7 @@ impl HostPage {
             ("oncue_ledger_slots", "Task slots", capacity.slots),
             (
                 "oncue_ledger_slots_reserved",
-                "Task slots taken",
+                "Task slots in use",
                 reserved.slots,
             ),
             (
@@ -287,7 +287,7 @@ impl HostPage {
             ),
             (
                 "oncue_ledger_fuel",
-                "Fuel that may be outstanding",
+                "Fuel that tasks may reserve",
                 capacity.fuel,
             ),
             (
@@ -299,10 +299,10 @@ impl HostPage {
         for (name, help, value) in rows {
             page.gauge(name, help, value)?;
         }
-        let help = "Queues whose start waits for resources now";
+        let help = "Queues that are waiting for resources to start a task";
         let waiting = ledger.waiting.len() as u64;
         page.gauge("oncue_ledger_waiting_queues", help, waiting)?;
-        let help = "Starts refused for want of resources";
+        let help = "Task starts refused for lack of resources";
         let refused = [
             ("slots", refused.slots),
             ("memory", refused.memory),
@@ -317,36 +317,36 @@ impl HostPage {
             let all = self.view.state.targets.iter();
             all.map(move |target| (target.name.as_str(), value(target)))
         };
-        let help = "Tasks in process for the queues of a target";
+        let help = "Running tasks for the queues of a target";
         page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
-        let (name, help) = ("oncue_target_waiting_queues", "Queues that a target holds");
+        let (name, help) = ("oncue_target_waiting_queues", "Queues waiting for a target");
         page.gauges(name, help, "target", of(|it| it.waiting))?;
         let (name, help) = ("oncue_target_circuit_open", "1 while the circuit is open");
         page.gauges(name, help, "target", of(|it| it.is_open().into()))?;
-        let (name, help) = ("oncue_target_outages", "How often the circuit has opened");
+        let (name, help) = ("oncue_target_outages", "Times the circuit has opened");
         page.counters(name, help, "target", of(|it| it.opened))
     }
 
     fn store(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (store, word) = (&self.view.store, self.view.state.status.store);
         let stopped = STOP_REASONS.map(|reason| (reason, u64::from(reason == word)));
-        let help = "1 for the reason why the store does not write";
+        let help = "1 for the reason why the store is not accepting writes";
         page.gauges("oncue_store_stopped", help, "reason", stopped)?;
         page.counter(
             "oncue_store_commits",
             "Units of work committed",
             store.commits,
         )?;
-        let help = "Batches written and synced; many units share one";
+        let help = "Batches written and synced; a batch can hold many units of work";
         page.counter("oncue_store_syncs", help, store.syncs)?;
-        let help = "How long a sync of a batch took";
+        let help = "Duration of a disk sync";
         page.times("oncue_log_fsync_seconds", help, &store.sync_times)?;
-        let help = "Bytes that the store has on disk";
+        let help = "Size of the store on disk";
         page.gauge("oncue_log_bytes", help, store.disk_used)?;
         let help = "Bytes of non-persistent messages in memory";
         page.gauge("oncue_store_volatile_bytes", help, store.volatile_bytes)?;
         let free = store.disk_free;
-        let help = "Bytes free on the store's disk; none where it is in memory";
+        let help = "Free space on the store's disk; absent for an in-memory store";
         page.family("oncue_disk_free_bytes", help, MetricType::Gauge, |family| {
             free.map_or(Ok(()), |free| family.encode_gauge(&free))
         })

@@ -61,7 +61,7 @@ impl Membership {
             "role",
             roles,
         )?;
-        let help = "How long ago the copy of this host was complete";
+        let help = "Time since this host's copy of the store was last up to date";
         page.gauge("oncue_host_lag_seconds", help, self.lag_seconds)?;
         let help = "How far the clock of this host is ahead of the database";
         page.gauge(
@@ -78,7 +78,7 @@ impl Membership {
         let hosts = HostRole::ALL.map(|role| (role.as_str(), view.with_role(role).count() as u64));
         page.gauges(
             "oncue_hosts",
-            "Hosts of the store, as this one sees them",
+            "Hosts of the store by role, as this host sees them",
             "role",
             hosts,
         )?;
@@ -91,7 +91,7 @@ impl Membership {
             let found = view.takeovers.iter().find(|it| it.reason == reason);
             (reason, seconds(found.map_or(0, |it| it.time.0)))
         });
-        let help = "When the store last got a new owner for that reason; 0 if never";
+        let help = "Time of the last change of owner for each reason, or 0";
         page.gauges(
             "oncue_last_takeover_timestamp_seconds",
             help,
@@ -119,7 +119,7 @@ impl Collector for FollowerPage {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = MetricsPage(encoder);
         let facts = [("version", env!("CARGO_PKG_VERSION"))];
-        page.info("oncue_build", "The program that runs", &facts)?;
+        page.info("oncue_build", "Version of the running program", &facts)?;
         self.membership.encode(&mut page)?;
         self.machine.encode(&mut page)
     }

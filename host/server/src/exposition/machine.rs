@@ -71,7 +71,7 @@ impl Machine {
             ),
             (
                 "process_max_fds",
-                "Most files and sockets that may be open",
+                "Limit on open files and sockets",
                 self.max_files,
             ),
         ];

@@ -49,10 +49,10 @@ impl Collector for QueuesPage {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = MetricsPage(encoder);
         let shown = self.view.queues.len() as u64;
-        let help = "1 when more queues were asked for than are shown: raise max, or ask for fewer";
+        let help = "1 if more queues matched than are shown; raise max or select fewer queues";
         let truncated = u64::from(self.view.matched > shown);
         page.gauge("oncue_detailed_truncated", help, truncated)?;
-        let help = "Queues that were asked for";
+        let help = "Queues that matched the request";
         page.gauge("oncue_detailed_queues_matched", help, self.view.matched)?;
         for family in &self.families {
             match family {
@@ -68,7 +68,7 @@ impl Collector for QueuesPage {
 
 impl QueuesPage {
     fn info(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
-        let help = "What a queue is; joined to the others by its label queue";
+        let help = "A queue's process, trigger and hold reason; join on the label queue";
         page.family("oncue_queue", help, MetricType::Info, |family| {
             for queue in &self.view.queues {
                 let labels: Labels<'_> = &[
@@ -100,28 +100,28 @@ impl QueuesPage {
         let rows: [MetricSpec; 8] = [
             (
                 "ready",
-                "Messages that may be taken now",
+                "Messages available for delivery",
                 QueueNumbers::ready,
             ),
-            ("in_unit", "Messages in the hand of tasks", |q| {
+            ("in_unit", "Messages in flight in tasks", |q| {
                 unsigned(q.counts.in_unit)
             }),
-            ("leased", "Messages in the hand of consumers", |q| {
+            ("leased", "Messages leased to consumers", |q| {
                 unsigned(q.counts.leased)
             }),
             ("delayed", "Messages put with a delay", |q| {
                 unsigned(q.counts.delayed)
             }),
-            ("retrying", "Failed messages that wait", |q| {
+            ("retrying", "Failed messages waiting for a retry", |q| {
                 unsigned(q.counts.retrying)
             }),
-            ("deferred", "Messages put off by their handler", |q| {
+            ("deferred", "Messages deferred by their handler", |q| {
                 unsigned(q.counts.deferred)
             }),
             ("group_held", "Messages whose group is busy", |q| {
                 unsigned(q.counts.group_held)
             }),
-            ("parked", "Messages that nothing could take", |q| {
+            ("parked", "Parked messages, which need an operator", |q| {
                 unsigned(q.counts.parked)
             }),
         ];
@@ -130,18 +130,16 @@ impl QueuesPage {
             self.each(page, &name, help, value)?;
         }
         let name = "oncue_detailed_queue_bytes";
-        self.each(page, name, "Bytes of all bodies", |q| {
+        self.each(page, name, "Total size of message bodies", |q| {
             unsigned(q.counts.bytes)
         })?;
         let name = "oncue_detailed_queue_max_depth";
-        self.each(page, name, "The most messages that it takes", |q| {
-            q.max_depth
-        })
+        self.each(page, name, "Maximum depth of the queue", |q| q.max_depth)
     }
 
     fn age(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let name = "oncue_detailed_queue_oldest_message_age_seconds";
-        let help = "Age of the oldest message that may be taken now; 0 when there is none";
+        let help = "Age of the oldest available message, or 0 if there is none";
         let queues = self.view.queues.iter();
         let ages = queues.map(|queue| {
             let age = queue.oldest_age.unwrap_or(0);
@@ -154,21 +152,21 @@ impl QueuesPage {
         let rows: [MetricSpec; 5] = [
             (
                 "messages_counted",
-                "Messages that count for its trigger",
+                "Messages eligible to fire the trigger",
                 |q| q.counted,
             ),
             (
                 "triggers_owed",
-                "Those for which no start is under way",
+                "Eligible messages for which no task is starting yet",
                 |q| q.owed,
             ),
-            ("trigger_pending", "1 between steps 10 and 66", |q| {
+            ("trigger_pending", "1 while a trigger is in progress", |q| {
                 u64::from(q.pending)
             }),
-            ("tasks", "Tasks in process", |q| u64::from(q.running)),
+            ("tasks", "Running tasks", |q| u64::from(q.running)),
             (
                 "open_input_handles",
-                "Unselective gets of applications that wait now",
+                "Waiting gets that accept any message",
                 |q| u64::from(q.waiting_inputs),
             ),
         ];

@@ -14,17 +14,17 @@ type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
-        "Calls of a version for its own share",
+        "Calls of a version for its own share of messages",
         |version| (version.handled + version.failed) as f64,
     ),
     (
         "oncue_rollout_failures",
-        "Calls of a version that did not end ok",
+        "Calls of a version that did not succeed",
         |version| version.failed as f64,
     ),
     (
         "oncue_rollout_fuel",
-        "Fuel that the calls of a version burnt",
+        "Fuel used by the calls of a version",
         |version| version.fuel as f64,
     ),
     (

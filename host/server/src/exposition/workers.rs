@@ -11,7 +11,7 @@ use super::MetricsPage;
 type Family = (&'static str, &'static str, fn(&WorkerView) -> u64);
 
 const GAUGES: [Family; 6] = [
-    ("oncue_worker_tasks", "Tasks in process", |it| it.running),
+    ("oncue_worker_tasks", "Running tasks", |it| it.running),
     ("oncue_worker_threads", "Threads for tasks", |it| {
         it.threads.into()
     }),
@@ -21,7 +21,7 @@ const GAUGES: [Family; 6] = [
     }),
     (
         "oncue_worker_memory_reserved_bytes",
-        "Memory that tasks hold",
+        "Memory reserved by tasks",
         |it| it.reserved.memory,
     ),
     (
@@ -32,12 +32,12 @@ const GAUGES: [Family; 6] = [
 ];
 
 const COUNTERS: [Family; 2] = [
-    ("oncue_worker_exchanges", "Requests of a worker", |it| {
+    ("oncue_worker_exchanges", "Requests from a worker", |it| {
         it.exchanges
     }),
     (
         "oncue_worker_messages",
-        "Calls that a worker has reported",
+        "Handler calls that a worker has reported",
         |it| it.messages,
     ),
 ];

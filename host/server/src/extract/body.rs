@@ -58,7 +58,8 @@ fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     if codings.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
         return Ok(());
     }
-    let detail = "transfer-encoding names more than chunked; send the body as it is";
+    let detail =
+        "only the transfer-encoding chunked is supported; send the body without other codings";
     Err(Problem::new(Code::UnsupportedMediaType, detail))
 }
 
@@ -195,14 +196,14 @@ fn holder_of(parts: &Parts) -> Holder {
 }
 
 fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Problem {
-    let length = length.map_or_else(|| "more".to_owned(), |n| format!("{n} bytes"));
+    let length = length.map(|n| format!(" of {n} bytes")).unwrap_or_default();
     let hint = if limit == options.body_limit {
-        ", or raise the limit"
+        ", or raise body-limit"
     } else {
         ""
     };
     let limit = format_bytes(limit as u64);
-    let detail = format!("the body has {length} of {limit}; send less{hint}");
+    let detail = format!("the body{length} exceeds the limit of {limit}; send less{hint}");
     Problem::new(Code::BodyTooLarge, detail)
 }
 
@@ -216,7 +217,10 @@ fn next_part(
     std::future::poll_fn(
         move |context| match Pin::new(&mut *stream).poll_next(context) {
             Poll::Ready(part) => Poll::Ready(part.transpose().map_err(|_ended| {
-                Problem::new(Code::InvalidParameter, "the body ended before its length")
+                Problem::new(
+                    Code::InvalidParameter,
+                    "the body ended before its declared length",
+                )
             })),
             Poll::Pending => {
                 let late = late.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));

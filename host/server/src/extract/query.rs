@@ -28,7 +28,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
             .map_err(|error| Problem::new(Code::InvalidParameter, format!("the query: {error}")))?;
         if pairs.len() > MAX_PARAMETERS {
             let detail = format!(
-                "the query has {} parameters of {MAX_PARAMETERS}",
+                "the query has {} parameters; the limit is {MAX_PARAMETERS}",
                 pairs.len()
             );
             return Err(Problem::new(Code::InvalidParameter, detail));

@@ -84,7 +84,7 @@ impl HttpBody for Watched {
                 let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(*time)));
                 ready!(timer.as_mut().poll(context));
                 Poll::Ready(Some(Err(axum::Error::new(
-                    "the rest of the answer did not come",
+                    "timed out waiting for the rest of the response",
                 ))))
             }
             (Poll::Pending, Bound::Until(end)) => {

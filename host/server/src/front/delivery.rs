@@ -74,7 +74,7 @@ impl Front {
                     if attempts.doubt.is_some() && lacks_lease(&response) =>
                 {
                     return Err(unknown(
-                        "its answer was lost, and the lease has ended since",
+                        "the response was lost, and the lease has since ended",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
@@ -85,7 +85,7 @@ impl Front {
                     if attempts.doubt.is_some() && is_rejected_before_key_check(&response) =>
                 {
                     let status = response.status();
-                    return Err(unknown(&format!("its repeat was refused with {status}")));
+                    return Err(unknown(&format!("the retry was rejected with {status}")));
                 }
                 Outcome::Answered(response) => return Ok(occupying(response, request, permit)),
                 Outcome::Interrupted => {
@@ -160,7 +160,7 @@ impl Front {
             return unknown(why);
         }
         if is_stopping {
-            return Problem::new(Code::Draining, "this host is stopping; ask another");
+            return Problem::new(Code::Draining, "this host is stopping; try another host");
         }
         let why = match self.member.unreachable() {
             Some(error) if !why.contains(&error) => format!("{why}; from here, {error}"),
@@ -168,7 +168,7 @@ impl Front {
         };
         let waited = format_millis(millis(self.owner_timeout()));
         let detail = format!(
-            "no owner of the store has taken the request within {waited}: {why}; nothing was \
+            "no owner of the store accepted the request within {waited}: {why}; nothing was \
              done, so try again, and see \"oncue hosts\""
         );
         Problem::new(Code::StoreMoved, detail)
@@ -204,8 +204,8 @@ fn is_rejected_before_key_check(response: &Response) -> bool {
 
 fn unknown(why: &str) -> Problem {
     let detail = format!(
-        "it is not known whether the request was carried out: {why}; look before you repeat it, \
-         unless it has an idempotency key"
+        "it is not known whether the request was carried out: {why}; check its result before \
+         you retry it, unless it has an idempotency key"
     );
     Problem::new(Code::CommitUnknown, detail)
 }

@@ -85,8 +85,8 @@ impl Front {
     pub(super) fn check_tokens(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
         if self.options.security.access.is_enforced() && !greeting.has_tokens {
             return Err(format!(
-                "this host asks for tokens and host \"{}\" does not; give all hosts the same \
-                 setting auth",
+                "this host requires tokens but host \"{}\" does not; give all hosts the same \
+                 auth setting",
                 owner.identity.name
             ));
         }

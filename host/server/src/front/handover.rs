@@ -124,7 +124,10 @@ impl Front {
                     && !candidates.contains(&host)
                 {
                     may_recover |= roster.is_alive(row);
-                    let trouble = host.trouble.as_deref().unwrap_or("its copy is behind");
+                    let trouble = host
+                        .trouble
+                        .as_deref()
+                        .unwrap_or("its copy of the store is behind");
                     let why = if roster.is_alive(row) {
                         trouble
                     } else {
@@ -186,8 +189,8 @@ impl Front {
             None => {
                 let why = self.trouble.lock().clone();
                 let detail = format!(
-                    "the store was released to host \"{successor}\", and no owner serves yet: \
-                     {why}; see \"oncue hosts\""
+                    "the store was released to host \"{successor}\", but no owner is serving \
+                     yet: {why}; see \"oncue hosts\""
                 );
                 Err(Problem::new(Code::CommitUnknown, detail))
             }

@@ -116,7 +116,10 @@ impl Links {
         let greeting = answer.headers().get(HELLO);
         link.state.greeting = greeting
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
-            .ok_or("another process answers there; if that lasts, correct its setting advertise")?;
+            .ok_or(
+                "a different process responds at that address; if this persists, correct the \
+                 host's advertise setting",
+            )?;
         link.answered = Instant::now();
         self.peer_requires_tokens
             .fetch_or(link.state.greeting.has_tokens, Ordering::Relaxed);

@@ -86,8 +86,11 @@ impl Front {
             .is_some_and(|last_served| last_served.elapsed() < self.owner_timeout());
         let detail = match (was_served_recently, any_role) {
             (true, true) => return Ok(()),
-            (true, false) => "this host is not the store's confirmed owner; ?role=any takes that",
-            (false, _) => "this host reaches no owner of the store; see its log",
+            (true, false) => {
+                "this host is not the store's confirmed owner; use ?role=any to accept a \
+                 follower"
+            }
+            (false, _) => "this host cannot reach an owner of the store; see its log",
         };
         Err(Problem::new(Code::StoreMoved, detail))
     }

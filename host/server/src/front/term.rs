@@ -120,7 +120,7 @@ impl Front {
         term.app.service.drain();
         let answered = async { tokio::join!(term.requests.closed(), term.bulk_requests.closed()) };
         if timeout_at(deadline, answered).await.is_err() {
-            tracing::warn!("the store is given up while requests are still under way");
+            tracing::warn!("releasing the store while requests are still in flight");
         }
         term.app.service.stop();
         term.upkeep.abort();
@@ -159,7 +159,9 @@ impl Front {
         let response = tokio::select! {
             biased;
             response = term.call(request, copy) => response,
-            () = self.deadline_passed(request.arrived) => return Outcome::InDoubt(self.why_unserved()),
+            () = self.deadline_passed(request.arrived) => {
+                return Outcome::InDoubt(self.why_unserved());
+            }
         };
         let has_ended = || !self.route.borrow().has_term(&term);
         let status = response.status();

@@ -48,7 +48,7 @@ impl HomeLink for Relay {
             let id = id
                 .and_then(|id| id.to_str().ok()?.parse().ok())
                 .ok_or_else(|| {
-                    Forward::new(None, &home, &parts).unknown("its answer names no message")
+                    Forward::new(None, &home, &parts).unknown("its response has no message id")
                 })?;
             Ok(PutAnswer {
                 id,
@@ -156,7 +156,7 @@ impl<'a> Forward<'a> {
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
         let peers = self
             .peers
-            .ok_or_else(|| self.not_done("this host reaches no other manager"))?;
+            .ok_or_else(|| self.not_done("this host cannot connect to other managers"))?;
         let reach = peers
             .reach(&self.to.manager, channel)
             .await
@@ -182,7 +182,7 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_else(|_late| {
                 Err(this.unknown(format!(
-                    "it is more than {} late",
+                    "its response is more than {} overdue",
                     format_millis(channel.timeout)
                 )))
             })
@@ -253,7 +253,7 @@ impl<'a> Forward<'a> {
             faults,
         }) = serde_json::from_slice(&body)
         else {
-            return Err(self.unknown(format!("something on the way said {status}")));
+            return Err(self.unknown(format!("a proxy or the home returned {status}")));
         };
         let (queue, home) = (&self.to.queue, &self.to.manager);
         Err(match code {
@@ -264,7 +264,7 @@ impl<'a> Forward<'a> {
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
             Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
                 code,
-                format!("the home \"{home}\" says to this manager's channel: {detail}"),
+                format!("the home \"{home}\" rejected this manager's channel: {detail}"),
             ),
             Code::UnknownQueue => Problem::new(
                 Code::HomeDisputed,
@@ -292,8 +292,8 @@ impl<'a> Forward<'a> {
         }
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
-            "queue \"{queue}\": its home \"{home}\" may or may not have done it: {why}; repeat a \
-             put only under an idempotency key"
+            "queue \"{queue}\": its home \"{home}\" may or may not have done it: {why}; retry \
+             a put only with an idempotency key"
         );
         Problem::new(Code::CommitUnknown, detail)
     }

@@ -30,16 +30,17 @@ use crate::wire::header::REQUEST_ID;
         title = "oncue",
         version = env!("CARGO_PKG_VERSION"),
         description = "A durable message-queue manager that runs sandboxed WASM handlers on \
-            cue.\n\n\
-            Times are texts such as `250ms`, `20s`, `5m` where you give them, and milliseconds \
-            since the Unix epoch where they are points in time. Fields of a message are headers \
-            named `oncue-FIELD`; text in them that is not visible ASCII, and `%`, is written as \
-            `%` and two hexadecimal digits of a UTF-8 byte. Every error is \
-            `application/problem+json` with a permanent `code`; all faults of an input are listed \
-            at once. Every answer has `oncue-request-id`: yours, or a new one.\n\n\
-            A host with tokens asks for one: `authorization: Bearer TOKEN`. Each operation says \
-            which right it needs; lists show what the identity may see. A host without tokens \
-            is on a loopback address and asks nobody.",
+                       cue.\n\nDurations in requests are strings such as `250ms`, `20s` or \
+                       `5m`. Timestamps are milliseconds since the Unix epoch. A message's \
+                       fields are headers named `oncue-FIELD`, in which `%` and all \
+                       characters other than visible ASCII are percent-encoded as UTF-8. \
+                       Every error is `application/problem+json` with a stable `code`, and \
+                       lists all validation errors at once. Every response has an \
+                       `oncue-request-id` header, with the client's id or a generated \
+                       one.\n\nA host with tokens requires the header `authorization: Bearer \
+                       TOKEN`. Each operation states the right that it needs, and lists \
+                       contain only what the caller may see. A host without tokens listens \
+                       only on a loopback address and requires no authentication.",
         license(name = "Apache-2.0", identifier = "Apache-2.0")
     ),
     components(schemas(ProblemJson, FaultJson, QueueAttributesJson, ProcessAttributesJson)),
@@ -48,10 +49,11 @@ use crate::wire::header::REQUEST_ID;
         (name = "messages", description = "Put, browse, show and remove messages"),
         (name = "leases", description = "Get messages under a lease, and settle them"),
         (name = "channels", description = "Carry messages to other queue managers"),
-        (name = "processes", description = "Process definitions: what is started for a queue"),
+        (name = "processes",
+            description = "Process definitions, which configure the handler that runs for a queue"),
         (name = "plugins", description = "Components in the plugins directory"),
         (name = "triggering", description = "Why a queue does or does not start a task"),
-        (name = "tasks", description = "What handlers did"),
+        (name = "tasks", description = "Records of handler runs"),
         (name = "host", description = "The queue manager itself")
     )
 )]
@@ -66,23 +68,23 @@ pub(crate) fn base() -> OpenApi {
 fn meaning(status: u16) -> &'static str {
     match status {
         401 => "The request has no token, or one that is unknown or has expired",
-        400 => "A name, parameter, header or the body is malformed; all faults are listed",
+        400 => "A name, parameter, header or the body is invalid; all errors are listed",
         403 => {
-            "Understood and not allowed now, not permitted to the identity, or asked by a web page \
-             of another origin"
+            "The operation is disabled, the token lacks the right, or the request came from a \
+             web page of another origin"
         }
-        404 => "The queue, message, lease, process, plugin, channel or task is not there",
+        404 => "The queue, message, lease, process, plugin, channel or task does not exist",
         408 => "The body did not arrive in time",
-        409 => "The object is in another state than assumed",
+        409 => "The request conflicts with the object's current state",
         413 => "The body or the unit of work is too large",
         415 => "The content type is not accepted here",
-        422 => "The definition has faults, all of them listed, or cannot be honoured",
+        422 => "The definition is invalid or cannot be applied; all errors are listed",
         429 => {
             "The queue is full, the disk is behind, too many leases are open, or requests come \
              faster than the host allows; try again later"
         }
-        500 => "A fault of the queue manager; report it with the request id",
-        503 => "The host is busy, stopping, or its store does not write; try again later",
+        500 => "An internal error occurred; report it with the request id",
+        503 => "The host is busy, is stopping, or cannot write to its store; try again later",
         _ => "A problem",
     }
 }
@@ -142,7 +144,7 @@ impl Modify for Schemes {
         let token = HttpBuilder::new()
             .scheme(HttpAuthScheme::Bearer)
             .bearer_format("oncue_...")
-            .description(Some("A token that \"oncue token create\" made"))
+            .description(Some("A token created with \"oncue token create\""))
             .build();
         let components = document.components.get_or_insert_default();
         components.add_security_scheme("token", SecurityScheme::Http(token));
@@ -157,7 +159,7 @@ fn describe_right(operation: &mut Operation, need: Need) {
     let said = operation.description.take().unwrap_or_default();
     let needs = match need {
         Need::Nothing => "Needs no token.".to_owned(),
-        Need::Identity => "Needs a token; shows what its identity may see.".to_owned(),
+        Need::Identity => "Needs a token, and returns only what the caller may see.".to_owned(),
         Need::Everywhere(right) => format!("Needs the right `{right}`."),
         Need::Somewhere(right) => format!("Needs the right `{right}` on each queue it touches."),
         Need::OnQueue(right) => format!("Needs the right `{right}` on the queue."),
@@ -171,7 +173,7 @@ fn describe_right(operation: &mut Operation, need: Need) {
 pub(crate) fn finish(mut document: OpenApi, endpoints: &Endpoints) -> OpenApi {
     let request_id = HeaderBuilder::new()
         .schema(Some(ObjectBuilder::new().schema_type(Type::String).build()))
-        .description(Some("Names the request in the host's log"))
+        .description(Some("Identifies the request in the host's log"))
         .build();
     for (path, item) in &mut document.paths.paths {
         let operations = [

@@ -34,20 +34,25 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/audit", tag = "host",
     params(
-        ("cursor" = Option<String>, Query, description = "`next` of an earlier answer"),
+        ("cursor" = Option<String>, Query,
+            description = "The `next` cursor of an earlier response"),
         ("before" = Option<String>, Query,
-            description = "`previous` of an earlier answer; not with `cursor`"),
+            description = "The `previous` cursor of an earlier response; cannot be used with \
+                           `cursor`"),
         ("since" = Option<u64>, Query,
-            description = "Only what is not older, in milliseconds since the Unix epoch"),
+            description = "Only entries at or after this time, in milliseconds since the Unix \
+                           epoch"),
         ("identity" = Option<String>, Query,
-            description = "Only where the identity's name contains this text"),
-        ("action" = Option<String>, Query, description = "Only where the action contains this"),
-        ("object" = Option<String>, Query, description = "Only where the object contains this"),
-        ("refused" = Option<bool>, Query, description = "Only what was refused, or failed"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+            description = "Only entries whose identity contains this text"),
+        ("action" = Option<String>, Query,
+            description = "Only entries whose action contains this text"),
+        ("object" = Option<String>, Query,
+            description = "Only entries whose object contains this text"),
+        ("refused" = Option<bool>, Query, description = "Only denied or failed requests"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100")
     ),
     responses(
-        (status = 200, description = "Entries, the oldest first", body = AuditPage),
+        (status = 200, description = "The entries, oldest first", body = AuditPage),
         Common, Absent
     )
 )]

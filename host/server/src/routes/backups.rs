@@ -69,10 +69,10 @@ async fn begin_backup(session: Session, _: NoQuery) -> RouteResult<(StatusCode, 
     get, path = "/v1/backups/{backup}", tag = "host",
     params(
         ("backup" = String, Path, description = "The backup's id"),
-        ("offset" = Option<u64>, Query, description = "Bytes received so far; 0 if left out")
+        ("offset" = Option<u64>, Query, description = "Bytes received so far; default 0")
     ),
     responses(
-        (status = 200, description = "A piece", content((Vec<u8> = "application/octet-stream"))),
+        (status = 200, description = "A chunk", content((Vec<u8> = "application/octet-stream"))),
         Common, Absent
     )
 )]
@@ -95,7 +95,7 @@ async fn read_backup(
 #[utoipa::path(
     delete, path = "/v1/backups/{backup}", tag = "host",
     params(("backup" = String, Path, description = "The backup's id")),
-    responses((status = 204, description = "It has ended"), Common, Absent)
+    responses((status = 204, description = "The backup has ended"), Common, Absent)
 )]
 async fn end_backup(
     session: Session,

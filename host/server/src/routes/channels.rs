@@ -44,7 +44,10 @@ fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
 /// Returns up to 1 000 of each.
 #[utoipa::path(
     get, path = "/v1/channels", tag = "channels",
-    responses((status = 200, description = "Both, by name", body = ChannelsView), Common)
+    responses(
+        (status = 200, description = "Channels and senders, sorted by name", body = ChannelsView),
+        Common
+    )
 )]
 async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.channels().list().await?)
@@ -53,11 +56,12 @@ async fn list_channels(session: Session, _: NoQuery) -> RouteResult<Json<Value>>
 /// Creates a channel with its transmission queue, or updates an existing channel.
 #[utoipa::path(
     put, path = "/v1/channels/{channel}", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    request_body(content = Option<ChannelAttributesJson>, description = "A new one needs `url`"),
+    params(("channel" = String, Path, description = "The destination queue manager")),
+    request_body(content = Option<ChannelAttributesJson>,
+        description = "A new channel needs `url`"),
     responses(
-        (status = 200, description = "The channel was there", body = ChannelView),
-        (status = 201, description = "The channel was made", body = ChannelView,
+        (status = 200, description = "The channel already existed", body = ChannelView),
+        (status = 201, description = "The channel was created", body = ChannelView,
             headers(("location" = String, description = "The channel's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -78,7 +82,7 @@ async fn define_channel(
 /// Returns a channel's state, backlog and unconfirmed batch.
 #[utoipa::path(
     get, path = "/v1/channels/{channel}", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
+    params(("channel" = String, Path, description = "The destination queue manager")),
     responses((status = 200, description = "The channel", body = ChannelView), Common, Absent)
 )]
 async fn show_channel(
@@ -92,10 +96,11 @@ async fn show_channel(
 /// Alters a channel. Null resets an attribute to its default.
 #[utoipa::path(
     patch, path = "/v1/channels/{channel}", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    request_body(content = Option<ChannelAttributesJson>, description = "Empty changes nothing"),
+    params(("channel" = String, Path, description = "The destination queue manager")),
+    request_body(content = Option<ChannelAttributesJson>,
+        description = "An empty body changes nothing"),
     responses(
-        (status = 200, description = "The channel now", body = ChannelView),
+        (status = 200, description = "Updated channel", body = ChannelView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]
@@ -113,7 +118,7 @@ async fn alter_channel(
 /// Deletes a channel and its transmission queue, which must be empty.
 #[utoipa::path(
     delete, path = "/v1/channels/{channel}", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
+    params(("channel" = String, Path, description = "The destination queue manager")),
     responses((status = 204, description = "Deleted"), Common, Absent, Conflict)
 )]
 async fn delete_channel(
@@ -130,8 +135,8 @@ async fn delete_channel(
 /// Puts are still accepted, and wait in the transmission queue.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/stop", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    responses((status = 200, description = "The channel now", body = ChannelView), Common, Absent)
+    params(("channel" = String, Path, description = "The destination queue manager")),
+    responses((status = 200, description = "Updated channel", body = ChannelView), Common, Absent)
 )]
 async fn stop_channel(
     session: Session,
@@ -146,8 +151,8 @@ async fn stop_channel(
 /// The channel stops again if the sequence numbers of its two ends still disagree.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/start", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
-    responses((status = 200, description = "The channel now", body = ChannelView), Common, Absent)
+    params(("channel" = String, Path, description = "The destination queue manager")),
+    responses((status = 200, description = "Updated channel", body = ChannelView), Common, Absent)
 )]
 async fn start_channel(
     session: Session,
@@ -163,13 +168,13 @@ async fn start_channel(
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/reset", tag = "channels",
     params(
-        ("channel" = String, Path, description = "The queue manager that it reaches"),
+        ("channel" = String, Path, description = "The destination queue manager"),
         ("choice" = String, Query,
-            description = "For messages that may have been delivered: `resend` risks doubles, \
-                           `set-aside` moves them to the dead-letter queue")
+            description = "How to handle messages that may have been delivered: `resend` \
+                           risks duplicates, `set-aside` moves them to the dead-letter queue")
     ),
     responses(
-        (status = 200, description = "It goes on", body = ResetView),
+        (status = 200, description = "The channel has resumed", body = ResetView),
         Common, Absent, Conflict, WithBody
     )
 )]
@@ -201,9 +206,9 @@ async fn reset_channel(
 /// numbers disagree, the channel stops.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/ping", tag = "channels",
-    params(("channel" = String, Path, description = "The queue manager that it reaches")),
+    params(("channel" = String, Path, description = "The destination queue manager")),
     responses(
-        (status = 200, description = "It has answered", body = PingView),
+        (status = 200, description = "The receiver responded", body = PingView),
         Common, Absent, Conflict
     )
 )]
@@ -222,7 +227,8 @@ async fn ping_channel(
     post, path = "/v1/senders/{sender}/release", tag = "channels",
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
-        (status = 200, description = "Its next batch binds the name again", body = SenderView),
+        (status = 200,
+            description = "The sender; its next batch binds the name again", body = SenderView),
         Common, Absent, Conflict
     )
 )]

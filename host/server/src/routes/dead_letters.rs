@@ -35,7 +35,7 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/dead-letters", tag = "messages",
     params(("queue" = Option<String>, Query,
-        description = "A dead-letter or backout queue; `oncue.dead-letter` if left out")),
+        description = "A dead-letter or backout queue; default `oncue.dead-letter`")),
     responses((status = 200, description = "The groups", body = DeadLettersView), Common, Absent)
 )]
 async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<Value>> {
@@ -91,7 +91,8 @@ async fn redrive_messages(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/discard", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
-    request_body(content = Option<FilterRequest>, description = "May be empty: all dead letters"),
+    request_body(content = Option<FilterRequest>,
+        description = "An empty body selects all dead letters"),
     responses(
         (status = 200, description = "Done", body = Discarded),
         Common, Absent, Conflict, Unprocessable, WithBody
@@ -149,11 +150,14 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
         return Err("is empty; name a message, or leave it out to mean all".to_owned());
     }
     if list.len() > MAX_IDS {
-        return Err(format!("has {} ids of {MAX_IDS}; ask in parts", list.len()));
+        return Err(format!(
+            "has {} ids; send at most {MAX_IDS} per request",
+            list.len()
+        ));
     }
     let read = |raw: &Raw| {
         let id = text(raw)?.parse();
-        id.map_err(|_error| format!("has {}, which is no message's id", shown(raw)))
+        id.map_err(|_error| format!("has {}, which is not a message id", shown(raw)))
     };
     list.iter().map(read).collect()
 }

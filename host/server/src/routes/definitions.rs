@@ -47,9 +47,10 @@ pub(super) struct DefinitionsSchema {
 /// The format is that of `oncue export -o json`, with up to 10 000 definitions.
 #[utoipa::path(
     post, path = "/v1/definitions", tag = "queues",
-    request_body(content = Option<DefinitionsSchema>, description = "Empty changes nothing"),
+    request_body(content = Option<DefinitionsSchema>,
+        description = "An empty body changes nothing"),
     responses(
-        (status = 200, description = "All of it is in force", body = Changes),
+        (status = 200, description = "All definitions were applied", body = Changes),
         Common, WithBody, Conflict, Unprocessable
     )
 )]
@@ -69,9 +70,10 @@ async fn apply_definitions(
 /// Returns the changes that `POST /v1/definitions` would make, or the error that it would return.
 #[utoipa::path(
     post, path = "/v1/definitions/changes", tag = "queues",
-    request_body(content = Option<DefinitionsSchema>, description = "Empty changes nothing"),
+    request_body(content = Option<DefinitionsSchema>,
+        description = "An empty body changes nothing"),
     responses(
-        (status = 200, description = "What would change", body = Changes),
+        (status = 200, description = "The changes that would be made", body = Changes),
         Common, WithBody, Conflict, Unprocessable
     )
 )]
@@ -132,13 +134,13 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
             ),
             other => faults.push(Fault::new(
                 &cut(other),
-                "is no kind of definition; use \"process\", \"queue\" or \"channel\"",
+                "is not a kind of definition; use \"process\", \"queue\" or \"channel\"",
             )),
         }
     }
     if faults.len() > MAX_FAULTS {
         faults.truncate(MAX_FAULTS);
-        faults.push(Fault::new("body", "has more faults; correct these first"));
+        faults.push(Fault::new("body", "has more errors; correct these first"));
     }
     if faults.is_empty() {
         Ok(set)
@@ -157,7 +159,7 @@ fn check_count(tables: &[(String, Raw)]) -> RouteResult<()> {
     if count <= MAX_DEFINITIONS {
         return Ok(());
     }
-    let message = format!("has {count} definitions of {MAX_DEFINITIONS}; send them in parts");
+    let message = format!("has {count} definitions; send at most {MAX_DEFINITIONS} per request");
     Err(refused(vec![Fault::new("body", message)]))
 }
 

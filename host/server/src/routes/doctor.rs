@@ -32,7 +32,7 @@ pub(crate) struct Findings {
 /// Concurrent requests run one at a time.
 #[utoipa::path(
     get, path = "/v1/doctor", tag = "host",
-    responses((status = 200, description = "What was found", body = Findings), Common, Absent)
+    responses((status = 200, description = "The check results", body = Findings), Common, Absent)
 )]
 async fn ask_doctor(session: Session, _: NoQuery) -> RouteResult<Json<Findings>> {
     Ok(findings(session.host().diagnose().await?))

@@ -32,7 +32,7 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/events", tag = "host",
     responses(
-        (status = 200, description = "Events until one end closes", body = String,
+        (status = 200, description = "A stream of events", body = String,
             content_type = "text/event-stream"),
         Common
     )

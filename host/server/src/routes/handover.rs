@@ -27,10 +27,10 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     post, path = "/v1/handover", tag = "host",
     params(("to" = Option<String>, Query,
-        description = "The host's name; the follower that lags least if left out. Naming the \
-                       owner changes nothing")),
+        description = "The new owner's name; defaults to the follower with the least lag. \
+                       Naming the owner changes nothing")),
     responses(
-        (status = 200, description = "The new owner serves", body = Handover),
+        (status = 200, description = "The new owner is serving requests", body = Handover),
         Common, Conflict, WithBody
     )
 )]

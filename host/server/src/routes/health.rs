@@ -41,7 +41,7 @@ async fn startupz() -> Json<Health> {
 #[utoipa::path(
     get, path = "/v1/health/checks/{check}", tag = "host",
     params(("check" = String, Path, description = "disk, store, listeners, triggers or dlq")),
-    responses((status = 200, description = "Nothing is wrong", body = Health), Common, Absent)
+    responses((status = 200, description = "The check passed", body = Health), Common, Absent)
 )]
 async fn health_check(
     session: Session,

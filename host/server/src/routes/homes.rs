@@ -27,7 +27,7 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/home", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "Its home", body = HomeView), Common, Absent)
+    responses((status = 200, description = "The queue's home", body = HomeView), Common, Absent)
 )]
 async fn show_home(
     session: Session,
@@ -45,7 +45,7 @@ async fn show_home(
     params(("queue" = String, Path, description = "The queue")),
     request_body = MoveRequest,
     responses(
-        (status = 200, description = "The move goes on by itself", body = HomeView),
+        (status = 200, description = "The move continues in the background", body = HomeView),
         Common, Absent, Conflict, WithBody
     )
 )]

@@ -92,7 +92,7 @@ async fn resume_host(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// Returns the host's status and main counters.
 #[utoipa::path(
     get, path = "/v1/status", tag = "host",
-    responses((status = 200, description = "The host in numbers", body = StatusView), Common)
+    responses((status = 200, description = "The status", body = StatusView), Common)
 )]
 async fn show_status(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().status().await?)
@@ -110,7 +110,7 @@ async fn show_ledger(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
 /// Lists the active alarms, newest first.
 #[utoipa::path(
     get, path = "/v1/alarms", tag = "host",
-    responses((status = 200, description = "Alarms raised now", body = AlarmsView), Common)
+    responses((status = 200, description = "The active alarms", body = AlarmsView), Common)
 )]
 async fn show_alarms(session: Session, _: NoQuery) -> RouteResult<Json<Value>> {
     json(&session.host().alarms().await?)
@@ -165,7 +165,7 @@ impl Readiness {
             match (name, text(value)?) {
                 ("verbose", word) => asked.verbose = word.is_empty() || boolean(value)?,
                 (_, word @ ("owner" | "any")) => asked.any_role = word == "any",
-                _ => return Err("is no role; use owner or any".to_owned()),
+                _ => return Err("is not a role; use owner or any".to_owned()),
             }
             Ok(())
         })?;
@@ -182,8 +182,8 @@ impl Readiness {
         ("verbose" = Option<bool>, Query,
             description = "List the checks; `?verbose` alone means true"),
         ("role" = Option<String>, Query,
-            description = "On a shared store: `owner`, the default, or `any` for a follower that \
-                           can forward too")
+            description = "On a shared store, `owner` (the default) requires the owner, and \
+                           `any` also accepts a follower that can forward requests")
     ),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]

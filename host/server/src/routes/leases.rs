@@ -52,10 +52,11 @@ pub(super) fn routes() -> Routes {
     params(
         ("queue" = String, Path, description = "The queue"),
         ("wait" = Option<String>, Query,
-            description = "How long to wait for a first message, at most `60s`; `0s` if left out"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 1 if left out"),
+            description = "How long to wait for a first message, at most `60s`; default `0s`"),
+        ("max" = Option<u32>, Query,
+            description = "Maximum number of messages, 1 to 1000; default 1"),
         ("lease" = Option<String>, Query,
-            description = "How long the leases hold, `100ms` to `12h`; `30s` if left out"),
+            description = "The lease duration, `100ms` to `12h`; default `30s`"),
         ("id" = Option<String>, Query, description = "Only this message"),
         ("correlation-id" = Option<String>, Query,
             description = "Only messages with this correlation id"),
@@ -63,14 +64,14 @@ pub(super) fn routes() -> Routes {
             description = "Send `application/json` to get the message as JSON. Without it, the \
                            response is the message's own body, which may be JSON of any shape"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's place in a trace: linked from the messages' traces")
+            description = "The caller's trace context, which is linked from the messages' traces")
     ),
     responses(
         (status = 200, description = "One message, or a list", content(
             (Vec<u8> = "*/*"),
             (GotSchema = "application/json")
         )),
-        (status = 204, description = "No message came in time"),
+        (status = 204, description = "No message arrived in time"),
         Common, Absent, Full, WithBody
     )
 )]
@@ -180,7 +181,7 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
                 let id = text(value)?.parse();
                 request.id =
                     Some(id.map_err(|_error| {
-                        format!("is {}, which is no message's id", shown(value))
+                        format!("is {}, which is not a message id", shown(value))
                     })?);
             }
             _ => request.correlation_id = Some(text(value)?.to_owned()),
@@ -220,9 +221,9 @@ fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's place in a trace: linked from the message's trace")
+            description = "The caller's trace context, which is linked from the message's trace")
     ),
-    responses((status = 204, description = "The message is gone"), Common, Absent, Conflict)
+    responses((status = 204, description = "The message was removed"), Common, Absent, Conflict)
 )]
 async fn ack_lease(
     session: Session,
@@ -243,10 +244,13 @@ async fn ack_lease(
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's place in a trace: linked from the message's trace")
+            description = "The caller's trace context, which is linked from the message's trace")
     ),
     request_body(content = Option<NackRequest>, description = "May be empty"),
-    responses((status = 204, description = "Given back"), Common, Absent, Conflict, WithBody)
+    responses(
+        (status = 204, description = "The message was returned to its queue"),
+        Common, Absent, Conflict, WithBody
+    )
 )]
 async fn nack_lease(
     session: Session,

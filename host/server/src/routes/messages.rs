@@ -58,28 +58,30 @@ pub(super) fn routes() -> Routes {
     params(
         ("queue" = String, Path, description = "The queue; `QUEUE@MANAGER` for another manager's"),
         ("oncue-correlation-id" = Option<String>, Header,
-            description = "Ties a reply to its request"),
+            description = "An id that links a reply to its request"),
         ("oncue-reply-to" = Option<String>, Header, description = "The queue for a reply"),
         ("oncue-group" = Option<String>, Header,
-            description = "Members of a group are never handled two at once"),
+            description = "Messages of one group are handled one at a time"),
         ("oncue-group-sequence" = Option<u32>, Header,
-            description = "Your own number within the group"),
-        ("oncue-priority" = Option<u8>, Header, description = "0 to 9; higher is got first"),
+            description = "A sequence number within the group, chosen by the producer"),
+        ("oncue-priority" = Option<u8>, Header, description = "0 to 9; higher is delivered first"),
         ("oncue-persistence" = Option<String>, Header,
             description = "`persistent` or `non-persistent`"),
         ("oncue-expiry" = Option<String>, Header,
-            description = "How long it lives: a time such as `10m`, or `never`"),
+            description = "The message's lifetime, such as `10m`, or `never`"),
         ("oncue-delay" = Option<String>, Header,
-            description = "How long it waits before it may be taken: a time such as `5s`"),
-        ("idempotency-key" = Option<String>, Header, description = "Makes a repeat harmless"),
+            description = "The delay before the message can be delivered, such as `5s`"),
+        ("idempotency-key" = Option<String>, Header,
+            description = "A key that prevents a retry from creating a duplicate"),
         ("traceparent" = Option<String>, Header,
-            description = "The W3C trace context that the message belongs to; one that cannot be \
-                           understood is ignored"),
-        ("tracestate" = Option<String>, Header, description = "Goes with traceparent"),
+            description = "The W3C trace context that the message belongs to; an invalid \
+                           value is ignored"),
+        ("tracestate" = Option<String>, Header,
+            description = "The W3C trace state that accompanies `traceparent`"),
         ("oncue-properties" = Option<String>, Header,
-            description = "Many properties in one header, written as a query is"),
+            description = "Several properties in one header, encoded like a query string"),
         ("oncue-property-NAME" = Option<String>, Header,
-            description = "A property; any NAME, as often as you like")
+            description = "One property with any NAME; the header may be repeated")
     ),
     request_body(content = Vec<u8>, content_type = "application/octet-stream",
         description = "The message's body. Any other content type is accepted too, and is stored \
@@ -87,7 +89,7 @@ pub(super) fn routes() -> Routes {
     responses(
         (status = 201, description = "The message is durable", body = PutAnswerJson,
             headers(("location" = String, description = "The message's path"))),
-        (status = 200, description = "An earlier put with this idempotency key had made it",
+        (status = 200, description = "An earlier put with this idempotency key created the message",
             body = PutAnswerJson,
             headers(("location" = String, description = "The message's path"))),
         Common, Absent, Conflict, Full, WithBody
@@ -255,13 +257,15 @@ fn put_code(faults: &[Fault]) -> Code {
     get, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
         ("queue" = String, Path, description = "The queue"),
-        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
+        ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100"),
         ("search" = Option<String>, Query,
-            description = "Only those with this text in body, fields, properties or dead-letter \
-                           record, whatever its case; implies preview"),
-        ("preview" = Option<bool>, Query, description = "Adds a line of each body that is text"),
-        ("ready" = Option<bool>, Query, description = "Only those that may be taken now")
+            description = "Only messages with this text in their body, fields, properties or \
+                           dead-letter record, ignoring case; implies `preview`"),
+        ("preview" = Option<bool>, Query,
+            description = "Adds a one-line excerpt of each text body"),
+        ("ready" = Option<bool>, Query,
+            description = "Only messages that are available for delivery")
     ),
     responses((status = 200, description = "A page", body = PageJson), Common, Absent)
 )]

@@ -67,14 +67,14 @@ async fn metrics(session: Session, _: NoQuery, headers: HeaderMap) -> RouteResul
     get, path = "/metrics/detailed", tag = "host",
     params(
         ("queue" = Option<String>, Query,
-            description = "Patterns of queues between commas, such as `orders,audit.*`; all if \
-                           left out"),
+            description = "Comma-separated queue patterns, such as `orders,audit.*`; default all"),
         ("family" = Option<String>, Query,
-            description = "`info`, `messages`, `age`, `trigger`, between commas; all if left out"),
+            description = "A comma-separated list of `info`, `messages`, `age`, `trigger`; \
+                           default all"),
         ("busy" = Option<bool>, Query,
             description = "Only queues with a message, a task or a waiting get"),
         ("max" = Option<u32>, Query,
-            description = "At most so many queues, 1 to 10 000; 1000 if left out. \
+            description = "Maximum number of queues, 1 to 10 000; default 1000. \
                            `oncue_detailed_truncated` is 1 when there are more")
     ),
     responses(
@@ -112,7 +112,10 @@ async fn metrics_detailed(
 fn patterns(raw: &Raw) -> Result<Vec<Pattern>, String> {
     let parts: Vec<&str> = text(raw)?.split(',').collect();
     if parts.len() > MAX_PATTERNS {
-        return Err(format!("has {} patterns of {MAX_PATTERNS}", parts.len()));
+        return Err(format!(
+            "has {} patterns; the limit is {MAX_PATTERNS}",
+            parts.len()
+        ));
     }
     parts.into_iter().map(Pattern::new).collect()
 }

@@ -33,10 +33,10 @@ const LIST: [&str; 1] = ["plugins"];
 #[utoipa::path(
     get, path = "/v1/plugins", tag = "plugins",
     params(
-        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
+        ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100"),
         ("wait" = Option<String>, Query,
-            description = "Wait so long, at most `1h`, until new files serve or are refused")
+            description = "How long to wait until new files are active or rejected, at most `1h`")
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
 )]
@@ -67,7 +67,7 @@ async fn list_plugins(session: Session, query: Query) -> RouteResult<Json<Value>
     params(
         ("plugin" = String, Path, description = "The plugin"),
         ("wait" = Option<String>, Query,
-            description = "Wait so long, at most `1h`, until new files serve or are refused")
+            description = "How long to wait until new files are active or rejected, at most `1h`")
     ),
     responses((status = 200, description = "The plugin", body = PluginView), Common, Absent)
 )]
@@ -91,7 +91,7 @@ async fn show_plugin(
     post, path = "/v1/plugins/{plugin}/rollback", tag = "plugins",
     params(("plugin" = String, Path, description = "The plugin")),
     responses(
-        (status = 200, description = "The earlier version serves", body = RolledBack),
+        (status = 200, description = "The previous version is active", body = RolledBack),
         Common, Absent, Conflict, Unprocessable
     )
 )]
@@ -115,7 +115,7 @@ async fn roll_back_plugin(
             description = "Only if the next version's digest begins with this")
     ),
     responses(
-        (status = 200, description = "The next version serves", body = Promoted),
+        (status = 200, description = "The new version is active", body = Promoted),
         Common, Absent, Conflict, Unprocessable
     )
 )]

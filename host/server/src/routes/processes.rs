@@ -41,8 +41,8 @@ const LIST: [&str; 1] = ["processes"];
 #[utoipa::path(
     get, path = "/v1/processes", tag = "processes",
     params(
-        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+        ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100")
     ),
     responses((status = 200, description = "A page", body = ProcessesPage), Common)
 )]
@@ -65,8 +65,8 @@ async fn list_processes(session: Session, query: Query) -> RouteResult<Json<Valu
     params(("process" = String, Path, description = "The process definition")),
     request_body(content = Option<ProcessAttributesJson>, description = "May be empty"),
     responses(
-        (status = 200, description = "The definition was there", body = ProcessView),
-        (status = 201, description = "The definition was made", body = ProcessView,
+        (status = 200, description = "The definition already existed", body = ProcessView),
+        (status = 201, description = "The definition was created", body = ProcessView,
             headers(("location" = String, description = "The definition's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -108,10 +108,10 @@ async fn show_process(
     patch, path = "/v1/processes/{process}", tag = "processes",
     params(("process" = String, Path, description = "The process definition")),
     request_body(
-        content = Option<ProcessAttributesJson>, description = "Empty changes nothing"
+        content = Option<ProcessAttributesJson>, description = "An empty body changes nothing"
     ),
     responses(
-        (status = 200, description = "The definition as it is now", body = ProcessView),
+        (status = 200, description = "The updated definition", body = ProcessView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]

@@ -111,18 +111,17 @@ fn read_place(text: &str) -> Option<QueuePlace> {
     get, path = "/v1/queues", tag = "queues",
     params(
         ("cursor" = Option<String>, Query,
-            description = "`next` of the page before; all else but `max` must be as it was there"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
+            description = "The previous page's `next` cursor; only `max` may change between pages"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100"),
         ("search" = Option<String>, Query,
-            description = "Only those whose name contains this text, in capitals or not"),
+            description = "Only queues whose name contains this text, ignoring case"),
         ("hide-empty" = Option<bool>, Query,
-            description = "Only those that hold messages, or have dead letters or an alarm"),
+            description = "Only queues that have messages, dead letters or an alarm"),
         ("sort" = Option<String>, Query,
-            description = "`name`, `depth`, `oldest-age`, `running` or `failures`; \
-                           `name` if left out"),
+            description = "`name`, `depth`, `oldest-age`, `running` or `failures`; default `name`"),
         ("order" = Option<String>, Query,
-            description = "`ascending` or `descending`; ascending for names and descending for \
-                           numbers if left out")
+            description = "`ascending` or `descending`; the default is ascending for names \
+                           and descending for numbers")
     ),
     responses((status = 200, description = "A page", body = QueuesPage), Common)
 )]
@@ -158,8 +157,8 @@ async fn list_queues(session: Session, query: Query) -> RouteResult<Json<Value>>
     params(("queue" = String, Path, description = "The queue")),
     request_body(content = Option<QueueAttributesJson>, description = "May be empty"),
     responses(
-        (status = 200, description = "The queue was there", body = QueueView),
-        (status = 201, description = "The queue was made", body = QueueView,
+        (status = 200, description = "The queue already existed", body = QueueView),
+        (status = 201, description = "The queue was created", body = QueueView,
             headers(("location" = String, description = "The queue's path"))),
         Common, WithBody, Conflict, Unprocessable
     )
@@ -198,9 +197,10 @@ async fn show_queue(
 #[utoipa::path(
     patch, path = "/v1/queues/{queue}", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    request_body(content = Option<QueueAttributesJson>, description = "Empty changes nothing"),
+    request_body(content = Option<QueueAttributesJson>,
+        description = "An empty body changes nothing"),
     responses(
-        (status = 200, description = "The queue as it is now", body = QueueView),
+        (status = 200, description = "The updated queue", body = QueueView),
         Common, Absent, WithBody, Conflict, Unprocessable
     )
 )]

@@ -56,12 +56,15 @@ async fn retry_messages(
         ("id" = String, Path, description = "The original"),
         ("remove" = Option<bool>, Query,
             description = "Removes the original in the same commit; needs the right `operate`"),
-        ("idempotency-key" = Option<String>, Header, description = "Makes a repeat harmless")
+        ("idempotency-key" = Option<String>, Header,
+            description = "A key that prevents a retry from creating a duplicate")
     ),
-    request_body(content = Option<EditSchema>, description = "May be empty: an unchanged copy"),
+    request_body(content = Option<EditSchema>,
+        description = "An empty body sends an unchanged copy"),
     responses(
         (status = 201, description = "The copy is durable", body = Resent),
-        (status = 200, description = "An earlier put with this key had made it", body = Resent),
+        (status = 200,
+            description = "An earlier put with this key created the copy", body = Resent),
         Common, Absent, Conflict, Full, WithBody
     )
 )]
@@ -112,7 +115,7 @@ async fn resend_message(
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
     request_body = ImportSchema,
     responses(
-        (status = 200, description = "They are durable", body = Imported),
+        (status = 200, description = "The imported messages are durable", body = Imported),
         Common, Absent, Conflict, Full, WithBody
     )
 )]

@@ -86,8 +86,8 @@ pub async fn page_of(session: &Session, page: &Paging) -> RouteResult<SchedulesP
 #[utoipa::path(
     get, path = "/v1/schedules", tag = "queues",
     params(
-        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+        ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100")
     ),
     responses((status = 200, description = "A page", body = SchedulesPage), Common)
 )]
@@ -104,7 +104,7 @@ async fn list_schedules(session: Session, query: Query) -> RouteResult<Json<Sche
     post, path = "/v1/schedules/{queue}/run", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
     responses(
-        (status = 200, description = "The message is put", body = ManualRun),
+        (status = 200, description = "The message was put", body = ManualRun),
         Common, Absent, Conflict
     )
 )]

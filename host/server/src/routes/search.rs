@@ -31,8 +31,8 @@ pub(super) fn routes() -> Routes {
         ("search" = Option<String>, Query,
             description = "Only messages with this text in body, fields, properties or \
                            dead-letter record, ignoring case; all messages if left out"),
-        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+        ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100")
     ),
     responses((status = 200, description = "A page", body = PageJson), Common)
 )]

@@ -32,7 +32,7 @@ async fn list_targets(session: Session, _: NoQuery) -> RouteResult<Json<Value>> 
 #[utoipa::path(
     post, path = "/v1/targets/{target}/probe", tag = "triggering",
     params(("target" = String, Path, description = "The target")),
-    responses((status = 200, description = "The target now", body = TargetView), Common, Absent)
+    responses((status = 200, description = "Updated target", body = TargetView), Common, Absent)
 )]
 async fn probe_target(
     session: Session,
@@ -53,7 +53,7 @@ async fn probe_target(
 #[utoipa::path(
     post, path = "/v1/targets/{target}/close", tag = "triggering",
     params(("target" = String, Path, description = "The target")),
-    responses((status = 200, description = "The target now", body = TargetView), Common, Absent)
+    responses((status = 200, description = "Updated target", body = TargetView), Common, Absent)
 )]
 async fn close_target(
     session: Session,

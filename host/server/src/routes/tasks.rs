@@ -37,11 +37,11 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     get, path = "/v1/tasks", tag = "tasks",
     params(
-        ("queue" = Option<String>, Query, description = "Only of this queue"),
-        ("outcome" = Option<String>, Query, description = "Only with this outcome"),
+        ("queue" = Option<String>, Query, description = "Only tasks of this queue"),
+        ("outcome" = Option<String>, Query, description = "Only tasks with this outcome"),
         ("failed" = Option<bool>, Query, description = "Only failures"),
-        ("before" = Option<u64>, Query, description = "Only older than this task"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+        ("before" = Option<u64>, Query, description = "Only tasks older than this task id"),
+        ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100")
     ),
     responses((status = 200, description = "Tasks, newest first", body = [TaskRecord]), Common)
 )]
@@ -90,7 +90,7 @@ async fn show_task(
     params(
         ("task" = u64, Path, description = "The task"),
         ("message" = Option<String>, Query,
-            description = "Its failure on this message; the last one if left out")
+            description = "Selects the task's failure on this message; default the last failure")
     ),
     responses(
         (status = 200, description = "The case", body = CaseJson), Common, Absent, Conflict
@@ -126,7 +126,7 @@ fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
     params(
         ("task" = u64, Path, description = "The task"),
         ("message" = Option<String>, Query,
-            description = "Its failure on this message; the last one if left out")
+            description = "Selects the task's failure on this message; default the last failure")
     ),
     responses(
         (status = 200, description = "The recording", body = RecordingSchema),

@@ -67,7 +67,7 @@ async fn explain_queue(
     params(("queue" = String, Path, description = "The queue")),
     request_body = TriggerRequest,
     responses(
-        (status = 200, description = "The queue as it is now", body = QueueView),
+        (status = 200, description = "The updated queue", body = QueueView),
         Common, Absent, Conflict, WithBody
     )
 )]

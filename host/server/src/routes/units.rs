@@ -26,7 +26,8 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     post, path = "/v1/units", tag = "messages",
     params(("idempotency-key" = Option<String>, Header,
-        description = "Makes a repeat of the same puts in the same order harmless")),
+        description = "A key that prevents duplicates if the same puts are retried in the \
+                       same order")),
     request_body = UnitSchema,
     responses(
         (status = 201, description = "Every message is durable", body = UnitAnswerJson),

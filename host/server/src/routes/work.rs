@@ -57,11 +57,11 @@ async fn exchange(
 #[utoipa::path(
     get, path = "/v1/components/{digest}", tag = "host",
     params(
-        ("digest" = String, Path, description = "The whole SHA-256 of the file"),
-        ("offset" = Option<u64>, Query, description = "Bytes received so far; 0 if left out")
+        ("digest" = String, Path, description = "The file's full SHA-256 digest"),
+        ("offset" = Option<u64>, Query, description = "Bytes received so far; default 0")
     ),
     responses(
-        (status = 200, description = "A piece", content((Vec<u8> = "application/octet-stream"))),
+        (status = 200, description = "A chunk", content((Vec<u8> = "application/octet-stream"))),
         Common, Absent
     )
 )]
@@ -84,8 +84,8 @@ async fn read_component(
 /// Returns the minisign signatures that the host has for a plugin's file.
 #[utoipa::path(
     get, path = "/v1/components/{digest}/signatures", tag = "host",
-    params(("digest" = String, Path, description = "The whole SHA-256 of the file")),
-    responses((status = 200, description = "Their texts", body = Vec<String>), Common, Absent)
+    params(("digest" = String, Path, description = "The file's full SHA-256 digest")),
+    responses((status = 200, description = "The signatures", body = Vec<String>), Common, Absent)
 )]
 async fn read_signatures(
     session: Session,

@@ -35,7 +35,10 @@ async fn list_workers(session: Session, _: NoQuery) -> RouteResult<Json<WorkersV
     post, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path,
         description = "A worker, a host of a shared store, or `host` for the host's own tasks")),
-    responses((status = 200, description = "It has begun", body = Drain), Common, Absent, WithBody)
+    responses(
+        (status = 200, description = "The drain has begun", body = Drain),
+        Common, Absent, WithBody
+    )
 )]
 async fn drain_machine(
     session: Session,
@@ -51,7 +54,10 @@ async fn drain_machine(
 #[utoipa::path(
     delete, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path, description = "The machine")),
-    responses((status = 200, description = "It is not drained", body = Drain), Common, Absent)
+    responses(
+        (status = 200, description = "The machine is in service", body = Drain),
+        Common, Absent
+    )
 )]
 async fn undo_drain(
     session: Session,

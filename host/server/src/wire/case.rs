@@ -423,16 +423,16 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         ));
     }
     if unit.messages.is_empty() {
-        notes.push("the handler had no message in hand".to_owned());
+        notes.push("the handler had not received a message".to_owned());
     }
     if unit.masked {
-        notes.push("secrets are masked: each stands as [secret NAME]".to_owned());
+        notes.push("secrets are masked: each is replaced by [secret NAME]".to_owned());
     }
     if unit.listed_keys {
-        notes.push("it listed the keys of its state; the case has those that it read".to_owned());
+        notes.push("the handler listed its state keys; the case has only those it read".to_owned());
     }
     if unit.browsed {
-        notes.push("it browsed a queue or asked for a depth; the case has none of it".to_owned());
+        notes.push("the handler browsed a queue or read its depth; the case omits that".to_owned());
     }
     notes
 }

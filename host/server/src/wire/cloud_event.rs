@@ -180,7 +180,7 @@ pub(crate) fn from_structured(
         Some(Value::String(content_type)) => Some(content_type),
         None => None,
         Some(_) => {
-            faults.add("datacontenttype", "is not a text; use a media type");
+            faults.add("datacontenttype", "is not a string; use a media type");
             None
         }
     };
@@ -192,7 +192,7 @@ pub(crate) fn from_structured(
             Value::Bool(value) => attributes.push((name, value.to_string())),
             _ => faults.add(
                 &name,
-                "is a list or an object; use a text, a number or a boolean",
+                "is a list or an object; use a string, a number or a boolean",
             ),
         }
     }
@@ -209,7 +209,7 @@ fn body_of(
     let data = data.filter(|data| data_base64.is_none() || data.get() != "null");
     match (data, data_base64) {
         (Some(_), Some(_)) => {
-            faults.add("data_base64", "stands beside data; remove one");
+            faults.add("data_base64", "is given together with data; remove one");
             Bytes::new()
         }
         (None, None) => Bytes::new(),
@@ -221,7 +221,7 @@ fn body_of(
             }
         },
         (None, Some(_)) => {
-            faults.add("data_base64", "is not a text; use base64");
+            faults.add("data_base64", "is not a string; use base64");
             Bytes::new()
         }
         (Some(data), None) => {
@@ -230,7 +230,8 @@ fn body_of(
                 return compact(data).into();
             }
             let text = serde_json::from_str::<String>(data.get());
-            let text = text.map_err(|error| format!("is no text: {error}; use data_base64"));
+            let text =
+                text.map_err(|error| format!("is not a valid string: {error}; use data_base64"));
             faults.keep("data", text).unwrap_or_default().into()
         }
     }
@@ -307,7 +308,7 @@ mod tests {
             r#"{"specversion":"0.3","id":"","type":"t",
                 "data":1,"data_base64":"x","Bad":"x","l":[]}"#,
             Err(&[
-                "\"data_base64\" stands beside data",
+                "\"data_base64\" is given together with data",
                 "\"l\" is a list or an object",
                 "\"id\" is missing or empty",
                 "\"source\" is missing or empty",

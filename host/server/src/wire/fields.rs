@@ -45,7 +45,7 @@ impl Faults {
     /// Returns all recorded errors.
     pub(crate) fn finish<T>(mut self, value: T) -> Result<T, Vec<Fault>> {
         if self.unlisted > 0 {
-            let message = format!("has {} more faults; correct these first", self.unlisted);
+            let message = format!("has {} more errors; correct these first", self.unlisted);
             self.list.push(Fault::new("request", message));
         }
         if self.list.is_empty() {
@@ -134,7 +134,7 @@ pub(crate) fn shown(raw: &Raw) -> String {
 pub(crate) fn text(raw: &Raw) -> Result<&str, String> {
     match raw {
         Raw::Text(text) => Ok(text),
-        _ => Err(format!("is {}; use a text", shown(raw))),
+        _ => Err(format!("is {}; use a string", shown(raw))),
     }
 }
 
@@ -239,7 +239,7 @@ mod tests {
         check(
             |raw| text(raw).map(str::to_owned),
             "[]",
-            Err("is a list; use a text"),
+            Err("is a list; use a string"),
         );
     }
 
@@ -271,6 +271,6 @@ mod tests {
         let faults = faults.finish(()).expect_err("faults");
         assert_eq!(faults.len(), MAX_FAULTS + 1);
         let last = faults.last().map(ToString::to_string).unwrap_or_default();
-        assert_eq!(last, "\"request\" has 7 more faults; correct these first");
+        assert_eq!(last, "\"request\" has 7 more errors; correct these first");
     }
 }

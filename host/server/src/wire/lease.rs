@@ -31,7 +31,9 @@ pub(crate) fn read(text: &str) -> Result<LeaseToken, String> {
         .ok()
         .filter(|_| plain)
         .map(LeaseToken)
-        .ok_or_else(|| format!("is not {DIGITS} hexadecimal digits; copy it from the get's answer"))
+        .ok_or_else(|| {
+            format!("is not {DIGITS} hexadecimal digits; copy it from the response to the get")
+        })
 }
 
 #[cfg(test)]

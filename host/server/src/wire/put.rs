@@ -98,7 +98,7 @@ pub(crate) fn set_properties(
     faults: &mut Faults,
 ) {
     let Raw::Table(entries) = raw else {
-        faults.add(path, format!("is {}; use an object of texts", shown(raw)));
+        faults.add(path, format!("is {}; use an object of strings", shown(raw)));
         return;
     };
     for (name, value) in entries {
@@ -242,11 +242,11 @@ fn field_of(name: &str, faults: &mut Faults) -> Option<&'static str> {
 
 fn unknown_header(name: &str) -> String {
     if name == header::ID {
-        let hint = "leave it out, and make a repeat harmless by idempotency-key";
+        let hint = "leave it out, and use idempotency-key to make retries safe";
         return format!("is given by the queue manager; {hint}");
     }
     if header::RESPONSE_ONLY.contains(&name) {
-        return "is only in answers; leave it out".to_owned();
+        return "is only valid in responses; leave it out".to_owned();
     }
     let names: Vec<String> = FIELDS.iter().map(|field| header::of(field)).collect();
     let bare = name
@@ -363,7 +363,7 @@ mod tests {
             "\"oncue-idempotency-key\" is not a header of a put; did you mean \"idempotency-key\"?",
             "\"oncue-priority\" is \"12\"; use a whole number from 0 to 9",
             "\"oncue-prority\" is not a header of a put; did you mean \"oncue-priority\"?",
-            "\"oncue-put-time\" is only in answers",
+            "\"oncue-put-time\" is only valid in responses",
             "\"oncue-reply-to\" is \"a b\", which has ' ' at position 2",
         ];
         assert_eq!(texts.len(), wanted.len(), "{texts:#?}");

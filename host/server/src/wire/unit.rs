@@ -165,13 +165,13 @@ mod tests {
                 "\"x\" is not known here",
                 "\"puts.0.queue\" is \"a b\", which has ' ' at position 2",
                 "\"puts.0.priority\" is 12; use a whole number from 0 to 9",
-                "\"puts.0.body\" is 5; use a text",
+                "\"puts.0.body\" is 5; use a string",
                 "\"puts.1.quue\" is not known here; did you mean \"queue\"?",
-                "\"puts.1.body-base64\" stands beside the other form",
+                "\"puts.1.body-base64\" is given together with the other form",
                 "\"puts.1.queue\" is missing",
                 "\"puts.2\" is 7; use an object",
-                "\"puts.3.properties.p\" is 1; use a text",
-                "\"puts.3.properties.q\" is 2; use a text",
+                "\"puts.3.properties.p\" is 1; use a string",
+                "\"puts.3.properties.q\" is 2; use a string",
             ]),
         );
         check("{}", Err(&["\"puts\" is missing"]));

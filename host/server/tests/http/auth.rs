@@ -59,7 +59,10 @@ async fn expired_revoked_malformed_and_unknown_tokens_are_refused() {
     .await;
     for (authorization, told) in [
         (format!("Bearer {old}"), "token \"old\" has expired"),
-        ("Bearer oncue_unknown".to_owned(), "is not one of this host"),
+        (
+            "Bearer oncue_unknown".to_owned(),
+            "is not known to this host",
+        ),
         ("Basic b25jdWU6b25jdWU=".to_owned(), "is not \"Bearer\""),
         ("Bearer".to_owned(), "is not \"Bearer\""),
         (format!("Bearer {}", "x".repeat(5_000)), "is not \"Bearer\""),
@@ -152,8 +155,8 @@ async fn an_application_does_what_it_is_granted_and_sees_nothing_else() {
     let problem = put.problem(403, "not-permitted");
     assert_eq!(
         problem["detail"],
-        "token \"shop\" (application) lacks the right \"put\" on queue \"b\"; an administrator can \
-         make one that has it [not-permitted]"
+        "token \"shop\" (application) lacks the right \"put\" on queue \"b\"; ask an administrator \
+         for a token that has it [not-permitted]"
     );
     // A queue that is not there and one that is not granted look the same.
     guarded

@@ -20,23 +20,33 @@ async fn a_body_full_of_faults_gets_a_short_answer() {
     let long = "n".repeat(1 << 20);
     let with = |values: Value| json!({"puts": [{"queue": "q", "properties": {&long: values}}]});
     for (method, path, body, said) in [
-        ("POST", "/v1/units", junk.clone(), "more faults"),
-        ("PUT", "/v1/queues/q", junk.clone(), "more faults"),
-        ("POST", "/v1/queues/q/redrive", junk.clone(), "more faults"),
-        ("POST", "/v1/definitions", junk.clone(), "more faults"),
+        ("POST", "/v1/units", junk.clone(), "correct these first"),
+        ("PUT", "/v1/queues/q", junk.clone(), "correct these first"),
+        (
+            "POST",
+            "/v1/queues/q/redrive",
+            junk.clone(),
+            "correct these first",
+        ),
+        (
+            "POST",
+            "/v1/definitions",
+            junk.clone(),
+            "correct these first",
+        ),
         (
             "POST",
             "/v1/definitions",
             json!({"queue": junk}),
-            "more faults",
+            "correct these first",
         ),
         (
             "POST",
             "/v1/definitions",
             json!({"queue": {&long: junk}}),
-            "more faults",
+            "correct these first",
         ),
-        ("POST", "/v1/units", with(json!([1, 2])), "use a text"),
+        ("POST", "/v1/units", with(json!([1, 2])), "use a string"),
         (
             "POST",
             "/v1/units",

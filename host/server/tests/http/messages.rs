@@ -187,7 +187,9 @@ async fn a_body_past_the_limit_is_refused_before_it_is_read() {
         .await
         .problem(413, "body-too-large");
     assert!(
-        problem["detail"].to_string().contains("1001 bytes of 1000"),
+        problem["detail"]
+            .to_string()
+            .contains("1001 bytes exceeds the limit of 1000"),
         "{problem:#}"
     );
     let chunked = [("transfer-encoding", "chunked")];

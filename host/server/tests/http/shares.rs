@@ -113,7 +113,10 @@ async fn unfinished_puts_of_one_token_leave_memory_and_places_for_others() {
         let refused = put_largest(&guarded, &greedy)
             .await
             .problem(503, "too-many-requests");
-        assert!(refused.to_string().contains("its share"), "{refused}");
+        assert!(
+            refused.to_string().contains("its maximum share"),
+            "{refused}"
+        );
         put_largest(&guarded, &admin).await.is(201);
         drop(open);
         put_largest(&guarded, &greedy).await.is(201);

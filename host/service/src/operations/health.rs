@@ -55,7 +55,7 @@ impl Check {
             }),
             Self::Store => store.stopped.map(|why| {
                 let word = store_word(Some(why));
-                format!("the store does not write ({word}); see the log")
+                format!("the store is not accepting writes ({word}); see the log")
             }),
             Self::Triggers => triggers(handle).await,
             Self::Dlq => dead_letters(handle).await?,
@@ -78,8 +78,8 @@ async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
     let parked = handle.metrics().totals().await?.state.counts.parked;
     if parked > 0 {
         return Ok(Some(format!(
-            "{} parked, because nothing could take them; make room in their backout queue or in \
-             the dead-letter queue",
+            "{} parked, because no queue could accept them; make room in their backout queue \
+             or in the dead-letter queue",
             if parked == 1 {
                 "1 message is".to_owned()
             } else {

@@ -31,7 +31,8 @@ impl Tasks<'_> {
         let work = self.handle().tasks().get(task);
         let record = self.perform(ShowTask, OnHost, work).await?;
         redaction::task(self.identity(), record).ok_or_else(|| {
-            let detail = format!("task {task} is not known, or of a queue that you do not see");
+            let detail =
+                format!("task {task} is not known, or belongs to a queue that you may not see");
             ApiError::new(Code::UnknownTask, detail)
         })
     }

@@ -77,8 +77,10 @@ impl Workers<'_> {
             let (version, supplies) = self.version(digest).await?;
             let piece = off_the_loop(move || (supplies.piece)(&version, offset, length)).await?;
             piece.map_err(|error| {
-                let detail =
-                    format!("the host cannot read its copy ({error}); drop the plugin again");
+                let detail = format!(
+                    "the host cannot read its copy of the plugin ({error}); copy the \
+                         plugin to the plugins directory again"
+                );
                 ApiError::new(Code::UnknownPlugin, detail)
             })
         };
