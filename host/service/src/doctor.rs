@@ -51,7 +51,7 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// Creates a doctor whose checks are `checks`. The function may block, because it runs on a
+    /// Creates a doctor that runs `checks`. The function may block, because it runs on a
     /// blocking thread, for one request at a time.
     #[must_use]
     pub fn new(checks: impl Fn() -> Vec<Finding> + Send + Sync + 'static) -> Self {

@@ -68,7 +68,7 @@ impl Links {
     }
 
     /// Returns a connection on which the process has just responded. The handshake is skipped on a
-    /// recently used connection if `accepts` accepts its last greeting.
+    /// recently used connection whose last greeting satisfies `accepts`.
     pub(super) async fn open(
         &self,
         to: &Process,
