@@ -26,7 +26,7 @@ pub struct Position {
 
 /// A receiver's position in the batches of one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct ReceiverPosition {
     /// The origin number that identifies the receiving store.
     pub origin: u32,
     /// The last batch that the receiver committed.
@@ -94,7 +94,7 @@ pub struct Stop {
     pub detail: String,
     pub since: Timestamp,
     /// The receiver's position that caused the stop. A reset accepts only this position.
-    pub seen: Option<Standing>,
+    pub seen: Option<ReceiverPosition>,
     /// Waiting messages with a lower sequence number may already have been delivered.
     pub doubtful_below: Sequence,
 }
@@ -153,7 +153,7 @@ pub enum Finding {
 impl Progress {
     /// Compares the receiver's position with this state. `origin` identifies the sending store.
     #[must_use]
-    pub fn judge(&self, origin: u32, theirs: &Standing) -> Finding {
+    pub fn judge(&self, origin: u32, theirs: &ReceiverPosition) -> Finding {
         let last = theirs.last;
         let known = self.origins.filter(|_| !canary("channel-ignores-origins"));
         let cause = if known.is_some_and(|known| known.sender != origin) {
@@ -177,7 +177,7 @@ impl Progress {
     /// Returns whether waiting messages may already have been sent before this store lost part of
     /// its history. This can be true even if the receiver was restored too.
     #[must_use]
-    pub fn doubts_backlog(&self, cause: StopCause, theirs: &Standing) -> bool {
+    pub fn doubts_backlog(&self, cause: StopCause, theirs: &ReceiverPosition) -> bool {
         let last = theirs.last;
         let is_known = last == self.confirmed || self.is_in_doubt(last);
         cause == StopCause::SenderRestored || (!is_known && last.number >= self.confirmed.number)
@@ -191,7 +191,7 @@ impl Progress {
 
     /// Continues from the receiver's position. A batch in doubt that is consistent with that
     /// position is kept, so that it arrives exactly once.
-    pub fn accept(&mut self, origin: u32, theirs: &Standing) {
+    pub fn accept(&mut self, origin: u32, theirs: &ReceiverPosition) {
         self.origins = Some(Origins {
             sender: origin,
             receiver: theirs.origin,
@@ -204,7 +204,12 @@ impl Progress {
 
     /// Describes a mismatch to an operator: what happened, what is at risk and how to continue.
     #[must_use]
-    pub fn describe(&self, cause: StopCause, peer: &ManagerName, theirs: &Standing) -> String {
+    pub fn describe(
+        &self,
+        cause: StopCause,
+        peer: &ManagerName,
+        theirs: &ReceiverPosition,
+    ) -> String {
         let (here, there) = (self.confirmed.number, theirs.last.number);
         let fact = match cause {
             StopCause::SenderRestored => "this store has a new origin: it was restored or repaired",

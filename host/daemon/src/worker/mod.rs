@@ -19,7 +19,7 @@ use oncue_manager::contract::random::Random;
 use oncue_manager::contract::worker::Offer;
 use oncue_manager::panics::essential;
 use oncue_manager::tasks::TaskHost as _;
-use oncue_manager::worker::{Standing, Worker};
+use oncue_manager::worker::{JoinState, Worker};
 use oncue_runtime::plugin::{CompileCommand, Compiler, ReceivedPlugins};
 use oncue_runtime::{Components, WasmTaskHost};
 use oncue_server::OwnerClient;
@@ -73,16 +73,16 @@ fn run_worker(config: &Config, options: &WorkerOptions, reload: &impl Fn()) -> R
 
 /// Logs each successful join to a host, and each distinct join error once.
 async fn log_joins(worker: Worker) {
-    let (mut standing, mut said) = (worker.standing(), Vec::new());
-    standing.mark_changed();
-    while standing.changed().await.is_ok() {
-        let now = standing.borrow_and_update().clone();
+    let (mut join_state, mut said) = (worker.join_state(), Vec::new());
+    join_state.mark_changed();
+    while join_state.changed().await.is_ok() {
+        let now = join_state.borrow_and_update().clone();
         match now {
-            Standing::Joined { manager } => {
+            JoinState::Joined { manager } => {
                 tracing::info!(manager, "joined");
                 said.clear();
             }
-            Standing::Failed(why) if !said.contains(&why) => {
+            JoinState::Failed(why) if !said.contains(&why) => {
                 tracing::warn!("not joined: {why}");
                 said.insert(0, why);
                 said.truncate(MAX_REASONS);
@@ -199,18 +199,18 @@ impl Parts {
     }
 
     async fn first_join(&self) -> Result<(), Failure> {
-        let mut standing = self.worker.standing();
+        let mut join_state = self.worker.join_state();
         loop {
-            let status = match &*standing.borrow_and_update() {
-                Standing::Joined { .. } => return Ok(()),
-                Standing::Failed(why) => format!("waiting: {why}"),
+            let status = match &*join_state.borrow_and_update() {
+                JoinState::Joined { .. } => return Ok(()),
+                JoinState::Failed(why) => format!("waiting: {why}"),
                 _ => "joining".to_owned(),
             };
             notify::waiting(&status);
             // Every failed join changes the state promptly, so systemd's status stays current.
             tokio::select! {
                 (code, why) = self.owner.shut_out() => return Err(Failure::coded(code, why)),
-                _ = standing.changed() => {}
+                _ = join_state.changed() => {}
             }
         }
     }

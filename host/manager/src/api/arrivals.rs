@@ -371,7 +371,7 @@ impl<'a> Arrivals<'a> {
     pub(super) fn count(self) {
         let metrics = &self.shared.metrics;
         for (queue, count) in self.added {
-            self.shared.look_up(&queue, |state| state.came(count));
+            self.shared.look_up(&queue, |state| state.count_puts(count));
             metrics.applications.put.add(count);
         }
         for reason in self.dead_letters {

@@ -10,7 +10,7 @@ use super::dead_letters::MAX_DEAD_LETTERS;
 use super::handle::DeadLetters;
 use crate::contract::error::ApiError;
 use crate::contract::failures::{FailuresView, LastFailure};
-use crate::queues::failing::Census;
+use crate::queues::failing::DeadLetterCount;
 
 /// Up to so many messages are counted after every change. Of more, a count holds a millisecond for
 /// each message that was read.
@@ -22,7 +22,14 @@ impl DeadLetters<'_> {
     #[must_use]
     pub fn uncounted_holders(self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
         let mut holders = BTreeSet::from([QueueName::dead_letter()]);
-        holders.extend(self.shared.failing.censuses.lock().keys().cloned());
+        holders.extend(
+            self.shared
+                .failing
+                .dead_letter_counts
+                .lock()
+                .keys()
+                .cloned(),
+        );
         match queue {
             Some(queue) => holders.extend(self.shared.backout_queue(queue)),
             None => self.shared.each_queue_state(|state| {
@@ -36,8 +43,8 @@ impl DeadLetters<'_> {
     /// Returns the backout queues that are not empty.
     #[must_use]
     pub fn backout_queues(self) -> BTreeSet<QueueName> {
-        let censuses = &self.shared.failing.censuses;
-        let mut queues: BTreeSet<_> = censuses.lock().keys().cloned().collect();
+        let dead_letter_counts = &self.shared.failing.dead_letter_counts;
+        let mut queues: BTreeSet<_> = dead_letter_counts.lock().keys().cloned().collect();
         self.shared.each_queue_state(|state| {
             queues.extend(state.attributes.load().backout_queue.clone());
         });
@@ -50,9 +57,15 @@ impl DeadLetters<'_> {
         let state = self.shared.queue_state(holder)?;
         let depth = state.depth();
         let of = (depth, state.removals(), self.shared.time.skew().0);
-        let last = self.shared.failing.censuses.lock().get(holder).copied();
+        let last = self
+            .shared
+            .failing
+            .dead_letter_counts
+            .lock()
+            .get(holder)
+            .copied();
         let is_due = last.map_or(depth > 0, |last| {
-            last.of != of && (depth <= ALWAYS_COUNTED || last.rests_until <= self.shared.now())
+            last.of != of && (depth <= ALWAYS_COUNTED || last.next_count_at <= self.shared.now())
         });
         is_due.then_some(of)
     }
@@ -67,7 +80,11 @@ impl DeadLetters<'_> {
         let _alone = failing.counting.lock();
         let mut holders = Vec::from_iter(holders);
         holders.sort_by_cached_key(|holder| {
-            failing.censuses.lock().get(holder).map(|it| it.rests_until)
+            failing
+                .dead_letter_counts
+                .lock()
+                .get(holder)
+                .map(|it| it.next_count_at)
         });
         let mut read = 0;
         for holder in holders {
@@ -91,12 +108,12 @@ impl DeadLetters<'_> {
                 },
             });
             failing.set_dead_letters(&holder, groups.collect());
-            let census = Census {
+            let census = DeadLetterCount {
                 of,
-                rests_until: self.shared.now().after(view.scanned),
+                next_count_at: self.shared.now().after(view.scanned),
                 is_partial: view.more,
             };
-            failing.censuses.lock().insert(holder, census);
+            failing.dead_letter_counts.lock().insert(holder, census);
             read += view.scanned;
             if read >= 2 * MAX_DEAD_LETTERS as u64 {
                 break;

@@ -118,7 +118,7 @@ impl Handle {
     /// Records that the host was asked to stop. If it is killed before it has stopped, the messages
     /// in flight return without a failed attempt.
     pub fn stop_was_asked(&self) {
-        self.shared.in_flight.excuse_all();
+        self.shared.in_flight.clear_suspects();
     }
 
     /// Returns the wall clock, in which the handle reports all times.

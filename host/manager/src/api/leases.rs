@@ -23,7 +23,7 @@ use crate::contract::random::Random;
 use crate::contract::status::Leased;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
-use crate::queues::consumer_trace::Stepping;
+use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::lease_end::consumer_failed;
 use crate::queues::pending::settlement;
 use crate::queues::{ManagerState, Phase, QueueState, Settler};
@@ -255,7 +255,7 @@ impl<'a> Leases<'a> {
         let counts = &self.shared.metrics.applications;
         counts.got.add(leased.len() as u64);
         for one in &leased {
-            let step = Stepping {
+            let step = ConsumerStep {
                 queue: &request.queue,
                 message: &one.message,
                 step: ConsumerAction::Receive,
@@ -375,7 +375,7 @@ impl<'a> Leases<'a> {
         self.shared
             .remember(&queue, &message, &done, Settler::Consumer);
         if let Some(step) = step {
-            let step = Stepping {
+            let step = ConsumerStep {
                 queue: &queue,
                 message: &message,
                 step,

@@ -54,7 +54,7 @@ impl Plugins<'_> {
     ) -> Result<(), ApiError> {
         let end = self.shared.clock.stopwatch() + Duration::from_millis(wait.min(MAX_LOAD_WAIT));
         let is_meant = |name: &PluginName| plugin.is_none_or(|plugin| plugin == name);
-        let mut loading = self.look_at_plugins().await?;
+        let mut loading = self.check_plugins().await?;
         self.until_loaded(&mut loading, is_meant, end).await
     }
 
@@ -64,7 +64,7 @@ impl Plugins<'_> {
         self,
         queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,
     ) -> Result<(), ApiError> {
-        let mut loading = self.look_at_plugins().await?;
+        let mut loading = self.check_plugins().await?;
         let all_loaded = loading.borrow().is_empty();
         if all_loaded && self.handlers(None).await?.outdated.is_none() {
             return Ok(());
@@ -97,7 +97,7 @@ impl Plugins<'_> {
         self.ask(|answer| Command::Handlers(queues, answer)).await
     }
 
-    async fn look_at_plugins(self) -> Result<watch::Receiver<Loading>, ApiError> {
+    async fn check_plugins(self) -> Result<watch::Receiver<Loading>, ApiError> {
         if !self.handle.has_directory {
             return Ok(watch::channel(Loading::new()).1);
         }

@@ -119,7 +119,7 @@ impl Handle {
             Err(error) => Err(self.put_error(error, &queue_states)),
         };
         if let Ok(answers) = &answer {
-            queue_states.came(answers);
+            queue_states.count_puts(answers);
         }
         self.emit_put_spans(traced, began, &answer);
         answer
@@ -354,10 +354,10 @@ impl QueueStates {
     }
 
     /// Counts the puts that were made.
-    fn came(&self, answers: &[PutAnswer]) {
+    fn count_puts(&self, answers: &[PutAnswer]) {
         for (queue_state, answer) in self.first.iter().chain(&self.more).zip(answers) {
             if !answer.repeated {
-                queue_state.came(1);
+                queue_state.count_puts(1);
             }
         }
     }

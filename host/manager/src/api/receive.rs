@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
-use oncue_core::channel::{Position, Standing};
+use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::ManagerName;
@@ -193,7 +193,7 @@ impl Channels<'_> {
             ) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
-        Ok(Some(TransferAnswer::Stands(Standing {
+        Ok(Some(TransferAnswer::Stands(ReceiverPosition {
             origin,
             last: row.last,
             cut_at: row.cut_at,

@@ -50,7 +50,7 @@ pub fn build(
 ) -> Result<Put, ApiError> {
     super::trace_headers::clean(&mut request.options.properties);
     let mut faults = faults(&request.options);
-    faults.extend(expires_unseen(&request.options, attributes));
+    faults.extend(expires_before_due(&request.options, attributes));
     if !faults.is_empty() {
         return Err(ApiError::with_faults(
             Code::InvalidMessage,
@@ -101,11 +101,11 @@ pub fn build(
 pub(crate) fn is_refused_by(request: &PutRequest, attributes: &QueueAttributes) -> bool {
     !attributes.put
         || request.body.len() as u64 > attributes.max_message_length
-        || expires_unseen(&request.options, attributes).is_some()
+        || expires_before_due(&request.options, attributes).is_some()
 }
 
 /// The fault of a message that would expire before its delay is over.
-fn expires_unseen(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
+fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
     let delay = options.delay.filter(|delay| *delay > 0)?;
     let (expiry, name) = match options.expiry {
         Some(expiry) => (expiry, "its expiry"),

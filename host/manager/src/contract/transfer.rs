@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use oncue_core::channel::envelope::Envelope;
-use oncue_core::channel::{Position, Standing};
+use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::definition::limits::MAX_BATCH;
 use oncue_core::message::{DeadLetter, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
@@ -196,7 +196,7 @@ impl Carried {
 #[serde(rename_all = "kebab-case")]
 pub enum TransferAnswer {
     /// Where the receiver stands, durably, after this request.
-    Stands(Standing),
+    Stands(ReceiverPosition),
     /// Nothing was done: the target of the first message is full.
     Full(QueueName),
     /// The receiver has this other name.

@@ -157,12 +157,12 @@ impl History {
         } else {
             let entry = entry.clone();
             drop(slot);
-            self.note_trouble(entry, event);
+            self.record_failure_event(entry, event);
         }
     }
 
     #[cold]
-    fn note_trouble(&self, entry: Entry, event: Event) {
+    fn record_failure_event(&self, entry: Entry, event: Event) {
         let parent_of = |child: &Entry| self.recent(child.parent?);
         let ancestors = std::iter::successors(parent_of(&entry), parent_of);
         let mut kept = self.kept.lock();

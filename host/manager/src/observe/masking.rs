@@ -13,7 +13,7 @@ use super::failed_units::{FailedUnit, KeptBody};
 mod recording;
 
 /// Shortest beginning of a value, in bytes, that is dropped where a body was cut in its midst.
-const MIN_BEGINNING: usize = 4;
+const MIN_PREFIX: usize = 4;
 
 /// Values and what is shown in their place; the longest first, as one may be part of another.
 #[derive(Clone, Default)]
@@ -77,7 +77,7 @@ impl Secrets {
         let missing = body.size.saturating_sub(body.bytes.len() as u64);
         body.size = masked.len() as u64 + missing;
         if missing > 0 {
-            masked.truncate(masked.len() - self.beginning_at_the_end(&masked));
+            masked.truncate(masked.len() - self.trailing_secret_prefix(&masked));
         }
         let found = body.bytes != masked;
         body.bytes = masked.into();
@@ -85,9 +85,9 @@ impl Secrets {
     }
 
     /// How many of the last bytes are the beginning of a value.
-    fn beginning_at_the_end(&self, bytes: &[u8]) -> usize {
+    fn trailing_secret_prefix(&self, bytes: &[u8]) -> usize {
         let lengths = self.0.iter().filter_map(|(value, _)| {
-            (MIN_BEGINNING..value.len()).rfind(|end| bytes.ends_with(&value.as_bytes()[..*end]))
+            (MIN_PREFIX..value.len()).rfind(|end| bytes.ends_with(&value.as_bytes()[..*end]))
         });
         lengths.max().unwrap_or(0)
     }

@@ -14,7 +14,7 @@ use crate::observe::traces::consumer::{Consumed, ConsumerAction};
 use crate::observe::traces::{Span, What, new_span};
 
 /// A step that is not yet durable.
-pub(crate) struct Stepping<'a> {
+pub(crate) struct ConsumerStep<'a> {
     pub(crate) queue: &'a QueueName,
     pub(crate) message: &'a Message,
     pub(crate) step: ConsumerAction,
@@ -26,7 +26,7 @@ pub(crate) struct Stepping<'a> {
     pub(crate) caller: Option<TraceContext>,
 }
 
-impl Stepping<'_> {
+impl ConsumerStep<'_> {
     /// What is to be told once it is durable; nothing where the message's trace is not recorded.
     pub(crate) fn span(&self, shared: &ManagerState) -> Option<Span> {
         shared.tracer.as_ref()?;

@@ -32,11 +32,11 @@ struct Attempts {
 
 /// One count of the dead letters that a queue holds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Census {
+pub(crate) struct DeadLetterCount {
     /// The holder's depth and removals, and the clock's skew: while they stay, the count is right.
     pub(crate) of: (u64, u64, i64),
     /// It is not repeated before this.
-    pub(crate) rests_until: Timestamp,
+    pub(crate) next_count_at: Timestamp,
     pub(crate) is_partial: bool,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct FailingQueues {
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     pub(crate) last_errors: last_errors::LastErrors,
     /// By holder.
-    pub(crate) censuses: Mutex<BTreeMap<QueueName, Census>>,
+    pub(crate) dead_letter_counts: Mutex<BTreeMap<QueueName, DeadLetterCount>>,
     /// Held while counting, so that many readers cause one count.
     pub(crate) counting: Mutex<()>,
 }
@@ -57,7 +57,7 @@ impl FailingQueues {
     /// The queue is deleted. Dead letters that came from it are still there.
     pub(super) fn forget(&self, queue: &QueueName) {
         self.attempts.lock().remove(queue);
-        if self.censuses.lock().remove(queue).is_some() {
+        if self.dead_letter_counts.lock().remove(queue).is_some() {
             self.set_dead_letters(queue, Vec::new());
         }
     }
@@ -155,7 +155,7 @@ impl ManagerState {
         let state = self.queue_state(queue)?;
         let holder = state.attributes.load().backout_queue.clone();
         let holder = holder.unwrap_or_else(QueueName::dead_letter);
-        let census = self.failing.censuses.lock().get(&holder).copied();
+        let census = self.failing.dead_letter_counts.lock().get(&holder).copied();
         let more_dead_letters = census.is_some_and(|census| census.is_partial);
         let removals_since = state.removals().saturating_sub(attempts.removals);
         let mut last = LastFailure {
@@ -192,7 +192,7 @@ impl ManagerState {
     }
 
     /// Returns whether the census counted all dead letters that `holder` has now.
-    fn is_current(&self, census: &Census, holder: &QueueName) -> bool {
+    fn is_current(&self, census: &DeadLetterCount, holder: &QueueName) -> bool {
         let (depth, removals, _) = census.of;
         let state = self.queue_state(holder).filter(|_| !census.is_partial);
         state.is_some_and(|state| (state.depth(), state.removals()) == (depth, removals))

@@ -109,7 +109,7 @@ impl ManagerState {
     }
 
     /// Holds the queue `asker` until `target` has moved. False if that does not move.
-    pub(crate) fn hold_asker(&self, target: &QueueName, asker: &QueueName) -> bool {
+    pub(crate) fn hold_requester(&self, target: &QueueName, asker: &QueueName) -> bool {
         if !self.homes.is_used() {
             return false;
         }
@@ -126,7 +126,7 @@ impl ManagerState {
     }
 
     /// What a key for a queue with a home stands for on any way that a put from here has taken.
-    pub(crate) fn key_on_any_way(
+    pub(crate) fn find_key_on_any_route(
         &self,
         queue: &QueueName,
         key: &str,
@@ -185,9 +185,11 @@ impl ManagerState {
                 "its home is \"{home}\", but it has {} here, to be sent there once no lease holds \
                  them and the disk has room; {}",
                 number_of(queue.depth(), "message"),
-                self.way_to(other)
+                self.describe_route(other)
             ),
-            (None, Some(other)) => format!("its home is \"{home}\"; {}", self.way_to(other)),
+            (None, Some(other)) => {
+                format!("its home is \"{home}\"; {}", self.describe_route(other))
+            }
             (None, None) => format!("its home is this queue manager, \"{home}\""),
         };
         HomeView {
@@ -199,7 +201,7 @@ impl ManagerState {
         }
     }
 
-    fn way_to(&self, home: &ManagerName) -> String {
+    fn describe_route(&self, home: &ManagerName) -> String {
         let Some(channel) = self.channels.get(home) else {
             return self.no_channel(home);
         };

@@ -58,7 +58,7 @@ struct Slots {
     map: MmapMut,
     free: Vec<u32>,
     /// False once the host was asked to stop: a mark then leaves its used flag down.
-    accuses: bool,
+    marks_suspects: bool,
 }
 
 impl InFlight {
@@ -107,7 +107,7 @@ impl InFlight {
         Self(Some(Mutex::new(Slots {
             free: (0..(map.len() / SLOT) as u32).rev().collect(),
             map,
-            accuses: true,
+            marks_suspects: true,
         })))
     }
 
@@ -127,7 +127,7 @@ impl InFlight {
     ) -> Option<u32> {
         let mut slots = self.0.as_ref()?.lock();
         let number = slots.free.pop()?;
-        let used = u8::from(slots.accuses);
+        let used = u8::from(slots.marks_suspects);
         let start = number as usize * SLOT;
         let slot = slots.map.get_mut(start..start + SLOT)?;
         let name = queue.as_str().as_bytes();
@@ -147,10 +147,10 @@ impl InFlight {
 
     /// The host was asked to stop: however it ends from here on, no message is the cause. Voids
     /// the marks that are there and those to come.
-    pub fn excuse_all(&self) {
+    pub fn clear_suspects(&self) {
         let Some(slots) = &self.0 else { return };
         let mut slots = slots.lock();
-        slots.accuses = false;
+        slots.marks_suspects = false;
         let flags = slots.map.iter_mut().skip(USED).step_by(SLOT);
         flags.filter(|used| **used != 0).for_each(|used| *used = 0);
     }

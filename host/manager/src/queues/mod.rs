@@ -73,7 +73,7 @@ pub struct ManagerState {
     /// Where messages are.
     pub store: Arc<dyn Store>,
     /// Where that store is shared.
-    tenure: Option<tenure::Tenure>,
+    tenure: Option<tenure::OwnerTerm>,
     /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
     pub(crate) random: Random,
@@ -189,7 +189,7 @@ impl ManagerState {
     pub(crate) fn new(parts: StateParts) -> Arc<Self> {
         Arc::new(Self {
             store: parts.store,
-            tenure: parts.member.map(tenure::Tenure::new),
+            tenure: parts.member.map(tenure::OwnerTerm::new),
             clock: parts.clock,
             time: SteadyTime::default(),
             name: parts.name,
@@ -389,7 +389,7 @@ impl ManagerState {
     /// Moves the host towards its end; never back.
     pub fn enter(&self, phase: Phase) {
         if phase != Phase::Running {
-            self.in_flight.excuse_all();
+            self.in_flight.clear_suspects();
         }
         self.stopping.fetch_max(phase as u8, Ordering::SeqCst);
         self.stop.notify_waiters();
@@ -426,7 +426,7 @@ impl ManagerState {
 
     /// That lock, when a unit of the namespace ever had to run alone.
     #[must_use]
-    pub fn known_alone(&self, namespace: &str) -> Option<Arc<tokio::sync::RwLock<()>>> {
+    pub fn existing_exclusive_lock(&self, namespace: &str) -> Option<Arc<tokio::sync::RwLock<()>>> {
         self.alone.lock().get(namespace).cloned()
     }
 

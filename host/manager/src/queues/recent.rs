@@ -18,7 +18,7 @@ const KEPT: usize = 2;
 type RecentQueues = [Option<(u64, Arc<QueueState>)>; KEPT];
 
 thread_local! {
-    static QUEUES_MAX: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
+    static RECENT_QUEUES: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
 }
 
 /// A number that no other has asked for.
@@ -35,10 +35,10 @@ pub(super) fn look_up<T>(
     find: impl FnOnce() -> Option<Arc<QueueState>>,
 ) -> Option<T> {
     // Not there any more at the thread's end.
-    if QUEUES_MAX.try_with(|_| ()).is_err() {
+    if RECENT_QUEUES.try_with(|_| ()).is_err() {
         return find().as_ref().map(look);
     }
-    QUEUES_MAX.with(|queue_states| {
+    RECENT_QUEUES.with(|queue_states| {
         // Borrowed while one is looked at.
         let Ok(mut queue_states) = queue_states.try_borrow_mut() else {
             return find().as_ref().map(look);

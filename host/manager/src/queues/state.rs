@@ -42,7 +42,7 @@ pub struct QueueState {
     succeeded: AtomicBool,
     /// An attempt failed since the last sweep.
     failed: AtomicBool,
-    pub(super) moving: Box<Moving>,
+    pub(super) moving: Box<HotCounters>,
     /// The queue was deleted. One that is defined again under its name has another state.
     pub(super) gone: AtomicBool,
     /// The loop has found it idle, and nothing has been heard of it since: a sweep passes over it.
@@ -55,7 +55,7 @@ pub struct QueueState {
 /// What moves with each message, in memory of its own: who asks for the rest need not
 /// wait for another core that changes it.
 #[derive(Debug)]
-pub(super) struct Moving {
+pub(super) struct HotCounters {
     pub(super) depth: AtomicI64,
     wakeups: Wakeups,
     pub(super) delta: Mutex<SparseCounts>,
@@ -94,7 +94,7 @@ impl QueueState {
             clears: AtomicU16::new(0),
             succeeded: AtomicBool::new(false),
             failed: AtomicBool::new(false),
-            moving: Box::new(Moving {
+            moving: Box::new(HotCounters {
                 depth: AtomicI64::new(counts.depth()),
                 wakeups: Wakeups::new(counts.ready.iter().sum()),
                 delta: Mutex::default(),
@@ -205,7 +205,7 @@ impl QueueState {
     }
 
     /// Notes messages that were put.
-    pub(crate) fn came(&self, messages: u64) {
+    pub(crate) fn count_puts(&self, messages: u64) {
         self.moving.puts.fetch_add(messages, Ordering::Relaxed);
     }
 

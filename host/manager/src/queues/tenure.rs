@@ -9,13 +9,13 @@ use super::{ManagerState, Phase};
 use crate::contract::cluster::{Member, Role};
 use crate::contract::hosts::{HostsView, hosts_view};
 
-pub(crate) struct Tenure {
+pub(crate) struct OwnerTerm {
     member: Arc<Member>,
     /// The member outlives this manager, and may own the store again for another one.
     is_over: AtomicBool,
 }
 
-impl Tenure {
+impl OwnerTerm {
     pub(super) fn new(member: Arc<Member>) -> Self {
         Self {
             member,
@@ -49,7 +49,7 @@ impl ManagerState {
     /// frozen runs on before the store has noticed.
     #[inline]
     pub(crate) fn is_lease_lapsed(&self) -> bool {
-        self.tenure.as_ref().is_some_and(Tenure::is_lapsed)
+        self.tenure.as_ref().is_some_and(OwnerTerm::is_lapsed)
     }
 
     /// Whether requests are for the next owner.

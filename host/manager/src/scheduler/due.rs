@@ -16,7 +16,7 @@ use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::Settler;
-use crate::queues::consumer_trace::Stepping;
+use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::lease_end::consumer_failed;
 
 /// Messages of one unit.
@@ -152,7 +152,7 @@ impl DueMessages {
             DueWhat::Lease => Some(ConsumerAction::LeaseEnd),
         };
         if let Some(step) = step {
-            let step = Stepping {
+            let step = ConsumerStep {
                 queue: &queue,
                 message: &message,
                 step,

@@ -159,7 +159,7 @@ impl Manager {
         if let Some(look) = self.schedules.next_look() {
             next = next.min(self.shared.time.skew().to_steady(look));
         }
-        if !self.suspects.blocked.is_empty() || self.store_state.is_untold() {
+        if !self.suspects.blocked.is_empty() || self.store_state.is_unreported() {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
         }
         if canary("loop-sleeps-past-due") {
@@ -433,7 +433,7 @@ impl Manager {
             self.machines_changed(now);
         }
         if self.machines.orders_due_now {
-            self.machines.give_orders(&self.cx);
+            self.machines.send_worker_orders(&self.cx);
         }
     }
 
@@ -442,7 +442,7 @@ impl Manager {
         self.machines.reconcile(&mut self.cx);
         self.evaluate_all();
         self.machines.update_in_use(&self.cx.catalog);
-        self.machines.give_orders(&self.cx);
+        self.machines.send_worker_orders(&self.cx);
         self.machines.check_worker_alarm(&mut self.cx, now);
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct StoreState {
 
 impl StoreState {
     /// No event will say that this stop is over.
-    pub(super) fn is_untold(&self) -> bool {
+    pub(super) fn is_unreported(&self) -> bool {
         self.stopped != self.told
     }
 

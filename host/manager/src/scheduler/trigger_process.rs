@@ -47,7 +47,7 @@ impl Manager {
         if self.machines.is_in_use
             && let Some(entry) = self.cx.catalog.queues.get_mut(queue)
         {
-            look_at_times(entry, self.shared.store.as_ref());
+            check_times(entry, self.shared.store.as_ref());
             choice = self.machines.choose(&self.cx.catalog, queue, now);
         }
         let mut begun = None;
@@ -85,7 +85,7 @@ impl Manager {
         self.stats.asked += 1;
         // Never twice: the rule must see what the choice has seen.
         if !self.machines.is_in_use {
-            look_at_times(entry, shared.store.as_ref());
+            check_times(entry, shared.store.as_ref());
         }
         if entry.attributes.usage == Usage::Transmission {
             self.evaluate_channel(queue, now);
@@ -298,7 +298,7 @@ fn wakes_on_messages(end: &End, trigger: TriggerType) -> bool {
 }
 
 /// What the rule must know of the messages' times, where it looks at them.
-fn look_at_times(entry: &mut QueueEntry, store: &dyn Store) {
+fn check_times(entry: &mut QueueEntry, store: &dyn Store) {
     let attributes = &entry.attributes;
     if attributes.trigger == TriggerType::Depth && attributes.trigger_max_wait.is_some() {
         entry.oldest_counted = store.oldest(&entry.name, attributes.trigger_priority);

@@ -37,7 +37,7 @@ pub trait OwnerLink: Send + Sync + 'static {
 
 /// The state of a worker's connection to its owner.
 #[derive(Clone, Debug)]
-pub enum Standing {
+pub enum JoinState {
     /// The worker is asking to join.
     Joining,
     Joined {
@@ -57,7 +57,7 @@ pub struct Worker {
     shared: Arc<ManagerState>,
     offer: watch::Sender<Offer>,
     orders: watch::Sender<Orders>,
-    standing: watch::Sender<Standing>,
+    join_state: watch::Sender<JoinState>,
     cut_off: Arc<Notify>,
 }
 
@@ -92,7 +92,7 @@ impl Worker {
             shared,
             offer: watch::Sender::new(offer),
             orders: watch::Sender::default(),
-            standing: watch::Sender::new(Standing::Joining),
+            join_state: watch::Sender::new(JoinState::Joining),
             cut_off: Arc::default(),
         }
     }
@@ -118,8 +118,8 @@ impl Worker {
 
     /// Subscribes to the state of the connection.
     #[must_use]
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.standing.subscribe()
+    pub fn join_state(&self) -> watch::Receiver<JoinState> {
+        self.join_state.subscribe()
     }
 
     /// Stops accepting tasks. [`Self::run`] returns when the running ones have reached a unit
@@ -148,7 +148,7 @@ impl Worker {
                     manager,
                     timeout,
                 }) => {
-                    self.standing.send_replace(Standing::Joined { manager });
+                    self.join_state.send_replace(JoinState::Joined { manager });
                     let why = tokio::select! {
                         biased;
                         why = Term::new(self, seat, timeout, sent).run() => why,
@@ -163,14 +163,14 @@ impl Worker {
                         break;
                     }
                     tracing::warn!(%why, "the worker has lost its seat and stopped its tasks");
-                    self.standing.send_replace(Standing::Joining);
+                    self.join_state.send_replace(JoinState::Joining);
                     term += 1;
                     if self.shared.clock.ran() > sent + LONGEST_PAUSE {
                         failures = 0;
                     }
                 }
                 Ok(_) => term += 1,
-                Err(error) => drop(self.standing.send_replace(Standing::Failed(error))),
+                Err(error) => drop(self.join_state.send_replace(JoinState::Failed(error))),
             }
             self.shared
                 .clock
@@ -178,7 +178,7 @@ impl Worker {
                 .await;
             failures = failures.saturating_add(1);
         }
-        self.standing.send_replace(Standing::Left);
+        self.join_state.send_replace(JoinState::Left);
     }
 
     async fn join(&self, incarnation: u64, term: u64) -> Result<Response, LinkError> {

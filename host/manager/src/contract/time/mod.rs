@@ -28,7 +28,7 @@ pub(crate) use wall::ToWall;
 const TOLERANCE: Millis = 100;
 
 /// The least step that people are told of, milliseconds: more than a leap second.
-const LEAST_STEP: Millis = 1_500;
+const MIN_REPORTED_STEP: Millis = 1_500;
 
 /// Readings of the clocks count as simultaneous within so many milliseconds.
 const SIMULTANEOUS: Millis = 2;
@@ -37,7 +37,7 @@ const SIMULTANEOUS: Millis = 2;
 const READ_ATTEMPTS: usize = 8;
 
 /// The least step back whose correction is looked for after a boot, milliseconds.
-const LEAST_SETBACK: i64 = 60_000;
+const MIN_BACKWARD_STEP: i64 = 60_000;
 
 /// Steps back that are remembered; the first ones, since they reach furthest.
 const MAX_SETBACKS: usize = 16;
@@ -115,7 +115,7 @@ impl TimeNote {
     fn set_skew(&mut self, skew: Skew) {
         self.earlier_skews.push(self.skew);
         self.earlier_skews
-            .retain(|earlier| earlier.0.saturating_sub(skew.0) >= LEAST_SETBACK);
+            .retain(|earlier| earlier.0.saturating_sub(skew.0) >= MIN_BACKWARD_STEP);
         self.earlier_skews.truncate(MAX_SETBACKS);
         self.skew = skew;
     }
@@ -223,7 +223,7 @@ impl SteadyTime {
         note.set_skew(skew);
         let before = self.skew.swap(note.skew.0, Ordering::Relaxed);
         let by = note.skew.0.saturating_sub(before);
-        let step = (by.unsigned_abs() >= LEAST_STEP).then_some(ClockStep {
+        let step = (by.unsigned_abs() >= MIN_REPORTED_STEP).then_some(ClockStep {
             by,
             at: note.steady,
         });

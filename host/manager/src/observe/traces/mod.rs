@@ -38,7 +38,7 @@ pub const MAX_LINKS: usize = 128;
 
 /// How far the clock that spans are timed by may be from the system's before it is set, in
 /// microseconds.
-const CLOCK_APART: u64 = 50_000;
+const MAX_CLOCK_DRIFT: u64 = 50_000;
 
 /// Where spans go and which are made.
 #[derive(Clone, Debug)]
@@ -188,7 +188,7 @@ impl Tracer {
     pub(crate) fn time(&self, micros: u64, now: Timestamp) -> u64 {
         let wall = now.0.saturating_mul(1000);
         let time = self.offset.load(Ordering::Relaxed).wrapping_add(micros);
-        if time.abs_diff(wall) <= CLOCK_APART {
+        if time.abs_diff(wall) <= MAX_CLOCK_DRIFT {
             return time;
         }
         let offset = wall.wrapping_sub(micros);

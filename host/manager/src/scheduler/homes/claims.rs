@@ -35,7 +35,7 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    pub(super) fn look_soon(&mut self, now: Timestamp) {
+    pub(super) fn check_soon(&mut self, now: Timestamp) {
         let soon = now.after(SOON);
         self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
     }
@@ -121,7 +121,7 @@ impl HomeTable {
         let state = &mut self.claims;
         let before = state.disputed.remove(&by).unwrap_or_default();
         if !queues.is_empty() {
-            state.look_soon(now);
+            state.check_soon(now);
             state.disputed.insert(by, queues.iter().cloned().collect());
         }
         for queue in before.iter().chain(&queues) {

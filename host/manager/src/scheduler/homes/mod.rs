@@ -77,7 +77,7 @@ impl HomeTable {
             None if self.rows.remove(queue).is_some() => note_shipment(&cx.shared, queue, None),
             Some(entry) if entry.attributes.home.is_some() => {
                 cx.shared.homes.used.store(true, Ordering::Release);
-                self.claims.look_soon(now);
+                self.claims.check_soon(now);
                 if entry.attributes.home_elsewhere(&cx.shared.name).is_none() {
                     self.keep_name(cx);
                 }

@@ -77,12 +77,12 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64) {
     beside_loop(shared, mover.run(id));
 }
 
-enum Hindrance {
+enum MoveDelay {
     Wait(String),
     Fault(String),
 }
 
-impl From<StoreError> for Hindrance {
+impl From<StoreError> for MoveDelay {
     fn from(error: StoreError) -> Self {
         Self::Fault(error.to_string())
     }
@@ -105,10 +105,10 @@ impl Mover {
         {
             let step = self.step(&record).await;
             let now = self.shared.now();
-            if !matches!(step, Err(Hindrance::Fault(_))) {
+            if !matches!(step, Err(MoveDelay::Fault(_))) {
                 well_at = now;
             }
-            let Err(Hindrance::Wait(why) | Hindrance::Fault(why)) = step else {
+            let Err(MoveDelay::Wait(why) | MoveDelay::Fault(why)) = step else {
                 pause = PAUSES.0;
                 continue;
             };
@@ -126,11 +126,11 @@ impl Mover {
         }
     }
 
-    async fn step(&mut self, record: &Move) -> Result<(), Hindrance> {
+    async fn step(&mut self, record: &Move) -> Result<(), MoveDelay> {
         if record.phase != MovePhase::Cancelling
             && let Some(users) = self.ask(HomeOrder::Users).await?
         {
-            return Err(Hindrance::Wait(users));
+            return Err(MoveDelay::Wait(users));
         }
         let (mut next, mut last_key) = (Some(record.phase), None);
         let step = match (record.phase, self.keys_after.as_deref()) {
@@ -146,13 +146,13 @@ impl Mover {
         };
         let request = HomeRequest::Step(self.queue.clone(), record.clone(), step);
         let answer = call(&self.shared, &record.other, request).await;
-        let part = match answer.map_err(Hindrance::Fault)? {
+        let part = match answer.map_err(MoveDelay::Fault)? {
             HomeAnswer::Taken(part) => Some(part),
             HomeAnswer::Done => None,
-            HomeAnswer::Waits(why) => return Err(Hindrance::Wait(why)),
+            HomeAnswer::Waits(why) => return Err(MoveDelay::Wait(why)),
             _ => {
                 let why = "the answer does not fit the request";
-                return Err(Hindrance::Fault(why.to_owned()));
+                return Err(MoveDelay::Fault(why.to_owned()));
             }
         };
         match (record.phase, &part) {
@@ -180,7 +180,7 @@ impl Mover {
         self.shared.depth(&self.queue)
     }
 
-    fn part(&self) -> Result<MoveStep<Cargo>, Hindrance> {
+    fn part(&self) -> Result<MoveStep<Cargo>, MoveDelay> {
         let (mut shipped, mut cargo, mut bytes) = (Vec::new(), Cargo::default(), 0);
         let store = &self.shared.store;
         for found in store.earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)? {
@@ -191,7 +191,7 @@ impl Mover {
                 break;
             }
             if is_held {
-                return Err(Hindrance::Wait(format!("message {} is in use", header.id)));
+                return Err(MoveDelay::Wait(format!("message {} is in use", header.id)));
             }
             shipped.push(Shipped(header.id, header.put_time));
             cargo.messages.push(self.pack(found, self.shared.now())?);
@@ -249,7 +249,7 @@ impl Mover {
         record: &Move,
         part: Option<Vec<Shipped>>,
         next: Option<MovePhase>,
-    ) -> Result<(), Hindrance> {
+    ) -> Result<(), MoveDelay> {
         self.ask(|queue, answer| HomeOrder::Advance(queue, record.clone(), part, next, answer))
             .await
     }
@@ -257,14 +257,14 @@ impl Mover {
     async fn ask<T>(
         &self,
         order: impl FnOnce(QueueName, Answer<Result<T, ApiError>>) -> HomeOrder,
-    ) -> Result<T, Hindrance> {
+    ) -> Result<T, MoveDelay> {
         let (answer, wait) = oneshot::channel();
         let command = Command::Home(order(self.queue.clone(), answer));
         // A refused command drops its answer.
         let _ = self.shared.inbox.command(command);
         match wait.await {
-            Ok(answer) => answer.map_err(|error| Hindrance::Fault(error.message)),
-            Err(_) => Err(Hindrance::Wait("this queue manager is busy".to_owned())),
+            Ok(answer) => answer.map_err(|error| MoveDelay::Fault(error.message)),
+            Err(_) => Err(MoveDelay::Wait("this queue manager is busy".to_owned())),
         }
     }
 }

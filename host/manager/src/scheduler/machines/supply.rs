@@ -59,7 +59,7 @@ impl Machines {
 
     /// Recomputes every worker's orders.
     #[cold]
-    pub(crate) fn give_orders(&mut self, cx: &Context) {
+    pub(crate) fn send_worker_orders(&mut self, cx: &Context) {
         let is_compiling = |(_, it): (_, &ProcessEntry)| it.component == ComponentState::Compiling;
         // A version that was replaced stays loaded while a task of it may be on its way there.
         let on_workers = cx.tasks.running.values().filter_map(|running| {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::canary::canary;
-use oncue_core::channel::{InDoubt, Position, Progress, Standing, envelope};
+use oncue_core::channel::{InDoubt, Position, Progress, ReceiverPosition, envelope};
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{CommitError, Select, Take};
@@ -76,7 +76,7 @@ impl Sender<'_> {
     pub(super) async fn advance(
         &self,
         held: &mut Vec<Message>,
-        confirmed: Option<&Standing>,
+        confirmed: Option<&ReceiverPosition>,
     ) -> Result<bool, ApiError> {
         let mut progress = self.channel.progress();
         let members = progress.in_doubt.take().map(|it| it.members);

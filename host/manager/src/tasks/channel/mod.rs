@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use oncue_core::backout::retry_delay;
 use oncue_core::canary::canary;
-use oncue_core::channel::{Finding, Origins, Standing, Stop, StopCause};
+use oncue_core::channel::{Finding, Origins, ReceiverPosition, Stop, StopCause};
 use oncue_core::definition::{ChannelAttributes, Retry};
 use oncue_core::message::Message;
 use oncue_core::names::ManagerName;
@@ -93,7 +93,7 @@ impl<'a> Sender<'a> {
             return Ok(Break(()));
         }
         drop(held);
-        let sent = batch.as_ref().map(|batch| Standing {
+        let sent = batch.as_ref().map(|batch| ReceiverPosition {
             origin: batch.receiver,
             last: batch.position,
             cut_at: None,
@@ -231,7 +231,7 @@ impl<'a> Sender<'a> {
     async fn compare(
         &self,
         held: &mut Vec<Message>,
-        theirs: &Standing,
+        theirs: &ReceiverPosition,
     ) -> Result<Finding, ApiError> {
         let (channel, mut progress) = (self.channel, self.channel.progress());
         let finding = progress.judge(channel.origin(), theirs);

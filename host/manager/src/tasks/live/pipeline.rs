@@ -180,7 +180,7 @@ impl Pipeline {
         if !uses_state || self.exclusive.lock().is_some() {
             return None;
         }
-        let lock = task.shared.known_alone(task.namespace())?;
+        let lock = task.shared.existing_exclusive_lock(task.namespace())?;
         Some(lock.read_owned().await)
     }
 
@@ -387,8 +387,9 @@ impl Pipeline {
         progress.conflicts = 0;
         progress.put(&submitted.puts);
         for put in &submitted.puts {
-            task.shared
-                .look_up(&put.queue, |queue_state| queue_state.came(put.messages));
+            task.shared.look_up(&put.queue, |queue_state| {
+                queue_state.count_puts(put.messages)
+            });
         }
         let metrics = &task.shared.metrics;
         metrics.handlers.put.add(submitted.put);

@@ -221,7 +221,7 @@ impl LiveSession {
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let target = route.target().local();
         if self.shared.homes.is_used() && self.shared.has_home(&target) {
-            let known = self.shared.key_on_any_way(&target, &key);
+            let known = self.shared.find_key_on_any_route(&target, &key);
             if let Some(id) = known? {
                 return Ok(PreparedRequest::Known(id));
             }
@@ -302,7 +302,7 @@ impl LiveSession {
             }
             // A queue's move waits for this task, and may be holding back the handler that would
             // reply.
-            if self.shared.hold_asker(awaited.target, &self.spec.queue)
+            if self.shared.hold_requester(awaited.target, &self.spec.queue)
                 || self.shared.move_waits_for(&self.spec.attributes)
             {
                 return Err(PortError::Cancelled(

@@ -6,7 +6,7 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::contract::link::LinkError;
 use oncue_manager::contract::port::GetOptions;
 use oncue_manager::contract::worker::WorkerRights;
-use oncue_manager::worker::Standing;
+use oncue_manager::worker::JoinState;
 
 use super::world::{Call, FIRST_TASK, REMOTE, TIMEOUT, World, echo};
 use crate::values::plain;
@@ -201,10 +201,10 @@ fn a_stop_of_either_side_waits_for_the_running_call_and_for_no_poll() {
         world.pass(56);
         assert_eq!(world.rig.bodies("out"), ["0"]);
         assert_eq!(world.rig.attempts("in"), (0, 0));
-        let standing = (owner_stops, worker.standing().borrow().clone());
+        let join_state = (owner_stops, worker.join_state().borrow().clone());
         assert!(matches!(
-            standing,
-            (true, Standing::Joining) | (false, Standing::Left)
+            join_state,
+            (true, JoinState::Joining) | (false, JoinState::Left)
         ));
     }
 }
@@ -213,9 +213,9 @@ fn a_stop_of_either_side_waits_for_the_running_call_and_for_no_poll() {
 fn a_second_worker_of_one_name_waits_until_the_first_is_gone() {
     let mut world = World::new(echo);
     world.worker("a/1");
-    let standing = world.worker("a/2").0.standing();
+    let join_state = world.worker("a/2").0.join_state();
     world.pass(2 * TIMEOUT);
-    let Standing::Failed(LinkError::Refused { code, .. }) = standing.borrow().clone() else {
+    let JoinState::Failed(LinkError::Refused { code, .. }) = join_state.borrow().clone() else {
         panic!("it is refused");
     };
     assert_eq!(code, "worker-name-taken");
@@ -223,7 +223,7 @@ fn a_second_worker_of_one_name_waits_until_the_first_is_gone() {
     let view = world.rig.ask(owner.workers().list()).unwrap();
     assert!(view.workers[1].troubles[0].contains("a second worker"));
     world.kill("a/1");
-    world.until(|_| matches!(*standing.borrow(), Standing::Joined { .. }));
+    world.until(|_| matches!(*join_state.borrow(), JoinState::Joined { .. }));
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn a_panic_of_the_owner_in_one_task_ends_only_that() {
     assert_eq!(world.put_numbers(1), world.finish());
     worker.leave();
     world.pass(10);
-    assert!(matches!(*worker.standing().borrow(), Standing::Left));
+    assert!(matches!(*worker.join_state().borrow(), JoinState::Left));
 }
 
 #[test]
