@@ -1,4 +1,5 @@
-//! Channels as doors see them: the seam to the network, a sender's rights, orders and views.
+//! The channel types that front ends use: the network interface, a sender's rights, commands and
+//! views.
 
 use std::pin::Pin;
 
@@ -17,45 +18,50 @@ use super::error::ApiError;
 use super::link::Reply;
 use super::status::VisibleQueues;
 
-/// The name of a manager that was given none.
+/// The default name of a queue manager.
 pub const DEFAULT_NAME: &str = "oncue";
 
-/// Channels of one manager, and managers that it receives from, each.
+/// The maximum number of channels of a queue manager, and also of remote managers that it receives
+/// from.
 pub const MAX_CHANNELS: usize = 1_000;
 
-/// Bytes at which a batch ends. A larger message goes alone.
+/// The size limit of a batch, in bytes. A larger message is sent in a batch of its own.
 pub const BATCH_BYTES: u64 = 4 << 20;
 
-/// Bytes of the longest request: the largest legal message with its header.
+/// The maximum size of a channel request in bytes, which fits the largest allowed message and its
+/// header.
 pub const MAX_REQUEST_BYTES: u64 = MAX_MESSAGE_LENGTH + (1 << 20);
 
-/// Bytes of the longest answer.
+/// The maximum size of the response to a channel request, in bytes.
 pub const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// A channel's work from its trigger until its queue is empty or a try has failed.
+/// The future that sends a channel's messages, from its trigger until its queue is empty or an
+/// attempt fails.
 pub type ChannelTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Carries bytes to other queue managers.
+/// The network transport over which channels reach other queue managers.
 pub trait ChannelLink: Send + Sync + 'static {
-    /// Brings `request` to `Channels::receive` of that manager. Repeating it is harmless. The
-    /// future is dropped at the channel's timeout.
+    /// Sends `request` to `Channels::receive` on the manager `to`. Requests are idempotent. The
+    /// future is dropped when the channel's timeout expires.
     fn send(&self, to: &ManagerName, channel: &ChannelAttributes, request: Bytes) -> Reply<'_>;
 
-    /// Has `task` polled to its end, where [`Self::send`] and the clock's timers work. Called on
-    /// the loop's thread, which has no runtime.
+    /// Spawns `task` on a runtime in which [`Self::send`] and the clock's timers work. The caller
+    /// is the scheduler thread, which has no runtime of its own.
     fn spawn(&self, task: ChannelTask);
 }
 
-/// What the token of a sending manager says. The default is that of a host without tokens.
+/// The rights that a sending manager's token grants. The default, used on a host without tokens,
+/// allows everything.
 #[derive(Clone, Default)]
 pub struct SenderRights {
-    /// The first batch binds the sender's name to it.
+    /// The token's identity. The first batch binds the sender's name to this identity.
     pub identity: Option<String>,
-    /// Where it may put. Messages for other queues become dead letters.
+    /// The queues that the sender may put to. Messages for other queues become dead letters.
     pub queues: VisibleQueues,
-    /// Where it may put, get and browse for its clients, as the old home of a queue must.
+    /// The queues on which the sender may put, get and browse on behalf of its clients. A queue's
+    /// former home needs this right.
     pub forwards: VisibleQueues,
-    /// The only manager name that it may send as, if the token names one.
+    /// The only manager name that the sender may use, if the token specifies a name.
     pub manager: Option<ManagerName>,
 }
 
@@ -71,17 +77,17 @@ impl SenderRights {
     }
 }
 
-/// What a reset does with messages that may have been delivered already.
+/// How a channel reset treats messages that may already have been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ResetChoice {
-    /// Send them, at the risk of doubles.
+    /// Sends the messages again, at the risk of duplicates.
     Resend,
-    /// Move them to this manager's dead-letter queue, from where a redrive sends them.
+    /// Moves the messages to this manager's dead-letter queue. A later redrive sends them.
     SetAside,
 }
 
-/// What an operator does to a channel.
+/// An operator's action on a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelAction {
     Stop,
@@ -89,15 +95,16 @@ pub enum ChannelAction {
     Reset(ResetChoice),
 }
 
-/// An order to the loop about one channel.
+/// A command to the scheduler that concerns one channel.
 #[derive(Debug)]
 pub enum ChannelOrder {
-    /// Answers whether it is new.
+    /// Creates or updates the channel. The reply is `true` if the channel was created.
     Define(Box<ChannelPatch>, Answer<Result<bool, ApiError>>),
     Delete(Answer<Result<(), ApiError>>),
-    /// Answers how many messages were set aside.
+    /// Stops, starts or resets the channel. The reply is the number of messages moved to the
+    /// dead-letter queue.
     Operate(ChannelAction, Answer<Result<u64, ApiError>>),
 }
 
-/// The states of a channel.
+/// The names of all channel states.
 pub const CHANNEL_STATES: [&str; 4] = ["idle", "running", "retrying", "stopped"];

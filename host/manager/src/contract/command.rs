@@ -1,5 +1,4 @@
-//! What operators, applications and the plugins directory may ask of the loop: the rest of the
-//! closed event list.
+//! The commands that operators, applications and the plugins directory send to the scheduler.
 
 use std::collections::BTreeSet;
 
@@ -22,106 +21,109 @@ use super::task::ComponentVersion;
 use super::task_record::RunningTasks;
 use super::worker::{WorkerRights, WorkersView};
 
-/// Where an answer goes. Dropped unanswered when the manager has ended.
+/// The sender for a command's reply. It is dropped without a reply if the manager has stopped.
 pub type Answer<T> = oneshot::Sender<T>;
 
-/// A question or an order. Orders are durable before they are answered.
+/// A query or a change request for the scheduler. A change is durable before its reply is sent.
 #[derive(Debug)]
 pub enum Command {
-    /// Make a queue, or lay the patch over one that is there.
+    /// Creates a queue, or applies the patch if the queue exists.
     DefineQueue(
         QueueName,
         QueuePatch,
         Answer<Result<(QueueView, bool), ApiError>>,
     ),
-    /// Lay the patch over a queue's definition.
+    /// Applies the patch to an existing queue's definition.
     AlterQueue(QueueName, QueuePatch, Answer<Result<QueueView, ApiError>>),
-    /// Delete an empty queue.
+    /// Deletes an empty queue.
     DeleteQueue(QueueName, Answer<Result<(), ApiError>>),
-    /// Make a process definition, or lay the patch over one that is there.
+    /// Creates a process definition, or applies the patch if the definition exists.
     DefineProcess(
         ProcessName,
         ProcessPatch,
         Answer<Result<(ProcessView, bool), ApiError>>,
     ),
-    /// Lay the patch over a process definition.
+    /// Applies the patch to an existing process definition.
     AlterProcess(
         ProcessName,
         ProcessPatch,
         Answer<Result<ProcessView, ApiError>>,
     ),
-    /// Delete a process definition. Queues that name it are held with `no-process`.
+    /// Deletes a process definition. Queues that refer to it get the hold reason `no-process`.
     DeleteProcess(ProcessName, Answer<Result<(), ApiError>>),
-    /// Look what giving definitions these layers would change; do it, if that is what is agreed to.
+    /// Computes the changes that a set of definitions would make. Applies them only if they equal
+    /// the list of changes that the caller approved.
     Apply(
         DefinitionSet,
         Option<Vec<DefinitionChange>>,
         Answer<Result<Vec<DefinitionChange>, ApiError>>,
     ),
-    /// Define, delete or operate a channel.
+    /// Defines, deletes, stops, starts or resets a channel.
     Channel(ManagerName, ChannelOrder),
-    /// About a home or a move.
+    /// Performs one step of moving a queue to another queue manager, or checks a queue's home.
     Home(super::home::HomeOrder),
-    /// Pause or resume.
+    /// Pauses (`true`) or resumes (`false`) a queue, a process or the host.
     Pause(PauseTarget, bool, Answer<Result<(), ApiError>>),
-    /// Turn a queue's trigger on or off.
+    /// Turns a queue's trigger on or off.
     Trigger(QueueName, bool, Answer<Result<QueueView, ApiError>>),
-    /// Put the message of a queue's schedule now.
+    /// Puts a queue's scheduled message immediately.
     RunSchedule(QueueName, Answer<Result<MessageId, ApiError>>),
-    /// A plugin changed.
+    /// Reports a change to a plugin.
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
-    /// The plugins directory has been read for the first time.
+    /// Reports that the first scan of the plugins directory has finished.
     PluginsRead(Answer<()>),
-    /// Why the tokens file cannot be used; `None` when it can again.
+    /// Reports why the tokens file is unusable, or `None` once the file is usable again.
     TokensFault(Option<String>, Answer<()>),
-    /// Some of the queues.
+    /// Lists the queues that match a filter.
     Queues(QueueFilter, Answer<QueuePage>),
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
-    /// Process definitions by name: those after a name, at most so many.
+    /// Lists process definitions in name order, starting after the given name, up to the given
+    /// count.
     Processes(Option<ProcessName>, usize, Answer<Vec<ProcessView>>),
-    /// One process definition.
+    /// Returns one process definition.
     Process(ProcessName, Answer<Result<ProcessView, ApiError>>),
-    /// Why a queue does or does not trigger.
+    /// Explains why a queue does or does not start a task.
     Explain(
         QueueName,
         VisibleQueues,
         Answer<Result<Explanation, ApiError>>,
     ),
-    /// Plugins by name: those after a name, at most so many.
+    /// Lists plugins in name order, starting after the given name, up to the given count.
     Plugins(Option<PluginName>, usize, Answer<Vec<PluginView>>),
     PluginOne(PluginName, Answer<Result<PluginView, ApiError>>),
-    /// Who would handle messages of these queues; of any queue, if none are named.
+    /// Returns the plugins that handle the given queues, or those of all queues for `None`.
     Handlers(Option<BTreeSet<QueueName>>, Answer<Handlers>),
     Running(Answer<RunningTasks>),
-    /// The host in numbers.
+    /// Returns the host's status summary.
     Status(Answer<StatusView>),
     Ledger(Answer<LedgerView>),
-    /// The machines that run tasks.
+    /// Lists the machines that run tasks.
     Workers(Answer<WorkersView>),
-    /// Take a machine out, or back in.
+    /// Drains a machine so that it gets no new tasks (`true`), or returns it to service (`false`).
     Drain(String, bool, Answer<Result<WorkersView, ApiError>>),
-    /// The version of a digest, if such a worker may fetch it.
+    /// Returns the component version with the given digest, if the worker's rights allow it to
+    /// fetch that component.
     WorkerComponent(WorkerRights, String, Answer<Option<ComponentVersion>>),
-    /// What a monitoring system wants to know of all together.
+    /// Returns the metrics that are totals over all queues.
     Metrics(Answer<LoopView>),
-    /// What it wants to know of some queues.
+    /// Returns per-queue metrics for the selected queues.
     QueueMetrics(QueuesWanted, Answer<QueuesView>),
-    /// What handlers call.
+    /// Lists the targets, which are the external services that handlers call.
     Targets(Answer<TargetsView>),
-    /// Probe or close a circuit.
+    /// Probes or closes a target's circuit breaker.
     Circuit(
         TargetName,
         CircuitAction,
         Answer<Result<TargetView, ApiError>>,
     ),
-    /// Alarms that are raised.
+    /// Lists the active alarms.
     Alarms(Answer<AlarmsView>),
-    /// Answered when no task runs.
+    /// Replies once no task is running.
     UntilIdle(Answer<()>),
 }
 
 impl Command {
-    /// Whether it changes something, and so keeps its place among the others that do.
+    /// Returns whether the command changes state. Such commands are executed in order of arrival.
     pub(crate) fn is_order(&self) -> bool {
         matches!(
             self,
@@ -146,7 +148,7 @@ impl Command {
     }
 }
 
-/// What to pause.
+/// The object that a pause or resume command applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PauseTarget {
     Queue(QueueName),

@@ -1,19 +1,20 @@
-//! Many definitions in one order, and the changes that it comes to.
+//! A set of definitions that is applied in one command, and the changes that result.
 
 pub use oncue_api_types::{Defined, DefinitionChange};
 use oncue_core::definition::{ChannelPatch, ProcessPatch, QueuePatch};
 use oncue_core::names::{ManagerName, ProcessName, QueueName};
 
-/// Definitions of one order.
+/// The maximum number of definitions in one command.
 pub const MAX_DEFINITIONS: usize = 10_000;
 
-/// The operator's layers that definitions shall have. What is not named stays as it is.
+/// The operator-defined attributes to set on processes, queues and channels. Objects that are not
+/// listed stay unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct DefinitionSet {
-    /// Process definitions; each name once.
+    /// The process definitions. Each name occurs once.
     pub processes: Vec<(ProcessName, ProcessPatch)>,
-    /// Queues; each name once.
+    /// The queue definitions. Each name occurs once.
     pub queues: Vec<(QueueName, QueuePatch)>,
-    /// Channels; each name once.
+    /// The channel definitions. Each name occurs once.
     pub channels: Vec<(ManagerName, ChannelPatch)>,
 }

@@ -9,15 +9,15 @@ use oncue_core::definition::Fault;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_store::{CommitError, StoreError};
 
-/// Why a request was not done.
+/// The error returned for a failed request.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// For programs.
+    /// The stable, machine-readable error code.
     pub code: Code,
-    /// For people: object, fact, what to do, code.
+    /// The human-readable message, which states the object, the problem, the fix and the code.
     pub message: String,
-    /// What is wrong with the input, all of it.
+    /// All validation errors found in the input.
     pub faults: Vec<Fault>,
     /// The parts of `message`, from which a front end renders it again with a suggestion.
     pub advice: Option<Box<Advice>>,
@@ -55,7 +55,7 @@ impl Advice {
 }
 
 impl ApiError {
-    /// An error whose sentence ends with its code.
+    /// Creates an error and appends the code to its message.
     #[must_use]
     pub fn new(code: Code, message: impl std::fmt::Display) -> Self {
         Self::verbatim(code, format!("{message} [{code}]"))
@@ -81,7 +81,7 @@ impl ApiError {
         error
     }
 
-    /// An error that lists faults of the input.
+    /// Creates an error that lists the validation errors of the input.
     #[must_use]
     pub fn with_faults(code: Code, what: impl std::fmt::Display, faults: Vec<Fault>) -> Self {
         let listed: Vec<String> = faults.iter().map(ToString::to_string).collect();
@@ -91,13 +91,13 @@ impl ApiError {
         }
     }
 
-    /// No such queue.
+    /// Returns the error for a queue that is not defined.
     #[must_use]
     pub fn unknown_queue(queue: &QueueName) -> Self {
         Self::misspelled_queue(queue, None)
     }
 
-    /// No such queue, but `nearest` exists and has a similar name.
+    /// Returns the error for a queue that is not defined, suggesting the similar name `nearest`.
     #[must_use]
     pub fn misspelled_queue(queue: &QueueName, nearest: Option<QueueName>) -> Self {
         let advice = Advice {

@@ -1,6 +1,8 @@
-//! What a worker and its owner send each other. The rules are in `host/docs/design/workers.md`.
+//! The protocol between a worker and the host that it works for, specified in
+//! `host/docs/design/workers.md`.
 //!
-//! Exchanges carry two [`stream`]s of bytes, one each way, and those carry [`frames`].
+//! Requests and responses carry one byte [`stream`] in each direction, and the streams carry
+//! [`frames`].
 
 use bytes::Bytes;
 use oncue_core::names::WorkerName;
@@ -13,18 +15,20 @@ use super::worker::Offer;
 pub mod frames;
 pub mod stream;
 
-/// The version of the protocol. Both ends must have the same.
+/// The version of the worker protocol. The worker and the host must use the same version.
 pub const PROTOCOL: u32 = 1;
 
-/// The longest request or response, in bytes. Larger messages go in pieces.
+/// The maximum size of a request or response, in bytes. Larger messages are split.
 pub const MAX_EXCHANGE_BYTES: usize = 2 << 20;
 
-/// The longest that the owner holds a request, where it gives up on a worker after `timeout`.
+/// Returns how long the host may keep a long poll open, given the `timeout` after which it
+/// considers a worker lost.
 pub(crate) fn longest_hold(timeout: Millis) -> Millis {
     timeout / 5
 }
 
-/// Where a worker's requests come in. That of its join serves it for as long as it has the seat.
+/// The endpoint through which a worker's requests arrive. The endpoint that handled the join
+/// request is used for the whole worker session.
 pub trait Entrance: Send + Sync {
     /// Decides whether another worker may join with this token. `own` workers are connected with
     /// the same identity, and `others` with other identities.
@@ -35,56 +39,59 @@ pub trait Entrance: Send + Sync {
         Ok(())
     }
 
-    /// The worker has got a new seat.
+    /// Called when the worker has started a new session.
     fn joined(&self, worker: &WorkerName);
 
-    /// The present value of a secret, for a task that is about to start there.
+    /// Returns the current value of a secret, for a task that is about to start on the worker.
     ///
     /// # Errors
-    /// Why the task cannot start.
+    /// The reason why the task cannot start.
     fn secret(&self, worker: &WorkerName, name: &str) -> Result<String, String>;
 }
 
-/// From the worker.
+/// A request from a worker to the host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Join(Join),
     Poll(Poll),
 }
 
-/// Asks for a seat. A repeat gets the same one.
+/// A worker's request to start a session. A repeated request gets the same session.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Join {
     pub protocol: u32,
-    /// Drawn when the worker starts: tells two of one name apart.
+    /// A random number chosen when the worker starts, which distinguishes two workers with the same
+    /// name.
     pub incarnation: u64,
-    /// Counts its seats. It has stopped all tasks of earlier ones.
+    /// The worker's session counter. The worker has stopped all tasks of its earlier sessions.
     pub term: u64,
     pub offer: Offer,
 }
 
-/// Brings bytes and asks for some.
+/// A worker's request that delivers stream data and fetches the host's pending data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Poll {
     pub seat: u64,
-    /// Rises with each request. A higher one ends the wait of those before it.
+    /// The request's sequence number. A newer request ends any earlier long poll.
     pub number: u64,
-    /// The owner may hold it until there is something to send.
+    /// Whether the host may delay the response until it has data to send (a long poll).
     pub may_wait: bool,
-    /// The longest segment that its link is known to carry in time, either way.
+    /// The largest segment, in bytes, that the connection is known to transfer within the timeout,
+    /// in either direction.
     pub max_bytes: Option<usize>,
     pub segment: Segment,
 }
 
 impl Poll {
-    /// The longest segment of the response, in bytes.
+    /// Returns the maximum size of the response's segment, in bytes.
     pub(crate) fn segment_bytes(&self) -> usize {
         let wanted = self.max_bytes.unwrap_or(SEGMENT_BYTES);
         wanted.clamp(FIRST_SEGMENT_BYTES, SEGMENT_BYTES)
     }
 }
 
-/// A part of the sender's stream, and how much it has of the other one.
+/// A chunk of the sender's byte stream, plus an acknowledgement of the bytes received from the
+/// peer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Segment {
     pub offset: u64,
@@ -92,16 +99,16 @@ pub struct Segment {
     pub received: u64,
 }
 
-/// From the owner.
+/// The host's response to a worker's request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Response {
     Joined {
         seat: u64,
         manager: String,
-        /// After so long a silence the seat is gone.
+        /// The session ends if the host hears nothing from the worker for this long.
         timeout: Millis,
     },
     Segment(Segment),
-    /// Why the seat is gone. The worker stops its tasks and joins anew.
+    /// The session has ended, for the given reason. The worker stops its tasks and joins again.
     NoSeat(String),
 }

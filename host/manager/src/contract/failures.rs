@@ -1,3 +1,3 @@
-//! What has failed on a queue, or on the queues of a plugin, as lists show it.
+//! Summaries of the failures on a queue or on a plugin's queues.
 
 pub use oncue_api_types::{FailuresView, LastFailure};

@@ -1,5 +1,5 @@
-//! Homes as doors see them, and what two managers say about one. On the wire names are permanent,
-//! and a new field needs a default.
+//! The commands and wire messages for moving a queue between queue managers. Serialized names must
+//! not change, and a new field needs a default.
 
 pub use oncue_api_types::{HomeView, MoveView};
 use oncue_core::home::{Move, MovePhase, Needs, Safeguards};
@@ -13,44 +13,46 @@ use super::command::Answer;
 use super::error::ApiError;
 use super::transfer::{Carried, CarriedKey, list, list_of};
 
-/// Idempotency keys of one request.
+/// The maximum number of idempotency keys in one request of a queue move.
 pub(crate) const PART_KEYS: usize = 5_000;
 
 fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(CarriedKey, MessageId)>, D::Error> {
     list_of(PART_KEYS, from)
 }
 
-/// An operator's order to give a queue another home.
+/// An operator's command to move a queue to another queue manager.
 #[derive(Clone, Debug)]
 pub struct MoveOrder {
-    /// The old home's own name cancels a move.
+    /// The new home. Naming the current home cancels a move in progress.
     pub to: ManagerName,
-    /// Agrees that the state of the queue's plugin stays behind.
+    /// Confirms that the state of the queue's plugin is left at the old home.
     pub leave_state: bool,
-    /// Agrees that the plugin goes on with the state that it has at the new home.
+    /// Confirms that the plugin continues with the state that it already has at the new home.
     pub reuse_state: bool,
-    /// Changes this manager alone, at once, and ends its side of any move.
+    /// Changes the home immediately on this manager only, and abandons this manager's side of any
+    /// move.
     pub force: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeRequest {
-    /// The sender is the home of these queues.
+    /// States that the sender is the home of these queues.
     Claims(#[serde(deserialize_with = "list")] Vec<QueueName>),
-    /// The sender has given these queues to the receiver.
+    /// States that the sender has moved these queues to the receiver.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
-    /// Whether a queue could come. Nothing is written.
+    /// Asks whether the receiver could accept the queue. Nothing is written.
     Check(QueueName, Needs),
-    /// With the move as the sender has it.
+    /// Performs one step of a move. Includes the sender's record of the move.
     Step(QueueName, Move, MoveStep<Cargo>),
 }
 
-/// Each may be repeated. `C` is the cargo: as it travels, or as a unit of work.
+/// An idempotent step of a queue move. `C` is the payload, either in wire format or converted to a
+/// unit of work.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveStep<C> {
-    /// The next messages. The first part begins the move.
+    /// Transfers the next batch of messages. The first batch starts the move.
     Part(#[serde(deserialize_with = "list")] Vec<Shipped>, C),
     Flush,
     Keys(C),
@@ -66,11 +68,12 @@ pub struct Cargo {
     pub keys: Vec<(CarriedKey, MessageId)>,
 }
 
-/// A message at the old home. An old copy of a store gives ids again, but not at the same time.
+/// Identifies a message at the old home by id and put time. The time is needed because a store
+/// restored from an old copy reuses ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shipped(pub MessageId, pub Timestamp);
 
-/// A message with its past.
+/// A message that is transferred in a queue move, with its attempt counts and state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Moved {
     pub message: Carried,
@@ -78,7 +81,7 @@ pub struct Moved {
     pub backout_count: u32,
     pub interrupted_count: u32,
     pub deferred_for: Option<Millis>,
-    /// What its delay is.
+    /// The reason for the message's delay, such as a retry or a deferral.
     pub wait: Option<Wait>,
     pub is_parked: bool,
 }
@@ -86,23 +89,25 @@ pub struct Moved {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeAnswer {
-    /// Those of the claimed queues that the receiver holds itself, or of the given ones whose home
-    /// it takes the sender for.
+    /// The queues whose home is in conflict. After `Claims`, these are queues that the receiver
+    /// also stores. After `Given`, they are queues that the receiver believes the sender stores.
     Disputed(Vec<QueueName>),
-    /// With the turn for the move.
+    /// The receiver can accept the queue. The value is the sequence number to use for the move.
     Fits(u64),
-    /// The same, and the precautions are met too. Sent only to a manager that has named some.
+    /// Like `Fits`, and the receiver also meets the requested precautions. Only sent to a manager
+    /// that requested precautions.
     FitsSafely(u64),
-    /// The part that the sender has not committed, which need not be the one that it just sent.
+    /// The messages that the receiver has stored and the sender has yet to remove. They may be from
+    /// an earlier batch than the one just sent.
     Taken(Vec<Shipped>),
-    /// Ask again, for this reason.
+    /// The receiver is not ready, for the given reason. The sender should retry.
     Waits(String),
-    /// An operator must do this.
+    /// The receiver refuses. The text says what an operator must do.
     Refused(String),
     Done,
 }
 
-/// What the new home has agreed to.
+/// The terms under which the new home has agreed to accept a queue.
 #[derive(Clone, Debug)]
 pub struct Agreement {
     pub turn: u64,
@@ -111,14 +116,16 @@ pub struct Agreement {
 
 type Told<T> = Answer<Result<T, ApiError>>;
 
-/// What the loop does for homes, in turn with changes of definitions.
+/// A scheduler command for queue moves. These commands are serialized with definition changes.
 #[derive(Debug)]
 pub enum HomeOrder {
-    /// With the new home's agreement once it was asked; until then it may answer what to ask.
+    /// Starts or cancels a move. If the new home's agreement is needed and missing, the reply lists
+    /// the requirements to check with the new home.
     Move(QueueName, MoveOrder, Option<Agreement>, Told<Option<Needs>>),
-    /// What the queue's move waits for before its next step.
+    /// Returns what the queue's move is waiting for before its next step, if anything.
     Users(QueueName, Told<Option<String>>),
-    /// If the move is still as given: removes a part, and goes to that phase or ends.
+    /// Removes the transferred messages, then enters the given phase or ends the move. Has no
+    /// effect if the move record has changed.
     Advance(
         QueueName,
         Move,
@@ -127,7 +134,7 @@ pub enum HomeOrder {
         Told<()>,
     ),
     Check(QueueName, ManagerName, Needs, Told<HomeAnswer>),
-    /// The move's `other` is the sender.
+    /// Applies a step of an incoming move. The move's `other` field names the sender.
     Step(QueueName, Move, MoveStep<Box<Unit>>, Told<HomeAnswer>),
     Disputed(ManagerName, Vec<QueueName>),
 }

@@ -1,4 +1,5 @@
-//! The hosts of a store as people see them. A follower can make this view too: it needs no manager.
+//! Builds the view of the hosts that share a store. It needs no running manager, so followers can
+//! build it too.
 
 pub use oncue_api_types::{HostRole, HostView, HostsView, TakeoverView};
 use oncue_core::alarm::Alarm;
@@ -7,10 +8,11 @@ use oncue_core::time::{Millis, Skew};
 
 use super::cluster::{Condition, HostRow, Member, Reason, Role, Roster, Takeover};
 
-/// Failed connections between hosts that a view lists.
+/// The maximum number of failed connections between hosts that a view lists.
 const MAX_UNREACHED: usize = 10;
 
-/// The note in which a host says why it could not forward to the process with this nonce.
+/// Returns the key of the roster note in which a host reports why it could not forward requests to
+/// the process with this nonce.
 #[must_use]
 pub fn unreached_note(nonce: u64) -> String {
     format!("unreached-{nonce}")
@@ -27,12 +29,12 @@ pub const fn alarm_of(condition: Condition) -> Alarm {
     }
 }
 
-/// Returns the hosts by the roster as it was last read. It does not wait for the database.
+/// Returns the hosts as of the last read of the roster, without querying the database.
 #[must_use]
 pub fn hosts_view(member: &Member) -> HostsView {
     let mut roster = Roster::clone(&member.roster().unwrap_or_default());
     let lease = &mut roster.state.lease;
-    // The role is newer than the roster, by up to a beat.
+    // The roster can be up to one heartbeat older than this host's role.
     match *member.role().borrow() {
         Role::Owning if member.is_confirmed() => lease.nonce = member.nonce(),
         Role::Following { nonce, .. } => lease.nonce = nonce,

@@ -1,4 +1,4 @@
-//! What makes two puts under one idempotency key the same put.
+//! Decides whether two puts with the same idempotency key are the same put.
 
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::IdempotencyKey;
@@ -6,8 +6,8 @@ use sha2::{Digest, Sha256};
 
 use super::port::PutRequest;
 
-/// Digest of the queue, the body and the content type: a repeat must agree in these. Properties may
-/// differ, since clients stamp them with times and trace ids at each try.
+/// Returns a digest of the queue, body and content type, which a retried put must match. Properties
+/// are excluded because clients add new timestamps and trace ids on each attempt.
 #[must_use]
 pub fn body_digest(request: &PutRequest) -> [u8; 32] {
     let mut digest = Sha256::new();
@@ -21,14 +21,14 @@ pub fn body_digest(request: &PutRequest) -> [u8; 32] {
             .as_bytes(),
         &request.body,
     ] {
-        // The length first, so that no two different splits read the same.
+        // The length prefix keeps the boundaries between the parts unambiguous.
         digest.update((part.len() as u64).to_le_bytes());
         digest.update(part);
     }
     digest.finalize().into()
 }
 
-/// An idempotency key for a put, from what the putter gave.
+/// Builds the stored idempotency key for a put, if the request has a key.
 pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Option<IdempotencyKey> {
     request
         .options

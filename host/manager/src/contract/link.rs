@@ -1,5 +1,5 @@
-//! What goes between machines, for workers and channels alike: MessagePack with named fields, then
-//! its CRC-32C. Unknown fields are skipped, so two versions can talk if new fields have defaults.
+//! The wire format of workers and channels: MessagePack with named fields, followed by a CRC-32C.
+//! Unknown fields are skipped, so different versions interoperate if new fields have defaults.
 
 use std::pin::Pin;
 
@@ -8,48 +8,49 @@ use oncue_store::checksum;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The media type of what [`encode`] makes.
+/// The media type of the output of [`encode`].
 pub const MEDIA_TYPE: &str = "application/vnd.oncue.link";
 
-/// Levels of nesting that are read; each takes stack.
+/// The maximum nesting depth that is decoded, which bounds stack use.
 const MAX_DEPTH: usize = 32;
 
-/// The answer of another machine. Whoever waits for it bounds the time.
+/// A future for the response of another machine. The caller must apply a timeout.
 pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Bytes, LinkError>> + Send + 'a>>;
 
-/// Why another machine gave no good answer.
+/// The reason why a request to another machine failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
-    /// The request surely did not arrive.
+    /// The request definitely did not arrive.
     #[error("{0}")]
     NotSent(String),
-    /// It may have arrived and been carried out, or may still be.
+    /// No response arrived. The request may have been executed, or may still be executed.
     #[error("{0}")]
     Unanswered(String),
-    /// A host answered with an error. Its code tells whether anything may have been done.
+    /// The remote host returned an error. The code indicates whether the request may have had an
+    /// effect.
     #[error("{message}")]
     Refused { code: String, message: String },
 }
 
-/// Bytes that are not what they should be.
+/// An error in encoding or decoding the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WireError(pub String);
 
-/// Encodes a request or an answer.
+/// Encodes a request or a response.
 ///
 /// # Errors
-/// The value refuses to be serialised.
+/// The value cannot be serialized.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, WireError> {
     let mut bytes = rmp_serde::to_vec_named(value).map_err(|error| WireError(error.to_string()))?;
     bytes.extend(checksum(&bytes).to_le_bytes());
     Ok(bytes.into())
 }
 
-/// Decodes one.
+/// Decodes a request or a response.
 ///
 /// # Errors
-/// The bytes are damaged, or of another type.
+/// The checksum is wrong, or the bytes encode another type.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     let whole = bytes
         .split_last_chunk()

@@ -1,6 +1,7 @@
-//! Plain types that cross threads and crates: commands, views, errors, and what a task is.
+//! Plain data types that are passed between threads and crates: commands, views, errors and task
+//! descriptions.
 //!
-//! The lowest folder: it imports no other.
+//! This module imports no other module of the crate.
 
 pub mod channel;
 pub mod command;

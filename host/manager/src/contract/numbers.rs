@@ -1,4 +1,5 @@
-//! The loop's answers to a monitoring system: sums over all queues, and some queues one by one.
+//! The metrics that the scheduler reports: totals over all queues, and values for individual
+//! queues.
 
 use std::collections::BTreeMap;
 
@@ -14,115 +15,117 @@ use super::status::{LedgerView, StatusView};
 use super::target::TargetView;
 use super::worker::WorkerView;
 
-/// What tasks of one process definition did.
+/// Counters for the tasks of one process definition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessCounts {
-    /// Tasks ended.
+    /// The number of tasks that have ended.
     pub tasks: u64,
-    /// Those that failed.
+    /// The number of tasks that failed.
     pub failed: u64,
-    /// Fuel burnt.
+    /// The total fuel consumed.
     pub fuel: u64,
-    /// Microseconds inside guests.
+    /// The total time spent in handler code, in microseconds.
     pub guest_micros: u64,
     /// The largest memory of any instance so far, in bytes.
     pub peak_memory: u64,
 }
 
-/// Queues of one look, at most.
+/// The maximum number of queues in one per-queue metrics query.
 pub const MAX_QUEUES: usize = 10_000;
 
-/// Types of triggers, in the order of [`LoopView::fired`].
+/// The names of the trigger types, in the order of [`LoopView::fired`].
 pub const TRIGGER_TYPES: [&str; 3] = ["first", "every", "depth"];
 
-/// The loop's part of it.
+/// The metrics that come from the scheduler's state.
 #[derive(Clone, Debug)]
 pub struct LoopView {
-    /// The host in numbers.
+    /// The host's status summary.
     pub status: StatusView,
-    /// What may run, and what runs.
+    /// The capacity for tasks, and how much of it is in use.
     pub ledger: LedgerView,
     /// The machines that run tasks.
     pub workers: Vec<WorkerView>,
-    /// What handlers call.
+    /// The external services that handlers call.
     pub targets: Vec<TargetView>,
-    /// Starts refused, by what they wanted.
+    /// The number of refused task starts, by the resource that was lacking.
     pub refused: RefusalCounts,
-    /// Messages of all queues, by state.
+    /// The number of messages on all queues, by state.
     pub counts: Counts,
-    /// Messages that count for their queues' triggers.
+    /// The number of messages that are eligible to trigger a task, over all queues.
     pub counted: u64,
-    /// Starts that the rules of all queues owe.
+    /// The number of eligible messages for which no task is starting yet, over all queues.
     pub owed: u64,
-    /// Queues with a trigger between steps 10 and 66.
+    /// The number of queues whose trigger has fired but is not yet complete (trigger steps 10 to
+    /// 66).
     pub pending: u64,
-    /// Tasks whose first get is not yet answered.
+    /// The number of tasks whose first get has not returned yet.
     pub starting: u64,
-    /// Unselective gets of applications that wait now.
+    /// The number of external consumers' gets that are waiting for any message.
     pub waiting_inputs: u64,
-    /// Queues that hold messages and start nothing, by reason.
+    /// The number of non-empty queues that start no task, by hold reason.
     pub held: BTreeMap<&'static str, u64>,
-    /// Triggers fired, by type.
+    /// The number of triggers fired, by trigger type.
     pub fired: [(&'static str, u64); TRIGGER_TYPES.len()],
-    /// Questions to the rule that ended in a hold, by reason.
+    /// The number of trigger evaluations that started no task, by hold reason.
     pub suppressed: Vec<(&'static str, u64)>,
-    /// What tasks of each process definition did.
+    /// The task counters of each process definition.
     pub processes: Vec<(String, ProcessCounts)>,
-    /// Plugins, by state.
+    /// The number of plugins in each state.
     pub plugins: BTreeMap<&'static str, u64>,
-    /// Rollouts under way, by plugin.
+    /// The rollouts in progress, by plugin.
     pub rollouts: Vec<(String, RolloutView)>,
-    /// Queues with ready messages, for their ages.
+    /// The queues that have ready messages, used to look up the age of the oldest message.
     pub(crate) ready: Vec<QueueName>,
 }
 
-/// Some queues, one by one.
+/// Per-queue metrics for a selection of queues.
 #[derive(Clone, Debug, Default)]
 pub struct QueuesView {
-    /// Each of them, by name.
+    /// The metrics of each queue, sorted by name.
     pub queues: Vec<QueueNumbers>,
-    /// How many were asked for; more than there are here when the bound cut some off.
+    /// The number of queues that matched. It exceeds the length of `queues` if the list was
+    /// truncated.
     pub matched: u64,
 }
 
-/// A queue in numbers.
+/// The metrics of one queue.
 #[derive(Clone, Debug)]
 pub struct QueueNumbers {
     pub name: QueueName,
-    /// The process definition that it is bound to.
+    /// The process definition that the queue is bound to.
     pub process: Option<String>,
     /// The trigger's type.
     pub trigger: &'static str,
-    /// The trigger's control.
+    /// The name of the trigger's control state, such as on or off.
     pub control: &'static str,
-    /// Why it starts nothing, at the last question.
+    /// The reason why the last trigger evaluation started no task.
     pub reason: Option<&'static str>,
-    /// Messages by state.
+    /// The number of messages in each state.
     pub counts: Counts,
-    /// Messages that count for its trigger.
+    /// The number of messages that are eligible to trigger a task.
     pub counted: u64,
-    /// Starts that its rule owes.
+    /// The number of eligible messages for which no task is starting yet.
     pub owed: u64,
-    /// A trigger is between steps 10 and 66.
+    /// Whether the trigger has fired but is not yet complete (trigger steps 10 to 66).
     pub pending: bool,
-    /// Tasks in process.
+    /// The number of running tasks.
     pub running: u32,
-    /// Unselective gets of applications that wait now.
+    /// The number of external consumers' gets that are waiting for any message.
     pub waiting_inputs: u32,
-    /// The most messages it takes.
+    /// The maximum number of messages that the queue accepts.
     pub max_depth: u64,
-    /// Age of its oldest ready message; see [`crate::api::Metrics::add_queue_ages`].
+    /// The age of the oldest ready message, filled in by [`crate::api::Metrics::add_queue_ages`].
     pub oldest_age: Option<Millis>,
 }
 
-/// Which queues are wanted one by one.
+/// Selects the queues for which per-queue metrics are reported.
 #[derive(Clone, Debug, Default)]
 pub struct QueuesWanted {
-    /// Their names; all when there is none.
+    /// Patterns for the queue names. An empty list selects all queues.
     pub patterns: Vec<Pattern>,
-    /// Only those with a message, a task or a waiting get.
+    /// Whether to select only queues that have a message, a task or a waiting get.
     pub busy: bool,
-    /// At most so many; [`MAX_QUEUES`] in any case.
+    /// The maximum number of queues to report, capped at [`MAX_QUEUES`].
     pub max: usize,
 }
 
@@ -142,7 +145,7 @@ fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }
 
-/// Starts that the rule of a queue owes.
+/// Returns the number of a queue's eligible messages for which no task is starting yet.
 fn owed(entry: &QueueEntry) -> u64 {
     entry
         .counted()
@@ -186,7 +189,7 @@ impl QueueNumbers {
         }
     }
 
-    /// Messages that may be taken now.
+    /// Returns the number of messages that are ready for delivery.
     #[must_use]
     pub fn ready(&self) -> u64 {
         unsigned(self.counts.ready.iter().sum())

@@ -1,8 +1,7 @@
-//! Plugins as the manager sees them: what the plugins directory tells, and what becomes of
-//! processes and queues.
+//! The messages between the plugins directory and the manager.
 //!
-//! The directory itself (files, compiling, versions) is the runtime's. Here a plugin is a name, a
-//! state, and the definitions of its manifest.
+//! The runtime crate owns the directory, including its files, compilation and versions. To the
+//! manager, a plugin is a name, a state and the definitions in its manifest.
 
 use std::collections::BTreeMap;
 
@@ -15,32 +14,34 @@ use tokio::sync::watch;
 use super::rollout::{NextVersion, RolloutReport};
 use super::task::{ComponentVersion, TaskId};
 
-/// What the plugins directory tells of one plugin. Each update replaces the one before.
+/// The current state of one plugin, as reported by the plugins directory. Each update replaces the
+/// previous update.
 #[derive(Clone, Debug)]
 pub struct PluginUpdate {
-    /// Its name: also that of its process definition.
+    /// The plugin's name, which is also the name of its process definition.
     pub name: PluginName,
-    /// The component's file, for people.
+    /// The component's file name, for display.
     pub file: String,
-    /// What can be run.
+    /// The plugin's state, including the version that can run.
     pub state: PluginState,
-    /// What its manifest defines, or what stands for one: the process, and the queues bound to it.
-    /// `None` leaves the definitions as they are (a bad drop over a good version).
+    /// The process and queues from the plugin's manifest, or the defaults if it has no manifest.
+    /// `None` keeps the current definitions, as when an invalid file replaces a working version.
     pub definitions: Option<PluginDefinitions>,
-    /// Digests of earlier good versions, newest first, to which a rollback can go.
+    /// The digests of earlier working versions that are available for rollback, newest first.
     pub previous: Vec<String>,
-    /// Facts for people: size, imports, exports, compile time.
+    /// Details for display, such as size, imports, exports and compile time.
     pub facts: Vec<(String, String)>,
 }
 
-/// The fact of a version whose toolchain needs a guard that does not fit it. Its text is a warning.
+/// The name of the plugin detail that warns that the workaround for a known toolchain bug could not
+/// be applied to this version.
 pub const UNGUARDED: &str = "unguarded";
 
-/// The same fact of the next version in a rollout.
+/// Like [`UNGUARDED`], for the next version in a rollout.
 pub const NEXT_UNGUARDED: &str = "next version unguarded";
 
 impl PluginUpdate {
-    /// Returns the warning if a version that gets messages is not guarded against its toolchain.
+    /// Returns the warning if an active version lacks the workaround for a known toolchain bug.
     #[must_use]
     pub fn unguarded(&self) -> Option<&str> {
         let mut facts = self.facts.iter();
@@ -48,48 +49,47 @@ impl PluginUpdate {
         found.map(|(_, warning)| warning.as_str())
     }
 
-    /// Whether this is only the news that the next version is being found out: what serves is what
-    /// served before.
+    /// Returns whether this update only announces that a new version is being loaded, while the
+    /// active version is unchanged.
     #[must_use]
     pub fn awaits_next(&self) -> bool {
         self.facts.iter().any(|(name, _)| name == NEXT_VERSION)
     }
 }
 
-/// What a manifest defines.
+/// The definitions in a plugin's manifest.
 #[derive(Clone, Debug, Default)]
 pub struct PluginDefinitions {
-    /// The process definition's base.
+    /// The manifest's attributes for the process definition. An operator can override them.
     pub process: ProcessPatch,
-    /// The queues bound to it, with their base definitions.
+    /// The queues bound to the process, with the manifest's attributes for each queue.
     pub queues: Vec<(QueueName, QueuePatch)>,
 }
 
-/// What can be run of a plugin.
+/// The state of a plugin, including the version that handles messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PluginState {
-    /// Its first version is being compiled.
+    /// The plugin's first version is being compiled.
     Compiling,
-    /// This version serves.
+    /// The given version handles all messages.
     Ready(ComponentVersion),
-    /// This version serves, and the next one gets a share of the messages.
+    /// The current version handles messages, and the next version gets a share of them.
     RollingOut(ComponentVersion, Box<NextVersion>),
-    /// The latest drop was refused, for the reason given; the version before it serves on, if there
-    /// is one.
+    /// The newest file was rejected. The previous version, if any, continues to handle messages.
     Quarantined {
-        /// Why, naming the file.
+        /// The reason for the rejection, including the file name.
         reason: String,
-        /// What serves on.
+        /// The previous version, which continues to handle messages.
         serving: Option<ComponentVersion>,
     },
-    /// The manifest is there, the component is not.
+    /// The manifest exists, but the component file does not.
     Missing,
-    /// The files are gone.
+    /// The plugin's files were deleted.
     Removed,
 }
 
 impl PluginState {
-    /// The version that serves.
+    /// Returns the version that currently handles messages.
     #[must_use]
     pub fn serving(&self) -> Option<&ComponentVersion> {
         match self {
@@ -99,7 +99,7 @@ impl PluginState {
         }
     }
 
-    /// The word for it.
+    /// Returns the name of the state.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -111,7 +111,8 @@ impl PluginState {
         }
     }
 
-    /// What step 62 will find for a process whose component this is.
+    /// Returns the component state that the scheduler checks before it starts a task of this
+    /// plugin.
     #[must_use]
     pub fn component(&self, demand: oncue_core::admission::Demand) -> ComponentState {
         match self {
@@ -131,8 +132,8 @@ impl PluginState {
     }
 }
 
-/// Why the manager does not take a plugin's definitions. The directory quarantines it with this
-/// reason.
+/// The reason why the manager rejected a plugin's definitions. The plugins directory quarantines
+/// the plugin with this reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PluginRefusal(pub String);
@@ -171,43 +172,45 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
-/// Begins the keys of the roster's notes in which a host says what it cannot share.
+/// The key prefix of the roster notes in which a host reports files that it cannot share with other
+/// hosts.
 pub const UNSHARED: &str = "unshared-";
 
-/// How far the files of a plugin are that are neither serving nor refused yet.
+/// The loading progress of plugin files that are neither active nor rejected yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadStage {
-    /// One of them has just changed, or is open for writing.
+    /// A file has just changed or is still open for writing.
     Writing,
-    /// The version is being compiled and tried.
+    /// The component is being compiled and validated.
     Compiling,
 }
 
-/// The plugins whose files are ahead of what the manager was told.
+/// The plugins with file changes that have not been reported to the manager yet.
 pub type Loading = BTreeMap<PluginName, LoadStage>;
 
-/// Who would handle a message put on some queues now.
+/// The plugins that would currently handle a message put on a given set of queues.
 #[derive(Debug, Default)]
 pub struct Handlers {
     pub plugins: BTreeMap<PluginName, PluginView>,
-    /// A task of a replaced version that may still take one.
+    /// A task that still runs a replaced version and could receive the message.
     pub outdated: Option<TaskId>,
 }
 
-/// What the plugins directory does at an operator's word, or the manager's.
+/// A command from an operator or the manager to the plugins directory.
 #[derive(Debug)]
 pub enum PluginCommand {
-    /// Look at the files now; answered with what is loading, from then on.
+    /// Scans the directory now. The reply is a watch channel that reports which plugins are still
+    /// loading.
     Look(super::command::Answer<watch::Receiver<Loading>>),
-    /// End a rollout in favour of the next version, if its digest begins so.
+    /// Ends a rollout by promoting the next version, if its digest starts with the given prefix.
     Promote(
         PluginName,
         String,
         super::command::Answer<Result<String, super::error::ApiError>>,
     ),
-    /// Keep a rollout's counts, and carry out the verdict.
+    /// Saves a rollout's counters and applies its verdict.
     Rollout(Box<RolloutReport>),
-    /// Serve the version before the present one, until the file changes.
+    /// Switches to the previous version until the plugin's file changes again.
     Rollback(
         PluginName,
         super::command::Answer<Result<String, super::error::ApiError>>,

@@ -1,5 +1,5 @@
-//! What a guest may ask of the queue manager, as plain values: the host interfaces of the sandbox
-//! translate to and from these.
+//! The arguments and results of the operations that a handler can request from the queue manager.
+//! The sandbox's host interfaces convert to and from these types.
 
 use std::sync::Arc;
 
@@ -12,30 +12,31 @@ use serde::{Deserialize, Serialize};
 
 use super::task::Delivered;
 
-/// Longest wait of one get or request, in milliseconds. A task deadline bounds it too.
+/// The maximum wait of one get or request, in milliseconds. The task's deadline also limits the
+/// wait.
 pub const MAX_WAIT: Millis = 60_000;
 
-/// What to get, and for how long to wait.
+/// The options of a handler's get, which select a message and set the wait time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GetOptions {
-    /// The triggered queue when `None`.
+    /// The queue to get from. `None` means the queue that triggered the task.
     pub queue: Option<QueueName>,
     /// Milliseconds to wait for a message; at most [`MAX_WAIT`]. `None` does not wait.
     pub wait: Option<Millis>,
-    /// Only that message.
+    /// Selects only the message with this id.
     pub id: Option<MessageId>,
-    /// Only messages with this correlation id.
+    /// Selects only messages with this correlation id.
     pub correlation_id: Option<String>,
 }
 
-/// The answer of a get.
+/// The result of a handler's get.
 #[derive(Clone, Debug)]
 pub enum Got {
     /// A message, now part of the unit of work.
     Message(Arc<Delivered>),
-    /// Nothing there.
+    /// No message is available.
     Empty,
-    /// The task should end: nothing may be got any more.
+    /// The task must end and will receive no more messages.
     Stop,
 }
 
@@ -44,74 +45,76 @@ pub enum Got {
 pub struct PutRequest {
     pub queue: QueueName,
     pub body: Bytes,
-    /// Everything else.
+    /// The message's headers and delivery options.
     pub options: PutOptions,
 }
 
-/// What a putter may say of a message. Absent fields take the queue's defaults.
+/// The headers and delivery options of a put. Unset fields take the queue's defaults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PutOptions {
     /// Ties a reply to its request.
     pub correlation_id: Option<String>,
-    /// Where a reply is wanted.
+    /// The queue to which a reply should be sent.
     pub reply_to: Option<QueueName>,
-    /// Group name.
+    /// The name of the message group, whose messages are handled in order.
     pub group: Option<String>,
-    /// The putter's number within the group.
+    /// The message's position in its group, as numbered by the producer.
     pub group_sequence: Option<u32>,
-    /// 0 to 9.
+    /// The priority, from 0 to 9.
     pub priority: Option<u8>,
-    /// Survives a restart.
+    /// Whether the message survives a restart.
     pub persistent: Option<bool>,
-    /// Media type.
+    /// The media type of the body.
     pub content_type: Option<String>,
-    /// Free pairs.
+    /// Application-defined pairs of name and value.
     pub properties: Vec<(String, String)>,
-    /// Milliseconds before it may be taken.
+    /// The delay before the message can be delivered, in milliseconds.
     pub delay: Option<Millis>,
-    /// Milliseconds until it is removed unread, from the put.
+    /// The time to live in milliseconds, counted from the put.
     pub expiry: Option<Millis>,
-    /// Makes a repeat harmless.
+    /// A key that deduplicates retries of this put.
     pub idempotency_key: Option<String>,
 }
 
-/// Why a call of the guest was refused. The first six are values that the guest sees; the others
-/// end it.
+/// The reason why a handler's operation failed. The first six variants are returned to the handler.
+/// The others terminate it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum PortError {
     /// The queue is full.
     #[error("{0}")]
     Full(String),
-    /// The process definition does not grant it.
+    /// The process definition does not grant the operation.
     #[error("{0}")]
     NotGranted(String),
-    /// No such queue.
+    /// The queue is not defined.
     #[error("{0}")]
     UnknownQueue(String),
-    /// Larger than the queue takes.
+    /// The message exceeds the queue's size limit.
     #[error("{0}")]
     TooLarge(String),
     /// A request was not answered in time.
     #[error("{0}")]
     NoReply(String),
-    /// Anything else the guest may handle.
+    /// Any other error that the handler can recover from.
     #[error("{0}")]
     Other(String),
-    /// More puts than a unit may have: the guest is ended with outcome `output-limit`.
+    /// The unit of work exceeded its limit on puts. The handler is terminated with outcome
+    /// `output-limit`.
     #[error("{0}")]
     OutputLimit(String),
-    /// The unit met a state that another changed: it was undone and is run again.
+    /// Another task changed state that this unit of work read. The unit was rolled back and will be
+    /// retried.
     #[error("{0}")]
     Conflict(String),
-    /// What a request waits for cannot start beside this task: the guest is ended, its unit undone
-    /// and tried again, nothing is charged.
+    /// The handler that must reply to a request cannot start while this task runs. This handler is
+    /// terminated and its unit of work is retried, without counting a failed attempt.
     #[error("{0}")]
     Cancelled(String),
-    /// A bench's probe ended the guest here: a trap, charged as any other.
+    /// A test probe terminated the handler. This counts as a failed attempt, like any other trap.
     #[error("{0}")]
     Cut(String),
-    /// The host is stopping: the guest is ended, nothing is charged.
+    /// The host is stopping. The handler is terminated without counting a failed attempt.
     #[error("the queue manager is stopping")]
     Stopping,
 }

@@ -1,9 +1,9 @@
-//! The seam to a bench: told of each call that a guest makes of its session, before anything is
-//! done, and free to refuse it or to end the guest there.
+//! A test hook that sees each operation of a handler before it runs, and can fail the operation or
+//! terminate the handler.
 //!
-//! A host has no probe. A bench has one to learn which queues a handler wants, and to show that a
-//! handler which is refused or cut off in the midst of its work leaves nothing half done. It
-//! changes nothing else: what becomes of the unit is decided where it always is.
+//! A production host has no probe. A test harness uses a probe to learn which queues a handler
+//! needs, and to check that an interrupted handler leaves no partial work. A probe does not change
+//! how the unit of work is settled.
 
 use std::fmt;
 
@@ -12,26 +12,26 @@ use oncue_core::names::QueueName;
 use super::port::PortError;
 use super::task::Delivered;
 
-/// A call of a guest, as far as it reaches the queue manager.
+/// An operation that a handler requests from the queue manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionCall<'a> {
-    /// A get from that queue.
+    /// Gets a message from the queue.
     Get(&'a QueueName),
-    /// A look at that queue.
+    /// Browses the queue.
     Browse(&'a QueueName),
-    /// The depth of that queue.
+    /// Reads the depth of the queue.
     Depth(&'a QueueName),
-    /// A put to that queue; a forward is one too.
+    /// Puts or forwards a message to the queue.
     Put(&'a QueueName),
-    /// A request to that queue.
+    /// Sends a request to the queue and waits for the reply.
     Request(&'a QueueName),
-    /// A state key is read. Adding to a number reads and writes.
+    /// Reads a state key. An increment is reported as a read and a write.
     StateRead(&'a str),
     /// A state key is written or deleted.
     StateWrite(&'a str),
     /// State keys are listed.
     StateList,
-    /// The handler ends its unit of work itself (trigger style).
+    /// Commits the unit of work explicitly, which only trigger-style handlers do.
     Commit,
 }
 
@@ -51,17 +51,17 @@ impl fmt::Display for SessionCall<'_> {
     }
 }
 
-/// Sees the calls of all guests of a manager. Called on the thread of the guest: must be quick.
+/// A test hook that observes the operations of all handlers. It runs on the handler's thread, so it
+/// must return quickly.
 pub trait Probe: Send + Sync + 'static {
-    /// A guest is about to make `call`.
+    /// Called before a handler's operation runs.
     ///
     /// # Errors
-    /// What the guest meets instead: a value such as [`PortError::Full`], or its end
-    /// ([`PortError::Cut`]).
+    /// The error to inject, such as [`PortError::Full`]. [`PortError::Cut`] terminates the handler.
     fn before(&self, call: SessionCall<'_>) -> Result<(), PortError>;
 
-    /// A guest is about to be entered for `message`: its instance is made, its handler not yet
-    /// called. Not told in trigger style, where the guest gets its messages itself.
+    /// Called after the instance is created and before the handler is called for `message`. Not
+    /// called for trigger-style handlers, which get their own messages.
     fn entered(&self, message: &Delivered) {
         let _ = message;
     }

@@ -1,7 +1,6 @@
-//! From what a putter said to a message: defaults of the queue, bounds of the header, every fault
-//! at once.
+//! Builds a message from a put request by applying the queue's defaults and validating the headers.
 //!
-//! Used alike by applications and by handlers; who may put where is checked before.
+//! Puts of applications and of handlers both use this module. The caller checks permissions.
 
 use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
@@ -15,7 +14,7 @@ use super::error::ApiError;
 use super::idempotency::key_for;
 use super::port::{PutOptions, PutRequest};
 
-/// Longest correlation id, group, content type or idempotency key, in bytes.
+/// The maximum length of a correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
 
 /// The prefix of the idempotency keys that imports generate. Such a key contains a body's digest,
@@ -27,20 +26,20 @@ pub(crate) fn is_valid_key(key: &str) -> bool {
     (1..=MAX_TEXT).contains(&key.len()) && !key.starts_with(IMPORT_KEY_PREFIX)
 }
 
-/// Most properties of one message.
+/// The maximum number of properties of one message.
 pub const MAX_PROPERTIES: usize = 256;
 
-/// Bytes of all property names and values of one message.
+/// The maximum total size of a message's property names and values, in bytes.
 pub const MAX_PROPERTY_BYTES: usize = 64 << 10;
 
-/// Longest delay, in milliseconds: a year. A later one is a calendar's work, not a queue's.
+/// The maximum delivery delay (one year), in milliseconds.
 pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
 
-/// Builds the put of a message. A trace context in its properties that cannot be understood is
-/// dropped: what only watches a message never makes its put fail.
+/// Validates a put request and converts it to a store operation. An invalid trace context is
+/// dropped, because tracing must never make a put fail.
 ///
 /// # Errors
-/// All faults of the options at once, code `invalid-message`.
+/// `invalid-message`, listing every invalid option.
 pub fn build(
     mut request: PutRequest,
     attributes: &QueueAttributes,
@@ -96,15 +95,15 @@ pub fn build(
     })
 }
 
-/// Whether the queue's definition refuses the put. A repeat is answered all the same: the first put
-/// may have met another definition.
+/// Returns whether the queue's attributes reject the put. A retried put must still get its original
+/// result, because the attributes may have changed since the first attempt.
 pub(crate) fn is_refused_by(request: &PutRequest, attributes: &QueueAttributes) -> bool {
     !attributes.put
         || request.body.len() as u64 > attributes.max_message_length
         || expires_before_due(&request.options, attributes).is_some()
 }
 
-/// The fault of a message that would expire before its delay is over.
+/// Returns a validation error if the message would expire before its delay ends.
 fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
     let delay = options.delay.filter(|delay| *delay > 0)?;
     let (expiry, name) = match options.expiry {
@@ -121,7 +120,7 @@ fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Opt
     })
 }
 
-/// Bytes of the names and values of properties.
+/// Returns the total size of the property names and values, in bytes.
 pub(crate) fn property_bytes(properties: &[(String, String)]) -> u64 {
     let lengths = properties
         .iter()
@@ -129,7 +128,7 @@ pub(crate) fn property_bytes(properties: &[(String, String)]) -> u64 {
     lengths.sum::<usize>() as u64
 }
 
-/// Everything that is wrong with what a putter said of a message, whatever the queue.
+/// Returns all validation errors in the options that do not depend on the queue.
 #[must_use]
 pub fn faults(options: &PutOptions) -> Vec<Fault> {
     let mut faults = Vec::new();
@@ -180,7 +179,8 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
 
 /// Reports each limit that a message's properties violate.
 fn check_properties(options: &PutOptions, mut fault: impl FnMut(&str, String)) {
-    // A trace context is bounded by itself, and may have been added here.
+    // Trace properties are not counted. They have their own limits, and the host may have added
+    // them.
     let own = |(name, _): &&(String, String)| !super::trace_headers::is_ours(name);
     let count = options.properties.iter().filter(own).count();
     if count > MAX_PROPERTIES {

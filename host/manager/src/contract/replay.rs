@@ -1,4 +1,4 @@
-//! What came of running a recording again.
+//! The result of replaying a recording.
 
 use bytes::Bytes;
 use oncue_core::names::QueueName;
@@ -7,15 +7,15 @@ use oncue_core::outcome::Outcome;
 use super::recording::Call;
 use super::task::TaskCost;
 
-/// A finished replay.
+/// The result of a finished replay.
 #[derive(Debug)]
 pub struct Replayed {
     pub end: ReplayEnd,
-    /// Where the handler's calls first left the recorded ones.
+    /// The first point at which the handler's calls differed from the recorded calls.
     pub difference: Option<Difference>,
     /// Inputs that the handler did not get as recorded. They may explain a different end.
     pub altered_inputs: Vec<AlteredInput>,
-    /// The first puts that it tried: queue and the beginning of the body.
+    /// The first puts that the handler attempted, each as the queue and the start of the body.
     pub puts: Vec<(QueueName, Bytes)>,
     pub cost: TaskCost,
 }
@@ -23,9 +23,10 @@ pub struct Replayed {
 /// An input that a replay could not give to the handler as the failed call had it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlteredInput {
-    /// The handler drew another number of random bytes, so a draw may have had other bytes.
+    /// The handler read a different number of random bytes, so it may have seen different values.
     Random { recorded: usize, drawn: usize },
-    /// A get or request that may have waited returned at once, and time may have mattered.
+    /// A get or request returned immediately although the original may have waited, which can
+    /// affect timing.
     SkippedWait,
 }
 
@@ -48,20 +49,21 @@ impl std::fmt::Display for AlteredInput {
 /// How a replay ended.
 #[derive(Debug)]
 pub enum ReplayEnd {
-    /// The handler's call came to an end.
+    /// The handler call ran to completion or failed.
     Ended {
         outcome: Outcome,
         detail: String,
         backtrace: Option<String>,
     },
-    /// The recording cannot say how it would have ended, for this reason.
+    /// The replay diverged from the recording and could not continue, for the given reason.
     Diverged(String),
 }
 
-/// A place at which recording and replay differ. `None` is the end of either.
+/// A call in which the replay differs from the recording. `None` means that side made no further
+/// call.
 #[derive(Debug)]
 pub struct Difference {
-    /// Counted from 1.
+    /// The position of the call, starting at 1.
     pub number: usize,
     pub recorded: Option<Call>,
     pub replayed: Option<Call>,

@@ -14,13 +14,14 @@ use oncue_core::time::Millis;
 
 use super::port::PutRequest;
 
-/// The property that names the request.
+/// The message property that holds the id of the originating request.
 pub const REQUEST: &str = "oncue-request";
 
-/// Its value for a message that descends from no request.
+/// The value of [`REQUEST`] for a message that did not originate from a handler's request.
 pub(crate) const NO_REQUEST: &str = "none";
 
-/// The default expiry on `oncue.replies`, in milliseconds: as long as a request's key is kept.
+/// The default expiry on `oncue.replies`, in milliseconds. It equals the lifetime of a request's
+/// idempotency key.
 pub const REPLY_LIFETIME: Millis = 7 * 24 * 3_600_000;
 
 /// Returns whether the queue is `oncue.replies` of any manager.
@@ -33,7 +34,7 @@ pub(crate) fn request_of(header: &Header) -> Option<&str> {
     found.map(|(_, value)| value.as_str())
 }
 
-/// Replaces the property, or removes it.
+/// Sets the [`REQUEST`] property, or removes it if `request` is `None`.
 pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Option<&str>) {
     properties.retain(|(name, _)| name != REQUEST);
     properties.extend(request.map(|value| (REQUEST.to_owned(), value.to_owned())));

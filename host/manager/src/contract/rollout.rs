@@ -1,6 +1,7 @@
-//! What the plugins directory and the manager tell each other of a rollout, and its view.
+//! The messages about a rollout that the plugins directory and the manager exchange.
 //!
-//! The directory begins and ends it, and keeps it over a restart. The manager counts and judges.
+//! The directory starts, ends and persists a rollout. The manager counts outcomes and decides the
+//! verdict.
 
 pub use oncue_api_types::{RolloutView, VersionView};
 use oncue_core::definition::Style;
@@ -11,17 +12,18 @@ use oncue_core::rollout::{Tally, Verdict};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextVersion {
     pub digest: String,
-    /// How it is called, or why it cannot run beside the current version.
+    /// The version's handler style, or the reason why it cannot run alongside the current version.
     pub style: Result<Style, String>,
-    /// Where counting goes on, if the manager does not know this rollout yet.
+    /// The saved counters from which the manager resumes if it does not know this rollout yet.
     pub tally: Tally,
 }
 
-/// How a rollout stands, for the directory to keep and act on.
+/// A rollout's counters and verdict, for the plugins directory to save and apply.
 #[derive(Debug)]
 pub struct RolloutReport {
     pub plugin: PluginName,
-    /// Of the next version: a late report must not decide about another one.
+    /// The digest of the version being rolled out, so that a late report cannot affect a different
+    /// version.
     pub digest: String,
     pub tally: Tally,
     pub verdict: Verdict,

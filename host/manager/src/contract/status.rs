@@ -1,4 +1,4 @@
-//! What people see of the manager: plain views, made on its loop, serialised as they are.
+//! Serializable views of the manager's state, which the scheduler builds.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ pub use event::HostEvent;
 
 type Sees = dyn Fn(&QueueName) -> bool + Send + Sync;
 
-/// Which queues somebody may know of. Everyone's by default.
+/// The set of queues that a caller is allowed to see. The default contains all queues.
 #[derive(Clone, Default)]
 pub struct VisibleQueues(Option<Arc<Sees>>);
 
 impl VisibleQueues {
-    /// Those for which `sees` answers true. It is asked on the manager's loop, for each queue: it
-    /// must be quick, and must not wait.
+    /// Creates the set of queues for which `sees` returns true. The scheduler calls `sees` for each
+    /// queue, so it must be fast and must not block.
     #[must_use]
     pub fn by(sees: impl Fn(&QueueName) -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(sees)))
     }
 
-    /// Whether it is one of those.
+    /// Returns whether the queue is visible.
     #[must_use]
     pub fn has(&self, queue: &QueueName) -> bool {
         self.0.as_ref().is_none_or(|sees| sees(queue))
@@ -44,62 +44,65 @@ impl fmt::Debug for VisibleQueues {
     }
 }
 
-/// A queue's place in a list: what the list is sorted by, and the name. It stands while others come
-/// and go.
+/// A pagination cursor for a list of queues, made of the sort key and the name. It stays valid when
+/// queues are added or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueuePlace {
-    /// The value that is sorted by; 0 in a list by name.
+    /// The sort key, which is 0 when sorting by name.
     pub key: u64,
     pub name: QueueName,
 }
 
-/// Which queues are wanted, and in which order.
+/// The filter, sort order and page for a list of queues.
 #[derive(Clone, Debug, Default)]
 pub struct QueueFilter {
-    /// Only those.
+    /// The queues that the caller is allowed to see.
     pub seen: VisibleQueues,
-    /// Only those whose name contains this text, whatever the case of its letters.
+    /// Selects queues whose name contains this text, ignoring case.
     pub search: String,
-    /// Only those that hold messages.
+    /// Selects only queues that contain messages.
     pub non_empty: bool,
-    /// With `non_empty`: also empty queues that are failing, or have dead letters or an alarm.
+    /// Makes `non_empty` also select empty queues that are failing or have dead letters or an
+    /// alarm.
     pub keeps_troubled: bool,
-    /// Only those that the queue manager does not keep for itself.
+    /// Excludes the queue manager's reserved queues.
     pub no_reserved: bool,
-    /// Only those with a schedule.
+    /// Selects only queues that have a schedule.
     pub scheduled: bool,
-    /// Only those that are failing, cannot start their handler, or have dead letters.
+    /// Selects only queues that are failing, cannot start their handler, or have dead letters.
     pub troubled: bool,
-    /// In which order.
+    /// The sort key.
     pub sort: QueueSort,
-    /// The other way round.
+    /// Whether to sort in descending order.
     pub descending: bool,
-    /// Only those that come after this place.
+    /// Selects only queues that sort after this cursor.
     pub after: Option<QueuePlace>,
-    /// So many of those are passed over.
+    /// The number of matching queues to skip.
     pub offset: usize,
-    /// At most so many views; all when `None`.
+    /// The maximum number of queues to return, or `None` for no limit.
     pub max: Option<usize>,
 }
 
-/// What queues are sorted by; those that are equal, by name.
+/// The sort key for a list of queues. Ties are sorted by name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueueSort {
-    /// By name.
+    /// Sorts by queue name.
     #[default]
     Name,
-    /// By depth.
+    /// Sorts by the number of messages.
     Depth,
-    /// By the age of the oldest message that may be taken. Those without one are youngest.
+    /// Sorts by the age of the oldest ready message. Queues without a ready message count as
+    /// youngest.
     OldestAge,
-    /// By tasks in process.
+    /// Sorts by the number of running tasks.
     Running,
-    /// Highest are failing queues, then those that cannot start, have dead letters, failed lately.
+    /// Sorts by severity. From highest to lowest: failing, unable to start, has dead letters,
+    /// failed recently.
     Failures,
 }
 
 impl QueueSort {
-    /// Every order.
+    /// All sort keys.
     pub const ALL: [Self; 5] = [
         Self::Name,
         Self::Depth,
@@ -108,7 +111,7 @@ impl QueueSort {
         Self::Failures,
     ];
 
-    /// The permanent name.
+    /// Returns the sort key's name in the API.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -121,19 +124,19 @@ impl QueueSort {
     }
 }
 
-/// A part of the queues.
+/// One page of a list of queues.
 #[derive(Clone, Debug)]
 pub struct QueuePage {
     pub queues: Vec<QueueView>,
-    /// The place of the last one, when more come after it.
+    /// The cursor for the next page, if more queues follow.
     pub next: Option<QueuePlace>,
-    /// How many queues the filter lets through, wherever the part begins.
+    /// The number of queues that match the filter, over all pages.
     pub matching: u64,
-    /// How many queues are defined, of those that are seen.
+    /// The number of defined queues that the caller is allowed to see.
     pub defined: u64,
 }
 
-/// The word for a store's state.
+/// Returns the name of the store's state, given the reason why it stopped, if any.
 #[must_use]
 pub fn store_word(why: Option<oncue_store::StopReason>) -> &'static str {
     match why {
@@ -150,7 +153,7 @@ pub fn store_word(why: Option<oncue_store::StopReason>) -> &'static str {
 /// A leased message.
 #[derive(Clone, Debug)]
 pub struct Leased {
-    /// What it is settled by.
+    /// The token with which the consumer acknowledges or returns the message.
     pub token: LeaseToken,
     /// When the lease ends.
     pub until: Timestamp,

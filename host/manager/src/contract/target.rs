@@ -1,18 +1,19 @@
-//! Targets as people see them, and what an operator may do to a circuit.
+//! Views of targets (the external services that handlers call), and operator actions on their
+//! circuit breakers.
 
 pub use oncue_api_types::{TargetView, TargetsView};
 
-/// Targets that are listed, and that have metrics.
+/// The maximum number of targets in a listing and in the metrics.
 pub const MAX_LISTED: usize = 1_000;
 
-/// Queues of one target that are named.
+/// The maximum number of queue names listed for one target.
 pub const MAX_NAMED: usize = 100;
 
-/// What an operator does to a circuit.
+/// An operator's action on a circuit breaker.
 #[derive(Clone, Copy, Debug)]
 pub enum CircuitAction {
-    /// End the pause before the next probe.
+    /// Tests the target now instead of waiting for the next scheduled probe.
     Probe,
-    /// Close it without a probe.
+    /// Closes the circuit breaker without testing the target.
     Close,
 }

@@ -1,4 +1,4 @@
-//! What a task is given and what it reports: plain values between the manager and a sandbox.
+//! The inputs and results of a task, as passed between the manager and a sandbox.
 
 use std::sync::Arc;
 
@@ -12,42 +12,44 @@ pub use oncue_core::trigger::TaskId;
 use oncue_core::trigger::message::TriggerMessage;
 use serde::{Deserialize, Serialize};
 
-/// Everything settled at step 62 about a task that is about to start.
+/// The definitions and inputs of a task, fixed when the scheduler decides to start it.
 #[derive(Clone, Debug)]
 pub struct TaskSpec {
     pub id: TaskId,
-    /// The triggered queue.
+    /// The queue that triggered the task.
     pub queue: QueueName,
-    /// That queue's attributes at the start.
+    /// The queue's attributes when the task started.
     pub queue_attributes: Arc<QueueAttributes>,
     /// The process definition's name.
     pub process: ProcessName,
-    /// Its attributes at the start: limits and grants.
+    /// The process definition's attributes, including limits and grants, when the task started.
     pub attributes: Arc<ProcessAttributes>,
-    /// What to run.
+    /// The component version to run.
     pub component: ComponentVersion,
     /// The trigger message.
     pub trigger: TriggerMessage,
 }
 
-/// A message in a task's hand.
+/// A message that has been delivered to a task.
 #[derive(Clone, Debug)]
 pub struct Delivered {
-    /// Where it was taken from.
+    /// The queue from which the message was taken.
     pub queue: QueueName,
-    /// The message, with its moments by the wall clock.
+    /// The message, with its timestamps converted to wall-clock time.
     pub message: Message,
-    /// What was added to them for that; the clock may be set while the message is in flight.
+    /// The offset that was added to convert the timestamps. It is saved because the clock may
+    /// change while the message is in flight.
     pub skew: oncue_core::time::Skew,
-    /// Attempts left before it is moved to the backout queue, this one included.
+    /// The attempts left before the message moves to the backout queue, including this attempt.
     pub attempts_left: u32,
-    /// True when this task has not had it before: a fresh message renews fuel and deadline in
-    /// trigger style.
+    /// Whether this is the first delivery of the message to this task. A first delivery renews a
+    /// trigger-style task's fuel and deadline.
     pub fresh: bool,
 }
 
 impl Delivered {
-    /// Bytes of its properties, and of its body unless that is read from the store on demand.
+    /// Returns the size of the message's properties and body in bytes, excluding a body that is
+    /// read from the store on demand.
     #[must_use]
     pub fn bytes_in_memory(&self) -> u64 {
         let body = match &self.message.body {
@@ -58,13 +60,13 @@ impl Delivered {
     }
 }
 
-/// How one call ended, and what it cost.
+/// The outcome and cost of one handler call.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallReport {
-    /// How it ended.
+    /// The outcome of the call.
     pub end: CallEnd,
-    /// Fuel burnt by this call, instantiation included.
+    /// The fuel that the call consumed, including instantiation.
     pub fuel: u64,
-    /// The end of what the guest wrote so far: it goes into the dead-letter record.
+    /// The last part of the handler's log output, for the dead-letter record.
     pub log_tail: String,
 }

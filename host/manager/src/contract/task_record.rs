@@ -1,16 +1,17 @@
-//! What a task did, as it is kept and shown.
+//! The records that describe what each task did.
 
 pub use oncue_api_types::{MessageOutcome, PutCount, TaskRecord};
 
 use super::task::TaskId;
 
-/// The tasks of one moment.
+/// A snapshot of the running tasks.
 #[derive(Debug)]
 pub struct RunningTasks {
-    /// Of those that run, oldest first.
+    /// The records of the running tasks, oldest first.
     pub records: Vec<TaskRecord>,
-    /// Others have ended, and the loop will have their records before it answers again.
+    /// Whether some tasks have ended but are not recorded yet. The scheduler records them before it
+    /// replies to another command.
     pub is_any_ending: bool,
-    /// No task has this id yet, or a higher one.
+    /// The id that the next task will get. All existing tasks have lower ids.
     pub next: TaskId,
 }

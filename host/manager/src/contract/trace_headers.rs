@@ -2,13 +2,13 @@
 
 use oncue_core::trace::{PARENT, STATE, TraceContext, is_state, state_of};
 
-/// Whether a property is part of a trace context.
+/// Returns whether the property is part of a W3C trace context.
 pub(crate) fn is_ours(name: &str) -> bool {
     name == PARENT || name == STATE
 }
 
-/// Drops a trace context that cannot be understood, as the W3C wants it: state goes with its
-/// parent, and one that is given twice is none.
+/// Removes an invalid trace context, as the W3C specification requires. A duplicated property is
+/// invalid, and `tracestate` is removed if `traceparent` is.
 pub(crate) fn clean(properties: &mut Vec<(String, String)>) {
     if !properties.iter().any(|(name, _)| is_ours(name)) {
         return;

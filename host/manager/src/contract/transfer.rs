@@ -1,4 +1,5 @@
-//! What a channel sends and is answered. Names are permanent, and a new field needs a default.
+//! The wire format of a channel's requests and responses. Serialized names must not change, and a
+//! new field needs a default.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -18,14 +19,15 @@ use super::home::{HomeAnswer, HomeRequest};
 use super::port::PutOptions;
 use super::put::MAX_TEXT;
 
-/// Reads a list that is no longer than a batch.
+/// Deserializes a list that has at most as many items as a batch.
 pub(super) fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Vec<T>, D::Error> {
     list_of(MAX_BATCH as usize, from)
 }
 
-/// Gives up at `most` items, since one takes many times more memory than bytes on the wire.
+/// Deserializes a list of at most `most` items. The limit is needed because an item takes far more
+/// space in memory than on the wire.
 pub(super) fn list_of<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     most: usize,
     from: D,
@@ -57,39 +59,41 @@ pub(super) fn list_of<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from.deserialize_seq(AtMost(most, PhantomData))
 }
 
-/// A request. Without a batch it only asks where the receiver stands.
+/// A channel request. Without a batch, it only queries the receiver's position.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transfer {
     pub from: ManagerName,
     pub to: ManagerName,
     pub batch: Option<Batch>,
-    /// Instead of a batch.
+    /// A request about a queue's home, sent instead of a batch.
     #[serde(default)]
     pub home: Option<HomeRequest>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
-    /// The origin of the store that it is for.
+    /// The origin id of the store that the batch is addressed to.
     pub receiver: u32,
-    /// Where that store must stand.
+    /// The position that the receiver must be at to accept the batch.
     pub after: Position,
     pub position: Position,
-    /// Targets whose retries are used up: what does not fit there becomes a dead letter.
+    /// The destination queues whose retries are exhausted. Messages that do not fit on them become
+    /// dead letters.
     #[serde(default, deserialize_with = "list")]
     pub overflow: Vec<QueueName>,
     #[serde(deserialize_with = "list")]
     pub messages: Vec<Carried>,
-    /// The first member that this copy leaves out.
+    /// The first message that is omitted, if this is a truncated resend of the batch.
     pub cut_at: Option<MessageId>,
 }
 
-/// A message on its way. Its times are lengths, since two machines' clocks differ.
+/// A message as a channel sends it. Times are sent as durations, because the two machines' clocks
+/// differ.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Carried {
-    /// With its manager.
+    /// The destination queue, qualified with its queue manager.
     pub to: QueueName,
-    /// At the sender.
+    /// The message's id at the sender.
     pub id: MessageId,
     pub correlation_id: Option<String>,
     pub reply_to: Option<QueueName>,
@@ -102,9 +106,9 @@ pub struct Carried {
     pub properties: Vec<(String, String)>,
     pub hop_count: u8,
     pub age: Millis,
-    /// What is left of it.
+    /// The remaining delivery delay.
     pub delay: Option<Millis>,
-    /// What is left of its life.
+    /// The remaining time to live.
     pub expiry: Option<Millis>,
     pub body: Bytes,
     /// The idempotency key of a put to a queue with a home.
@@ -113,12 +117,12 @@ pub struct Carried {
     /// See [`Envelope::is_stray`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stray: bool,
-    /// With its age.
+    /// The message's dead-letter record, and the age of that record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<(Box<DeadLetter>, Millis)>,
 }
 
-/// An idempotency key of a queue that moves.
+/// An idempotency key that is transferred when its queue moves to another manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CarriedKey {
     key: String,
@@ -135,7 +139,8 @@ impl CarriedKey {
         }
     }
 
-    /// `None` for one that no put can have.
+    /// Converts the key for the local store. Returns `None` if the key is longer than any put
+    /// allows.
     pub(crate) fn here(self, now: Timestamp) -> Option<IdempotencyKey> {
         (self.key.len() <= MAX_TEXT).then(|| IdempotencyKey {
             key: self.key,
@@ -175,7 +180,7 @@ impl Carried {
         self
     }
 
-    /// What a putter would have said of it, but for its times.
+    /// Returns the message's headers as put options, without its delay and expiry.
     pub(crate) fn options(&self) -> PutOptions {
         PutOptions {
             correlation_id: self.correlation_id.clone(),
@@ -195,13 +200,13 @@ impl Carried {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TransferAnswer {
-    /// Where the receiver stands, durably, after this request.
+    /// The receiver's durable position after this request.
     Stands(ReceiverPosition),
-    /// Nothing was done: the target of the first message is full.
+    /// Nothing was stored, because the destination queue of the first message is full.
     Full(QueueName),
-    /// The receiver has this other name.
+    /// The request was addressed to another manager. The value is the receiver's actual name.
     WrongManager(String),
-    /// The sender's name is the receiver's own, or bound to another identity.
+    /// The sender uses the receiver's own name, or a name that is bound to another identity.
     NameTaken,
     Home(HomeAnswer),
 }

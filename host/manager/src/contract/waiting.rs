@@ -1,4 +1,5 @@
-//! Waiting without a runtime, in an order that a simulation can repeat.
+//! Async waiting primitives that need no runtime and poll in a deterministic order, so that
+//! simulations are repeatable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -10,10 +11,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Looks at once, and after each `notify_waiters`, until something is found.
+/// Calls `look` immediately and after each `notify_waiters`, until it returns a value.
 pub(crate) async fn until<T>(changed: &Notify, mut look: impl FnMut() -> Option<T>) -> T {
     loop {
-        // Made before the look, so a change in between is not missed.
+        // Subscribe before checking, so that a change in between is not missed.
         let change = changed.notified();
         if let Some(found) = look() {
             return found;
@@ -24,7 +25,8 @@ pub(crate) async fn until<T>(changed: &Notify, mut look: impl FnMut() -> Option<
 
 type Boxed = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Futures that any thread adds and one caller polls: each when it was woken, the oldest first.
+/// A set of futures that any thread can add to and one caller polls. Woken futures are polled
+/// oldest first.
 #[derive(Default)]
 pub(crate) struct FutureSet {
     added: Mutex<Vec<Boxed>>,
@@ -61,7 +63,8 @@ impl FutureSet {
         self.woken.wake_caller();
     }
 
-    /// Polls them until none is left. One that panics is dropped, and the others go on.
+    /// Polls the futures until all have finished. A future that panics is dropped, and the others
+    /// continue.
     pub(crate) async fn run(&self) {
         let (mut running, mut count) = (BTreeMap::new(), 0);
         poll_fn(|context| {

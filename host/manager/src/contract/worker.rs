@@ -1,4 +1,5 @@
-//! Workers: what they are told, and how people see them. What they say is core's [`Offer`].
+//! The instructions that workers receive, and the views of workers. A worker describes itself with
+//! an [`Offer`].
 
 pub use oncue_api_types::{WorkerComponent, WorkerState, WorkerView, WorkersView};
 pub use oncue_core::placement::{MAX_COMPONENTS, Offer, WorkerRights};
@@ -6,17 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::task::ComponentVersion;
 
-/// Most workers of one manager at a time.
+/// The maximum number of workers connected to one manager.
 pub const MAX_WORKERS: usize = 256;
 
-/// What the manager wants of a worker.
+/// The manager's instructions to a worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Orders {
-    /// What to load, one entry for each digest; at most [`MAX_COMPONENTS`].
+    /// The components to load, with one entry per digest and at most [`MAX_COMPONENTS`] entries.
     pub components: Vec<ComponentVersion>,
-    /// False while plugins are being read or tasks of a replaced version run: unload nothing then.
+    /// Whether the worker may unload components that are not listed. False while plugins are
+    /// loading or tasks of a replaced version are running.
     pub is_complete: bool,
-    /// An operator has taken it out: it gets no tasks.
+    /// Whether an operator has drained the worker, so that it gets no new tasks.
     pub is_draining: bool,
 }

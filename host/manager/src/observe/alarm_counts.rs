@@ -1,23 +1,23 @@
-//! Alarms in numbers, readable without asking the loop.
+//! Alarm counters that can be read without a command to the scheduler.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::alarm::Alarm;
 
-/// How many alarms there are, readable without asking the loop.
+/// Counts the active and raised alarms of each kind.
 #[derive(Debug)]
 pub struct AlarmCounts {
     active: [AtomicU64; Alarm::ALL.len()],
     raised: [AtomicU64; Alarm::ALL.len()],
 }
 
-/// One alarm in numbers.
+/// The counters for one kind of alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlarmCount {
     pub alarm: Alarm,
-    /// Queues, plugins or hosts for which it is raised now.
+    /// The number of queues, plugins or hosts for which the alarm is active.
     pub active: u64,
-    /// How often it was raised since the start of the host.
+    /// The number of times that the alarm was raised since the host started.
     pub raised: u64,
 }
 
@@ -31,7 +31,7 @@ impl Default for AlarmCounts {
 }
 
 impl AlarmCounts {
-    /// Every alarm, in the order of the documentation.
+    /// Returns the counters of every kind of alarm, in the order of [`Alarm::ALL`].
     #[must_use]
     pub fn all(&self) -> Vec<AlarmCount> {
         let rows = Alarm::ALL.iter().zip(&self.active).zip(&self.raised);
@@ -43,7 +43,7 @@ impl AlarmCounts {
         .collect()
     }
 
-    /// All that are raised now.
+    /// Returns the total number of active alarms.
     #[must_use]
     pub fn active(&self) -> u64 {
         let active = self.active.iter();
@@ -65,7 +65,8 @@ impl AlarmCounts {
 
     pub(crate) fn clear(&self, alarm: Alarm) {
         if let Some(count) = self.active.get(alarm as usize) {
-            // Only the loop changes it, and it clears nothing that it has not raised.
+            // This cannot underflow, because only the scheduler clears alarms, and only those that
+            // it raised.
             count.fetch_sub(1, Ordering::Relaxed);
         }
     }

@@ -1,8 +1,8 @@
-//! The last failed units of work: their messages, the state they read, the answers they got and
-//! what they had put, so that an author can run a failure again.
+//! The most recent failed units of work, with their messages, state reads, replies and puts, so
+//! that a handler's author can reproduce a failure.
 //!
-//! In memory only, bounded by bytes, count and `task-records-age`. The oldest go first. A restart
-//! loses them, and they cost neither a write nor a byte on disk.
+//! The units are kept in memory only, limited by size, count and `task-records-age`. The oldest are
+//! evicted first, and a restart loses them all.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,46 +19,44 @@ use parking_lot::Mutex;
 use super::masking::Secrets;
 use crate::contract::task::{ComponentVersion, TaskId};
 
-/// Bytes of all kept units together.
+/// The maximum total size of the retained failed units, in bytes.
 pub const MAX_BYTES: usize = 16 << 20;
 
-/// Kept units.
+/// The maximum number of retained failed units.
 pub const MAX_UNITS: usize = 256;
 
-/// A body or a value, as much of it as was kept.
+/// A message body or state value, possibly truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptBody {
-    /// Its beginning.
+    /// The retained prefix.
     pub bytes: Bytes,
-    /// Its whole length.
+    /// The original length, in bytes.
     pub size: u64,
 }
 
 impl KeptBody {
-    /// True when nothing of it is missing.
+    /// Returns whether the value was retained without truncation.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.bytes.len() as u64 == self.size
     }
 }
 
-/// A message that the failed unit held.
+/// A message that a failed unit of work had received.
 #[derive(Clone, Debug)]
 pub struct KeptMessage {
-    /// Where it was got; for an answer, the queue that was asked.
+    /// The queue that the message came from. For a reply, the queue to which the request was sent.
     pub queue: QueueName,
-    /// What was said of it.
     pub header: Header,
-    /// What had happened to it before.
+    /// The message's earlier delivery attempts.
     pub attempts: Attempts,
     pub body: KeptBody,
 }
 
-/// A put that was undone.
+/// A put that was rolled back.
 #[derive(Clone, Debug)]
 pub struct KeptPut {
     pub queue: QueueName,
-    /// What was said of it.
     pub header: Header,
     pub body: KeptBody,
 }
@@ -68,78 +66,79 @@ pub struct KeptPut {
 pub struct KeptState {
     pub bucket: String,
     pub key: String,
-    /// What was there; `None` when nothing was.
+    /// The value that was read, or `None` if the key did not exist.
     pub value: Option<KeptBody>,
 }
 
-/// A unit of work that failed by its guest's fault.
+/// A unit of work that failed because of its handler.
 #[derive(Clone, Debug)]
 pub struct FailedUnit {
-    /// In which task.
+    /// The task that ran the unit of work.
     pub task: TaskId,
-    /// The triggered queue.
+    /// The queue that triggered the task.
     pub queue: QueueName,
     /// The process definition.
     pub process: ProcessName,
-    /// What ran.
+    /// The component version that ran.
     pub component: ComponentVersion,
-    /// The definition at the start, the configuration among it.
+    /// The process attributes when the task started, including the handler's configuration.
     pub attributes: Arc<ProcessAttributes>,
     /// The trigger message.
     pub trigger: TriggerMessage,
-    /// How it ended.
+    /// The kind of failure.
     pub outcome: Outcome,
-    /// Why, in a sentence.
+    /// The error message.
     pub detail: String,
     pub time: Timestamp,
-    /// Messages in flight, in the order in which they were got. In message style the first is the
-    /// one that the handler was called for.
+    /// The messages that the unit received, in order. For a message-style handler, the first is the
+    /// message that the handler was called with.
     pub messages: Vec<KeptMessage>,
-    /// The state it read.
+    /// The state entries that the handler read.
     pub state: Vec<KeptState>,
-    /// Answers to its requests.
+    /// The replies to the handler's requests.
     pub replies: Vec<KeptMessage>,
-    /// What it had put.
+    /// The messages that the handler put before it failed.
     pub puts: Vec<KeptPut>,
-    /// It listed the keys of its state.
+    /// Whether the handler listed its state keys.
     pub listed_keys: bool,
-    /// It browsed a queue or asked for a depth.
+    /// Whether the handler browsed a queue or read a queue's depth.
     pub browsed: bool,
-    /// Parts past the bound of a unit that were not kept at all.
+    /// The number of items that were omitted because the unit exceeded its size limit.
     pub not_kept: usize,
-    /// A secret stood somewhere in it, and its name stands there in its place.
+    /// Whether a secret was found in the unit and replaced by its name.
     pub masked: bool,
-    /// What the task was granted, to be masked when the unit is handed out.
+    /// The task's secrets, which are masked before the unit is returned to a caller.
     pub(crate) secrets: Secrets,
-    /// Its recording as JSON, masked; `None` when the process keeps none.
+    /// The recording as JSON with secrets masked, or `None` if the process does not keep
+    /// recordings.
     pub(crate) recording: Option<Bytes>,
-    /// Bytes that count for the bound.
+    /// The size that counts towards [`MAX_BYTES`].
     pub(crate) bytes: usize,
 }
 
 impl FailedUnit {
-    /// True when that message was in flight.
+    /// Returns whether the unit had received the message.
     #[must_use]
     pub fn had(&self, message: MessageId) -> bool {
         self.messages.iter().any(|kept| kept.header.id == message)
     }
 
-    /// The message that it failed on, as far as it had one.
+    /// Returns the id of the unit's first message, if any.
     #[must_use]
     pub fn message(&self) -> Option<MessageId> {
         self.messages.first().map(|kept| kept.header.id)
     }
 }
 
-/// The last failed units, in memory.
+/// An in-memory buffer of the most recent failed units of work.
 #[derive(Debug, Default)]
 pub struct Failures {
     kept: Mutex<(VecDeque<Arc<FailedUnit>>, usize)>,
 }
 
 impl Failures {
-    /// Adds a unit. One that the same task had on the same message before is replaced; the oldest
-    /// go when there are too many.
+    /// Adds a unit, replacing any earlier unit with the same task and message. Evicts the oldest
+    /// units if a limit is exceeded.
     pub fn add(&self, unit: FailedUnit) {
         let mut kept = self.kept.lock();
         let (units, bytes) = &mut *kept;
@@ -167,7 +166,7 @@ impl Failures {
         *bytes = units.iter().map(|unit| unit.bytes).sum();
     }
 
-    /// All that are kept of a task, the oldest first.
+    /// Returns the retained units of a task, oldest first.
     #[must_use]
     pub fn of(&self, task: TaskId) -> Vec<Arc<FailedUnit>> {
         let kept = self.kept.lock();

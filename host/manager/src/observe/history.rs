@@ -1,8 +1,9 @@
-//! Which message led to which, and what became of each. In memory only.
+//! An in-memory record of each message's parent and outcome.
 //!
-//! A good message writes to one slot of a fixed table, found by its sequence, under that slot's own
-//! lock; a later message takes the slot over. A message that meets trouble is copied with its
-//! ancestors to a second table, where good traffic cannot push it out.
+//! Each message uses one slot of a fixed table, indexed by its sequence number and locked
+//! separately. A later message overwrites the slot. A message that fails or is deferred is copied
+//! to a second table, where successful traffic cannot evict it. A failed message's ancestors are
+//! copied too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -13,29 +14,29 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Skew, Timestamp};
 use parking_lot::Mutex;
 
-/// Recent messages: 4 MiB when all slots are in use.
+/// The number of slots for recent messages. The full table takes 4 MiB.
 const SLOTS: usize = 32_768;
 
-/// Slots that are allocated together, at the first use of one.
+/// The number of slots that are allocated together on first use.
 const BLOCK: usize = 64;
 
-/// Messages that met trouble, with their ancestors: 5 MiB at most.
+/// The capacity of the table of failed messages and their ancestors, which takes at most 5 MiB.
 const MAX_KEPT: usize = 8_192;
 
-/// Events that are kept of one message; the oldest go.
+/// The maximum number of events kept per message. The oldest are dropped.
 const MAX_EVENTS: usize = 8;
 
-/// Ancestors that are kept with a message.
+/// The maximum number of ancestors kept with a failed message.
 const MAX_ANCESTORS: usize = 32;
 
-/// A message's put and its end.
+/// The history of one message: its put and its final event.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     id: MessageId,
     parent: Option<MessageId>,
-    /// False while its put may still be undone.
+    /// False while the put can still be rolled back.
     is_durable: bool,
-    /// The queue that it was put to.
+    /// The queue that the message was put to.
     pub(crate) queue: QueueName,
     pub(crate) put_time: Timestamp,
     pub(crate) hop_count: u8,
@@ -55,7 +56,7 @@ impl Entry {
         }
     }
 
-    /// What a message on `queue` tells of itself.
+    /// Builds an entry from a message that is on `queue`.
     pub(crate) fn of(queue: &QueueName, message: &Message) -> Self {
         let origin = message.dead_letter.as_ref().map(|record| &record.queue);
         Self::new(origin.unwrap_or(queue), &message.header)
@@ -86,7 +87,7 @@ impl Kept {
 
 pub(crate) struct History {
     blocks: Box<[OnceLock<Box<[Slot]>>]>,
-    /// Never locked by whoever holds a slot.
+    /// The failed messages and their ancestors. Never lock this while holding a slot's lock.
     kept: Mutex<Kept>,
 }
 
@@ -113,7 +114,8 @@ impl History {
             .cloned()
     }
 
-    /// Notes a put that was made for `parent`. It counts from [`Self::confirm`] on.
+    /// Records a put made while handling `parent`. The entry is invisible until [`Self::confirm`]
+    /// is called.
     pub(crate) fn put(&self, queue: &QueueName, header: &Header, parent: Option<MessageId>) {
         *self.slot(header.id).lock() = Some(Entry {
             parent,
@@ -122,21 +124,23 @@ impl History {
         });
     }
 
-    /// A put is durable.
+    /// Marks a recorded put as durable.
     pub(crate) fn confirm(&self, id: MessageId) {
         if let Some(entry) = &mut *self.slot(id).lock() {
             entry.is_durable |= entry.id == id;
         }
     }
 
-    /// Keeps a recent message beyond its slot.
+    /// Copies a recent message to the long-lived table, so that its entry survives the reuse of its
+    /// slot.
     pub(crate) fn keep(&self, id: MessageId) {
         if let Some(entry) = self.recent(id) {
             self.kept.lock().keep(entry);
         }
     }
 
-    /// Notes what happened to a message of `queue`, whose times are `skew` ahead of steady time.
+    /// Records an event for a message on `queue`. `skew` is the offset that was added to the
+    /// message's timestamps.
     pub(crate) fn note(&self, queue: &QueueName, message: &Message, skew: Skew, event: Event) {
         let id = message.header.id;
         let mut slot = self.slot(id).lock();
@@ -182,7 +186,7 @@ impl History {
         events.push(Event { count, ..event });
     }
 
-    /// What is remembered of a message, and its events before the end.
+    /// Returns a message's entry and its non-final events, if they are still in memory.
     pub(crate) fn of(&self, id: MessageId) -> Option<(Entry, Vec<Event>)> {
         let recent = self.recent(id);
         let Some((mut entry, events)) = self.kept.lock().messages.get(&id).cloned() else {
@@ -192,7 +196,7 @@ impl History {
         Some((entry, events))
     }
 
-    /// The parent of each message that has one.
+    /// Returns a map from each message to its parent.
     pub(crate) fn parents(&self) -> BTreeMap<MessageId, MessageId> {
         let link = |entry: &Entry| Some((entry.id, entry.parent.filter(|_| entry.is_durable)?));
         let slots = self.blocks.iter().filter_map(OnceLock::get).flatten();

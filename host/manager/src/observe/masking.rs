@@ -1,7 +1,7 @@
-//! Takes a task's secrets out of its failed unit before anybody sees it.
+//! Masks a task's secrets in a failed unit of work before the unit is shown.
 //!
-//! A value is found as it is and as JSON writes it. That covers a handler that is careless; one
-//! that wants to give a secret away can encode it.
+//! Secrets are matched verbatim and in JSON-escaped form. This protects against accidental leaks
+//! only, since a malicious handler can encode a secret.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -12,10 +12,11 @@ use super::failed_units::{FailedUnit, KeptBody};
 
 mod recording;
 
-/// Shortest beginning of a value, in bytes, that is dropped where a body was cut in its midst.
+/// The shortest prefix of a secret, in bytes, that is removed from the end of a truncated body.
 const MIN_PREFIX: usize = 4;
 
-/// Values and what is shown in their place; the longest first, as one may be part of another.
+/// Pairs of a secret value and its replacement. The longest value comes first, because one secret
+/// may contain another.
 #[derive(Clone, Default)]
 pub(crate) struct Secrets(Vec<(String, String)>);
 
@@ -26,7 +27,7 @@ impl fmt::Debug for Secrets {
 }
 
 impl Secrets {
-    /// From pairs of name and value.
+    /// Creates the masks from pairs of secret name and value.
     pub(crate) fn new(granted: &[(String, String)]) -> Self {
         Self::masked_by(granted, |name| format!("[secret {name}]"))
     }
@@ -46,7 +47,7 @@ impl Secrets {
         Self(masks)
     }
 
-    /// The memory that they take.
+    /// Returns the total size of the values and replacements, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0
             .iter()
@@ -54,7 +55,8 @@ impl Secrets {
             .sum()
     }
 
-    /// Masks a text; true if it had a secret. A short value is masked only where it stands alone.
+    /// Masks the secrets in `text` and returns whether any was found. A short secret is masked only
+    /// if it is the entire text.
     pub(crate) fn mask_text(&self, text: &mut String) -> bool {
         let mut found = false;
         for (value, mask) in &self.0 {
@@ -84,7 +86,7 @@ impl Secrets {
         found
     }
 
-    /// How many of the last bytes are the beginning of a value.
+    /// Returns the length of the longest suffix of `bytes` that is the start of a secret.
     fn trailing_secret_prefix(&self, bytes: &[u8]) -> usize {
         let lengths = self.0.iter().filter_map(|(value, _)| {
             (MIN_PREFIX..value.len()).rfind(|end| bytes.ends_with(&value.as_bytes()[..*end]))
@@ -135,7 +137,8 @@ impl FailedUnit {
     }
 }
 
-/// Shortest text that is hidden, in bytes: a shorter one would be found everywhere.
+/// The minimum length in bytes of a value that is masked inside other text. Shorter values would
+/// match too often.
 pub(crate) const MIN_HIDDEN: usize = 8;
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
-//! What is counted for monitoring, as it happens: plain counters without a lock, added to by
-//! whoever does the thing, read when somebody asks ([`crate::api::Metrics::totals`]).
+//! Lock-free counters for monitoring, read through [`crate::api::Metrics::totals`].
 //!
-//! Only here stands what cannot be read from state. What the loop alone does it counts in
-//! [`LoopCounts`], without atomics. Queues' own numbers are in [`view`]. A count goes up once its
-//! fact is durable; but what the loop itself settles (expired messages, leases that ended) is
-//! counted when it is submitted, and a get is counted when it is made.
+//! Only values that cannot be derived from current state are counted here. The scheduler keeps its
+//! own counters in [`LoopCounts`], without atomics. An event is counted once it is durable, with
+//! two exceptions: expired messages and leases are counted when the scheduler submits them, and a
+//! get is counted when it is made.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,35 +20,37 @@ use crate::contract::task_record::TaskRecord;
 pub use oncue_store::count::Count;
 pub use oncue_store::histogram::{BOUNDS, Distribution};
 
-/// Process definitions that are counted one by one; the others are counted together.
+/// The maximum number of process definitions with their own counters. The rest share one set of
+/// counters.
 pub const MAX_PROCESSES: usize = 1000;
 
-/// Under what name the others are counted. It has a space, so no process definition has it.
+/// The label of the shared counters for processes beyond [`MAX_PROCESSES`]. It contains a space, so
+/// it cannot be a process name.
 pub const OTHER: &str = "other processes";
 
-/// On whose behalf something is done with a message.
+/// The kind of client that operated on a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
-    /// A handler, in a task.
+    /// A handler running in a task.
     Handler,
-    /// An application: it puts, or it is an outside consumer.
+    /// An external producer or consumer.
     Application,
 }
 
-/// What is counted of messages, apart for handlers and for applications.
+/// Message counters for one kind of client, either handlers or applications.
 #[derive(Debug, Default)]
 pub struct Messages {
-    /// Put, durably.
+    /// Messages that were put durably.
     pub put: Count,
-    /// Puts that repeated an earlier one under its idempotency key.
+    /// Puts that were deduplicated by their idempotency key.
     pub repeated: Count,
-    /// Puts that were refused, or whose unit was.
+    /// Puts that were rejected, alone or with their unit of work.
     pub refused: Count,
-    /// Taken; a message that comes back may be taken again.
+    /// Deliveries, including redeliveries.
     pub got: Count,
-    /// Settled well: the unit is durable, or the lease was acked.
+    /// Messages that were committed or acknowledged.
     pub committed: Count,
-    /// Attempts charged.
+    /// Failed attempts.
     pub backed_out: Count,
     pub deferred: Count,
 }
@@ -67,27 +68,27 @@ pub const DEAD_LETTER_REASONS: [&str; 8] = [
     "not-permitted",
 ];
 
-/// All of it.
+/// All counters and histograms of a queue manager.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// By handlers.
+    /// The message counters for handlers.
     pub handlers: Messages,
-    /// By applications.
+    /// The message counters for applications.
     pub applications: Messages,
-    /// Removed unread because their life was over.
+    /// Messages that expired before delivery.
     pub expired: Count,
-    /// Moved to a backout or dead-letter queue, by [`DEAD_LETTER_REASONS`].
+    /// Messages moved to a backout or dead-letter queue, indexed like [`DEAD_LETTER_REASONS`].
     pub dead_lettered: [Count; DEAD_LETTER_REASONS.len()],
-    /// Calls of handlers, by the order of [`Outcome::ALL`].
+    /// Handler calls, indexed like [`Outcome::ALL`].
     pub calls: [Count; Outcome::ALL.len()],
-    /// How long calls took.
+    /// The durations of handler calls.
     pub call_times: Histogram,
-    /// From the change that made a queue trigger until its guest was entered.
+    /// The latency from the change that triggered a task to the start of its handler.
     pub start_times: Histogram,
 }
 
 impl Metrics {
-    /// Those of one side.
+    /// Returns the message counters for handlers or for applications.
     #[must_use]
     pub fn of(&self, by: By) -> &Messages {
         match by {
@@ -96,7 +97,7 @@ impl Metrics {
         }
     }
 
-    /// A call of a handler has ended.
+    /// Counts a finished handler call and records its duration.
     pub(crate) fn called(&self, outcome: Outcome, time: Duration) {
         if let Some(calls) = self.calls.get(outcome as usize) {
             calls.add(1);
@@ -104,8 +105,8 @@ impl Metrics {
         self.call_times.record(time);
     }
 
-    /// What became of a message is durable. Only what its taker did to it is counted: what went
-    /// back as it was is not.
+    /// Counts a durable settlement of a message. A message that was returned to its queue unchanged
+    /// is not counted.
     pub(crate) fn settled(&self, by: By, disposition: &Disposition) {
         let messages = self.of(by);
         match disposition {
@@ -118,7 +119,7 @@ impl Metrics {
             Disposition::Move { record, .. } => {
                 let reason = record.as_ref().map(|record| record.reason);
                 if let Some(DeadLetterReason::Backout(_) | DeadLetterReason::Consumer) = reason {
-                    // The last attempt was charged, too.
+                    // The last attempt also counts as a failed attempt.
                     messages.backed_out.add(1);
                 }
                 self.moved(disposition);
@@ -127,7 +128,7 @@ impl Metrics {
         }
     }
 
-    /// A message is moved to a backout or dead-letter queue, if that is what the disposition says.
+    /// Counts a dead letter if the disposition moves the message to a backout or dead-letter queue.
     pub(crate) fn moved(&self, disposition: &Disposition) {
         if let Disposition::Move {
             record: Some(record),
@@ -138,7 +139,7 @@ impl Metrics {
         }
     }
 
-    /// So many messages are in a backout or dead-letter queue now.
+    /// Counts messages that were moved to a backout or dead-letter queue.
     pub(crate) fn dead_letters(&self, reason: DeadLetterReason, messages: u64) {
         let place = match reason {
             DeadLetterReason::Backout(_) => 0,
@@ -156,28 +157,28 @@ impl Metrics {
     }
 }
 
-/// What the loop counts: it alone writes it.
+/// Counters that only the scheduler writes.
 #[derive(Debug, Default)]
 pub(crate) struct LoopCounts {
-    /// Triggers fired: first, every, depth.
+    /// The number of triggers fired, for the types `first`, `every` and `depth`.
     pub(crate) fired: [u64; 3],
-    /// How often a question ended in a hold, by the hold's name.
+    /// The number of trigger evaluations that started no task, by hold reason.
     pub(crate) held: Vec<(&'static str, u64)>,
     processes: BTreeMap<ProcessName, ProcessCounts>,
     others: ProcessCounts,
 }
 
 impl LoopCounts {
-    /// A question to the rule ended in a hold.
+    /// Counts a trigger evaluation that started no task.
     pub(crate) fn hold(&mut self, reason: &'static str) {
-        // At most one place for each name, and the usual ones come first.
+        // A linear search is enough, because there are few reasons and the common ones come first.
         match self.held.iter_mut().find(|(name, _)| *name == reason) {
             Some((_, count)) => *count += 1,
             None => self.held.push((reason, 1)),
         }
     }
 
-    /// A task has ended.
+    /// Adds a finished task to the counters of its process definition.
     pub(crate) fn ended(&mut self, record: &TaskRecord, failed: bool) {
         let is_known = self.processes.contains_key(&record.process);
         if !is_known && self.processes.len() < MAX_PROCESSES {
@@ -193,7 +194,8 @@ impl LoopCounts {
         counts.peak_memory = counts.peak_memory.max(record.cost.peak_memory);
     }
 
-    /// Each process definition's counts; last those of all others, if there are any.
+    /// Returns the counters of each process definition, followed by the shared [`OTHER`] counters
+    /// if they are in use.
     pub(crate) fn processes(&self) -> Vec<(String, ProcessCounts)> {
         let named = self.processes.iter();
         let mut all: Vec<_> = named

@@ -1,6 +1,6 @@
-//! What is kept for people and monitoring systems: metrics, traces, task records, failed units.
+//! Observability data: metrics, traces, task records and failed units of work.
 //!
-//! Nothing that handles a message waits for any of it.
+//! Message handling never waits for this module.
 
 pub mod alarm_counts;
 pub mod failed_units;

@@ -26,7 +26,8 @@ impl Records {
         }
     }
 
-    /// Adds a record, and answers with it as it is kept; the oldest go.
+    /// Adds a record and returns a shared reference to it. Evicts the oldest records if the size
+    /// limit is exceeded.
     pub fn add(&self, record: TaskRecord) -> Arc<TaskRecord> {
         let record = Arc::new(record);
         let mut kept = self.kept.lock();
@@ -53,13 +54,13 @@ impl Records {
         });
     }
 
-    /// All of them, newest first.
+    /// Returns all records, newest first.
     #[must_use]
     pub fn newest_first(&self) -> Vec<Arc<TaskRecord>> {
         self.kept.lock().0.iter().rev().cloned().collect()
     }
 
-    /// One of them.
+    /// Returns the record of a task, if it is still in memory.
     #[must_use]
     pub fn find(&self, id: TaskId) -> Option<Arc<TaskRecord>> {
         self.kept
@@ -72,7 +73,7 @@ impl Records {
     }
 }
 
-/// Bytes a record takes, nearly: its texts and a constant for the rest.
+/// Estimates a record's size in bytes, as the length of its strings plus a fixed overhead.
 fn size(record: &TaskRecord) -> usize {
     let texts = record.cost.log_tail.len()
         + record.detail.as_ref().map_or(0, String::len)

@@ -1,4 +1,4 @@
-//! One reading of all counters, together with the loop's numbers.
+//! A snapshot of all counters, combined with the scheduler's metrics.
 
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Millis;
@@ -9,16 +9,16 @@ use super::metrics::{Count, DEAD_LETTER_REASONS, Messages, Metrics};
 use super::traces::Tracer;
 use crate::contract::numbers::LoopView;
 
-/// What of a queue manager is counted together.
+/// A snapshot of a queue manager's host-wide metrics.
 #[derive(Clone, Debug)]
 pub struct MetricsView {
-    /// What the loop told.
+    /// The metrics that the scheduler reported.
     pub state: LoopView,
-    /// What handlers did with messages.
+    /// The message counters for handlers.
     pub handlers: MessageCounts,
-    /// What applications did with messages.
+    /// The message counters for applications.
     pub applications: MessageCounts,
-    /// Messages removed because their life was over.
+    /// The number of messages that expired.
     pub expired: u64,
     /// Messages moved to a backout or dead-letter queue, by reason.
     pub dead_lettered: [(&'static str, u64); DEAD_LETTER_REASONS.len()],
@@ -26,27 +26,27 @@ pub struct MetricsView {
     pub calls: Vec<(&'static str, u64)>,
     /// How long calls of handlers took.
     pub call_times: Distribution,
-    /// From the change that made a queue trigger until its guest was entered.
+    /// The latency from the change that triggered a task to the start of its handler.
     pub start_times: Distribution,
     /// Age of the oldest ready message of all queues; see [`crate::api::Metrics::add_oldest_age`].
     pub oldest_age: Option<Millis>,
     pub store: StoreStatus,
-    /// Spans by what became of them.
+    /// The numbers of exported and dropped trace spans.
     pub spans: SpanCounts,
 }
 
-/// Spans by what became of them; all 0 when nobody traces.
+/// The numbers of exported and dropped trace spans. All are 0 if tracing is off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanCounts {
-    /// Taken by the collector.
+    /// Spans that the collector accepted.
     pub exported: u64,
-    /// Lost because the collector did not take them.
+    /// Spans that were dropped because the collector did not accept them.
     pub lost: u64,
-    /// Lost because too many waited for the exporter.
+    /// Spans that were dropped because the export buffer was full.
     pub full: u64,
 }
 
-/// [`Messages`] as they were read.
+/// A snapshot of the counters in [`Messages`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageCounts {
     pub put: u64,
@@ -73,7 +73,7 @@ impl From<&Messages> for MessageCounts {
 }
 
 impl MetricsView {
-    /// The loop's part and the counts, as they are now; without the age.
+    /// Combines the scheduler's metrics with the current counter values. Leaves `oldest_age` unset.
     pub(crate) fn new(
         state: LoopView,
         metrics: &Metrics,

@@ -1,5 +1,5 @@
-//! Recordings in the store: one more field in the row of a failed task. So they are durable with
-//! the failure's own commit, and are dropped with the record, by its bounds of age and bytes.
+//! Stores recordings as a field in the record of a failed task. They become durable in the same
+//! commit as the failure, and are deleted with the record.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::contract::recording::Recording;
 use crate::contract::task_record::TaskRecord;
 
-/// Bytes of the recordings in one row.
+/// The maximum total size of the recordings in one task record, in bytes.
 pub(crate) const MAX_BYTES: usize = 256 << 10;
 
 /// The last recordings of a task, each as JSON.
@@ -18,7 +18,8 @@ pub(crate) const MAX_BYTES: usize = 256 << 10;
 pub(crate) struct StoredRecordings(VecDeque<Bytes>);
 
 impl StoredRecordings {
-    /// Adds one unless it is too large by itself; the oldest make room.
+    /// Adds a recording, evicting the oldest recordings to make room. A recording larger than
+    /// [`MAX_BYTES`] is ignored.
     pub(crate) fn add(&mut self, json: Bytes) {
         if json.len() <= MAX_BYTES {
             self.0.push_back(json);
@@ -28,12 +29,13 @@ impl StoredRecordings {
         }
     }
 
-    /// The row of a task that has ended.
+    /// Returns the store row for a finished task, including all its recordings.
     pub(crate) fn row(&self, record: &TaskRecord) -> Option<TaskRow> {
         row(record, self.0.iter())
     }
 
-    /// The row of a task that goes on. It is written at each failure, so it is kept short.
+    /// Returns the store row for a running task. It includes only the last recording, because it is
+    /// rewritten at each failure.
     pub(crate) fn row_with_last(&self, record: &TaskRecord) -> Option<TaskRow> {
         row(record, self.0.back().into_iter())
     }
@@ -43,7 +45,8 @@ fn row<'a>(record: &TaskRecord, recordings: impl Iterator<Item = &'a Bytes>) -> 
     let mut value = serde_json::to_vec(record).ok()?;
     let recordings: Vec<&[u8]> = recordings.map(|json| &json[..]).collect();
     if !recordings.is_empty() {
-        // In place of the closing brace: the manager's loop must not parse them to add them.
+        // Splice the recordings in before the closing brace, so that the scheduler need not parse
+        // them.
         value.pop();
         value.extend_from_slice(b",\"recordings\":[");
         value.extend(recordings.join(&b','));
@@ -55,7 +58,7 @@ fn row<'a>(record: &TaskRecord, recordings: impl Iterator<Item = &'a Bytes>) -> 
     })
 }
 
-/// The recordings in a row, the oldest first.
+/// Parses the recordings in a task's store row, oldest first.
 pub(crate) fn read(row: &[u8]) -> Vec<Recording> {
     #[derive(Deserialize)]
     struct Row {

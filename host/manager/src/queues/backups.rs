@@ -1,5 +1,5 @@
-//! Backups that are being read. Each keeps memory and disk from being reused, so there are few,
-//! and one that nobody reads is given up.
+//! Tracks the backups in progress. Each backup pins memory and disk space, so their number is
+//! limited and an idle backup is cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,22 +11,23 @@ use parking_lot::Mutex;
 
 use crate::contract::error::ApiError;
 
-/// Backups at a time.
+/// The maximum number of concurrent backups.
 const MAX_BACKUPS: usize = 2;
 
-/// How long one is held after its last read, in minutes.
+/// The number of minutes without a read after which a backup is cancelled.
 const IDLE_MINUTES: u64 = 10;
 
 const IDLE: Millis = IDLE_MINUTES * 60_000;
 
 struct Held {
     backup: Arc<Mutex<Backup>>,
-    /// A copy, so that listing does not wait for a read.
+    /// A copy of the backup's summary, so that listing backups does not wait for a read.
     summary: Summary,
     last_read: Timestamp,
 }
 
-/// By id. The loop takes this lock, so nothing is read from the store under it.
+/// The backups in progress, by id. The scheduler takes this lock, so the store must not be read
+/// while it is held.
 #[derive(Default)]
 pub(crate) struct Backups(Mutex<BTreeMap<String, Held>>);
 
@@ -61,7 +62,7 @@ impl Backups {
         self.0.lock().values().map(listed).collect()
     }
 
-    /// A backup to read from; its idle time begins again.
+    /// Returns a backup for reading and resets its idle timer.
     pub(crate) fn touch(&self, id: &str, now: Timestamp) -> Result<Arc<Mutex<Backup>>, ApiError> {
         let mut all = self.0.lock();
         let held = all.get_mut(id).ok_or_else(unknown)?;

@@ -1,4 +1,4 @@
-//! The sending end of each channel, as the loop, its task and operators share it.
+//! The sender-side state of each channel, shared by the scheduler, the channel's task and the API.
 
 pub(crate) mod blocked_groups;
 
@@ -25,10 +25,10 @@ use super::ManagerState;
 use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
 use crate::contract::error::ApiError;
 
-/// The namespace of state that has each channel's [`Progress`]. No plugin can have this name.
+/// The state namespace that stores each channel's [`Progress`]. It is not a valid plugin name.
 pub(crate) const SENT: &str = "oncue/sent";
 
-/// Reads what this manager remembers of another.
+/// Reads the state row that this manager stores about the manager `name`.
 pub(crate) fn read_row<T: DeserializeOwned>(
     store: &dyn Store,
     namespace: &str,
@@ -50,7 +50,7 @@ pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> Sta
     }
 }
 
-/// Every channel. Only the loop adds and removes them.
+/// All channels of this manager. Only the scheduler adds and removes channels.
 pub(crate) struct Channels {
     pub(crate) link: Option<Arc<dyn ChannelLink>>,
     pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
@@ -80,7 +80,7 @@ impl Channels {
     }
 }
 
-/// Tries that have failed in a row.
+/// A series of consecutive failed send attempts.
 #[derive(Clone, Debug)]
 pub(crate) struct Outage {
     pub(crate) why: String,
@@ -101,21 +101,23 @@ pub(crate) struct RefusedMessage {
 #[derive(Debug, Default)]
 pub(crate) struct Status {
     pub(crate) definition: ChannelDefinition,
-    /// Changed only under [`Channel::held`], once it is durable.
+    /// The channel's durable progress. It is updated after each commit, while [`Channel::held`] is
+    /// locked.
     pub(crate) progress: Progress,
-    /// How many messages are held, and when the first was put.
+    /// The number of messages in the unconfirmed batch, and the put time of the first message.
     held: (usize, Option<Timestamp>),
     pub(crate) outage: Option<Outage>,
     pub(crate) full: FullTargets,
     pub(crate) size: BatchSize,
     pub(crate) refused: Option<RefusedMessage>,
-    /// Where the next refusal continues to clean the rows of blocked groups.
+    /// The cursor at which the cleanup of blocked-group rows continues.
     pub(crate) cleaning_cursor: Option<String>,
-    /// The last answer fitted. Until one does, no batch is made or sent.
+    /// Whether the receiver's last reported position matched the sender's. No batch is built or
+    /// sent until it does.
     pub(crate) is_in_step: bool,
-    /// The two ends are to be compared even if nothing waits.
+    /// Whether to compare positions with the receiver even if no message is waiting.
     pub(crate) wants_check: bool,
-    /// The queue's trigger is on, and nothing is paused.
+    /// Whether the transmission queue's trigger is on and nothing is paused.
     pub(crate) may_send: bool,
     pub(crate) is_running: bool,
     pub(crate) sent_batches: u64,
@@ -129,7 +131,8 @@ impl Status {
         self.held = (held.len(), held.first().map(|first| first.header.put_time));
     }
 
-    /// Whatever kept the channel back may be cured.
+    /// Resets the retry backoff and forces a position check, because the cause of a failure may
+    /// have been fixed.
     pub(crate) fn try_again(&mut self, now: Timestamp) {
         self.is_in_step = false;
         if let Some(outage) = &mut self.outage {
@@ -149,19 +152,19 @@ impl Status {
 
 pub(crate) struct Channel {
     pub(crate) name: ManagerName,
-    /// Its transmission queue.
+    /// The channel's transmission queue.
     pub(crate) queue: QueueName,
-    /// Below every id that has been given since the channel was opened.
+    /// A message id that is lower than every id assigned since the channel was opened.
     pub(crate) first_id: MessageId,
     pub(crate) owner: OwnerId,
-    /// The members of the batch in doubt. They stay taken, so that no get, clear or expiry reaches
-    /// them. Locked over commits, never over the network.
+    /// The messages of the unconfirmed batch. They stay claimed, so that no get, clear or expiry
+    /// can remove them. The lock is held during commits, but never during network calls.
     pub(crate) held: tokio::sync::Mutex<Vec<Message>>,
     pub(crate) status: Mutex<Status>,
 }
 
 impl Channel {
-    /// Goes on from what the store remembers under this name.
+    /// Opens a channel and restores its progress and unconfirmed batch from the store.
     pub(crate) fn open(
         shared: &ManagerState,
         name: ManagerName,
@@ -175,7 +178,7 @@ impl Channel {
             if canary("channel-forgets-in-doubt") {
                 break;
             }
-            // A non-persistent one has ended with the last run, and the batch goes without it.
+            // A non-persistent message was lost in the restart, so the batch is sent without it.
             held.extend(shared.store.take_any(owner, &queue, *id)?);
         }
         let mut status = Status {
@@ -195,7 +198,7 @@ impl Channel {
         })
     }
 
-    /// This store's.
+    /// Returns the origin id of the local store.
     pub(crate) fn origin(&self) -> u32 {
         self.first_id.origin
     }

@@ -1,8 +1,8 @@
-//! What consumers outside of the host do with a message, in its trace.
+//! Builds the trace spans for external consumers' operations.
 //!
-//! A consumer's steps are moments, each a child of what the message carries, so that they are right
-//! after a restart, too, when nobody remembers the get. Where the consumer says which place of its
-//! own trace it asks from, the step has a link to it.
+//! Each operation is a separate span whose parent is the message's own context. The trace therefore
+//! stays correct after a restart, when the original get is forgotten. If the consumer sends its own
+//! trace context, the span links to it.
 
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
@@ -13,21 +13,22 @@ use super::ManagerState;
 use crate::observe::traces::consumer::{Consumed, ConsumerAction};
 use crate::observe::traces::{Span, What, new_span};
 
-/// A step that is not yet durable.
+/// An external consumer's operation on a message, from which a trace span is built.
 pub(crate) struct ConsumerStep<'a> {
     pub(crate) queue: &'a QueueName,
     pub(crate) message: &'a Message,
     pub(crate) step: ConsumerAction,
-    /// What becomes of the message.
+    /// How the message is settled, if the operation settles it.
     pub(crate) disposition: Option<&'a Disposition>,
-    /// When it began, by [`ManagerState::trace_time`].
+    /// The start time, from [`ManagerState::trace_time`].
     pub(crate) began: u64,
-    /// The place in the consumer's own trace.
+    /// The trace context that the consumer sent with its request.
     pub(crate) caller: Option<TraceContext>,
 }
 
 impl ConsumerStep<'_> {
-    /// What is to be told once it is durable; nothing where the message's trace is not recorded.
+    /// Returns the span to emit once the operation is durable, or `None` if the message is not
+    /// sampled.
     pub(crate) fn span(&self, shared: &ManagerState) -> Option<Span> {
         shared.tracer.as_ref()?;
         let header = &self.message.header;
@@ -55,14 +56,14 @@ impl ConsumerStep<'_> {
         })
     }
 
-    /// Reports it.
+    /// Emits the operation's span.
     pub(crate) fn emit(&self, shared: &ManagerState) {
         shared.emit_spans(self.span(shared));
     }
 }
 
 impl ManagerState {
-    /// Hands spans over, if anybody takes them.
+    /// Sends the spans to the exporter, if tracing is enabled.
     pub(crate) fn emit_spans(&self, spans: impl IntoIterator<Item = Span>) {
         if let Some(tracer) = &self.tracer {
             spans.into_iter().for_each(|span| tracer.emit(span));

@@ -1,5 +1,4 @@
-//! The queues that take messages which cannot be handled: whether they have room, and which dead
-//! letters have arrived since the last sweep.
+//! Checks whether backout and dead-letter queues have room, and tracks newly arrived dead letters.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,8 @@ use super::ManagerState;
 /// Numbers of new dead letters, by the queue that holds them and the queue that they came from.
 type Arrivals = BTreeMap<(QueueName, QueueName), u64>;
 
-/// Dead letters that the loop has not seen yet. Each sweep takes them.
+/// Counts of the dead letters that the scheduler has not seen yet. The scheduler collects them once
+/// a second.
 #[derive(Debug, Default)]
 pub(crate) struct NewDeadLetters(Mutex<Arrivals>);
 
@@ -29,8 +29,8 @@ impl NewDeadLetters {
     }
 }
 
-/// Whether the backout queue exists, takes puts and has room. The dead-letter queue is bounded by
-/// the disk only.
+/// Returns whether the queue's backout queue and the dead-letter queue can accept a message. The
+/// dead-letter queue has no depth limit.
 #[must_use]
 pub fn room(shared: &ManagerState, attributes: &QueueAttributes) -> Room {
     let takes = |name: &QueueName| {

@@ -1,11 +1,11 @@
-//! Everything that can happen to the manager, as one closed list, and the inbox that it waits at.
+//! The scheduler's events and its inbox.
 //!
-//! Two ways in. *Events* carry facts and are few: a task ended, an operator's command. The *dirty
-//! list* carries queues whose state changed: a queue is on it at most once, so it is bounded by the
-//! number of queues and no change can be lost, however fast changes come.
+//! The inbox has two inputs. *Events* are infrequent, such as the end of a task or an operator's
+//! command. The *dirty list* holds the queues whose state changed. A queue is listed at most once,
+//! so the list is bounded by the number of queues and never loses a change.
 //!
-//! Not everything is worth waking the loop for. A change that cannot start a task waits *quietly*
-//! for the next turn, which comes within [`crate::scheduler::main_loop::MAX_SLEEP`] in any case.
+//! A change that cannot start a task does not wake the scheduler. It waits for the next iteration,
+//! which runs within [`crate::scheduler::main_loop::MAX_SLEEP`].
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -26,40 +26,43 @@ use crate::contract::task_record::TaskRecord;
 use crate::observe::stored_recordings::StoredRecordings;
 use crate::observe::traces::call::TriggerTrace;
 
-/// Commands that may wait at once. One more is refused with `too-many-requests`. Events of tasks
-/// are bounded by the number of task slots instead, and are never refused.
+/// The maximum number of pending commands. Further commands fail with `too-many-requests`. Task
+/// events are bounded by the number of task slots and are never rejected.
 pub const MAX_WAITING_COMMANDS: usize = 4096;
 
-/// Something the manager must know.
+/// An event for the scheduler to process.
 #[derive(Debug)]
 pub enum Event {
-    /// A task's first get was answered: its start is no longer under way.
+    /// A task's first get has returned, so the task no longer counts as starting.
     FirstGet(TaskId),
-    /// A task waits for the reply of a handler of that queue: its slot is free meanwhile.
+    /// A task is waiting for a reply from the given queue's handler, and frees its slot while it
+    /// waits.
     TaskWaits(TaskId, QueueName),
-    /// It goes on as soon as it has a slot again, and is told so; nobody wants to be told when the
-    /// call was ended.
+    /// A waiting task needs its slot back. The sender is notified when a slot is free, and is
+    /// `None` if the handler call was already terminated.
     TaskResumes(TaskId, Option<Answer<()>>),
-    /// A task's call has opened or closed the circuit of that target.
+    /// A handler call has opened or closed the target's circuit breaker.
     CircuitChanged(TargetName),
-    /// A task has ended, in any way.
+    /// A task has ended, successfully or not.
     TaskEnded(Box<TaskEnd>),
-    /// The task of that transmission queue has ended; true if a batch was confirmed.
+    /// The task of a transmission queue has ended. The flag is true if the receiver confirmed a
+    /// batch.
     ChannelEnded(TaskId, QueueName, bool),
-    /// Units of a task that its host has lost, not yet answered.
+    /// The unfinished commits of a lost task, which the scheduler must now wait for.
     Orphaned(Vec<Pending>),
-    /// An operator, an application or the plugins directory asks for something.
+    /// A command from an operator, an application or the plugins directory.
     Command(Box<Command>),
-    /// The store stopped writing, or writes again.
+    /// The store stopped accepting writes for the given reason, or resumed (`None`).
     StoreStopped(Option<StopReason>),
 }
 
-/// Where the manager waits.
+/// The scheduler's queue of events and changed queues. The scheduler sleeps on it when idle.
 #[derive(Debug, Default)]
 pub struct Inbox {
     state: Mutex<InboxState>,
     wake: Condvar,
-    /// Grows with each turn that has taken commands, before it has answered one.
+    /// A counter that is incremented whenever the scheduler takes commands, before it replies to
+    /// any of them.
     heard: AtomicU64,
 }
 
@@ -67,40 +70,40 @@ pub struct Inbox {
 struct InboxState {
     events: VecDeque<Event>,
     commands: usize,
-    /// Orders that the loop has taken and that wait for a write before them.
+    /// The number of commands that the scheduler has taken but that wait for an earlier write.
     deferred: usize,
     dirty: VecDeque<Arc<QueueState>>,
-    /// A turn is wanted. What waits quietly does not set it.
+    /// Whether the scheduler should wake up. Non-urgent events do not set this flag.
     wanted: bool,
     closed: bool,
-    /// Empty buffers for what comes next.
+    /// Empty buffers that are reused to avoid allocation.
     spare: (VecDeque<Event>, VecDeque<Arc<QueueState>>),
 }
 
-/// The inbox takes no more commands now.
+/// The reason why the scheduler's inbox rejected a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InboxRefused {
-    /// Too many wait.
+    /// Too many commands are pending.
     Full,
-    /// The manager has ended.
+    /// The manager has stopped.
     Closed,
 }
 
 impl Inbox {
-    /// Adds an event that is bounded elsewhere.
+    /// Adds an event and wakes the scheduler. The caller must bound the number of events.
     pub fn push(&self, event: Event) {
         self.add(true, |state| state.events.push_back(event));
     }
 
-    /// Adds an event that can start nothing: the next turn is early enough.
+    /// Adds an event without waking the scheduler. Use this for events that cannot start a task.
     pub fn push_quietly(&self, event: Event) {
         self.add(false, |state| state.events.push_back(event));
     }
 
-    /// Adds a command.
+    /// Adds a command and wakes the scheduler.
     ///
     /// # Errors
-    /// [`InboxRefused`] when too many wait, or nobody reads any more.
+    /// [`InboxRefused`] if too many commands are pending or the manager has stopped.
     pub fn command(&self, command: Command) -> Result<(), InboxRefused> {
         let mut state = self.state.lock();
         if state.closed {
@@ -117,13 +120,13 @@ impl Inbox {
         Ok(())
     }
 
-    /// Puts a queue on the dirty list. The caller has just set its dirty bit. `wanted` asks for a
-    /// turn; else the next one is early enough.
+    /// Adds a queue to the dirty list, and wakes the scheduler if `wanted` is true. The caller must
+    /// have just set the queue's dirty flag.
     pub fn ready(&self, queue_state: Arc<QueueState>, wanted: bool) {
         self.add(wanted, |state| state.dirty.push_back(queue_state));
     }
 
-    /// Asks for a turn.
+    /// Wakes the scheduler.
     pub fn wake_loop(&self) {
         self.add(true, |_| ());
     }
@@ -131,7 +134,8 @@ impl Inbox {
     fn add(&self, wanted: bool, add: impl FnOnce(&mut InboxState)) {
         let mut state = self.state.lock();
         add(&mut state);
-        // The loop sleeps only while no turn is wanted, so the first wish alone has to wake it.
+        // The scheduler sleeps only while `wanted` is false, so only the first request must notify
+        // it.
         let wakes = wanted && !state.wanted;
         state.wanted |= wanted;
         drop(state);
@@ -140,7 +144,7 @@ impl Inbox {
         }
     }
 
-    /// Takes all that waits.
+    /// Removes and returns all pending events and changed queues.
     pub fn take(&self) -> (VecDeque<Event>, VecDeque<Arc<QueueState>>) {
         let mut state = self.state.lock();
         state.wanted = false;
@@ -155,28 +159,28 @@ impl Inbox {
         )
     }
 
-    /// A command is about to take effect.
+    /// Increments the command counter before a command takes effect.
     pub(crate) fn note_command(&self) {
         self.heard.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// So many commands that were taken still wait.
+    /// Sets the number of commands that the scheduler has taken but not yet executed.
     pub(crate) fn set_deferred(&self, commands: usize) {
         self.state.lock().deferred = commands;
     }
 
-    /// Differs from what it was when the loop has heard a command since.
+    /// Returns a counter that changes whenever the scheduler takes a command.
     pub fn commands_heard(&self) -> u64 {
         self.heard.load(Ordering::SeqCst)
     }
 
-    /// Gives back what [`Self::take`] answered, emptied: a turn allocates nothing for it.
+    /// Returns the emptied buffers from [`Self::take`] to the inbox for reuse.
     pub fn give_back(&self, events: VecDeque<Event>, dirty: VecDeque<Arc<QueueState>>) {
         debug_assert!(events.is_empty() && dirty.is_empty(), "something is lost");
         self.state.lock().spare = (events, dirty);
     }
 
-    /// Waits until a turn is wanted, or for `millis`.
+    /// Blocks until the scheduler is woken or `millis` milliseconds have passed.
     pub fn wait(&self, millis: u64) {
         let mut state = self.state.lock();
         if !state.wanted {
@@ -186,34 +190,35 @@ impl Inbox {
         }
     }
 
-    /// Queues on the dirty list.
+    /// Returns the number of queues on the dirty list.
     pub fn dirty_len(&self) -> usize {
         self.state.lock().dirty.len()
     }
 
-    /// Loses what is on the dirty list: fault injection. The queues' dirty bits stay set, so that
-    /// only a sweep finds them.
+    /// Clears the dirty list, for fault injection. The queues' dirty flags stay set, so only the
+    /// periodic sweep finds the changes.
     pub fn lose_dirty_list(&self) {
         self.state.lock().dirty.clear();
     }
 
-    /// True when a turn is wanted.
+    /// Returns whether a wake-up of the scheduler is pending.
     pub fn is_wanted(&self) -> bool {
         self.state.lock().wanted
     }
 
-    /// Polls a future for the loop, which is woken when the future can make progress.
+    /// Polls a future with a waker that wakes the scheduler.
     pub(crate) fn poll<F: Future + Unpin>(self: &Arc<Self>, future: &mut F) -> Poll<F::Output> {
         let waker = Waker::from(Arc::clone(self));
         Pin::new(future).poll(&mut Context::from_waker(&waker))
     }
 
-    /// True when the loop should end.
+    /// Returns whether the inbox is closed, which tells the scheduler to exit.
     pub fn is_closed(&self) -> bool {
         self.state.lock().closed
     }
 
-    /// Refuses commands from now on; drops those that wait, which answers their senders.
+    /// Rejects all further commands and drops the pending commands, so that their callers stop
+    /// waiting.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -227,26 +232,27 @@ impl Wake for Inbox {
     }
 }
 
-/// A queue to look at again at a point in time.
+/// A timer that makes the scheduler evaluate a queue at a given time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timer {
     pub at: Timestamp,
     pub queue: QueueName,
 }
 
-/// The news of a task's end, as the manager gets it.
+/// The report that the scheduler receives when a task ends.
 #[derive(Debug)]
 pub struct TaskEnd {
-    /// The record, whole but for the steps.
+    /// The task's record, complete except for the trigger steps.
     pub record: TaskRecord,
-    /// A message left the counted set durably.
+    /// Whether the task durably settled at least one message so that it is no longer eligible for
+    /// the trigger.
     pub progressed: bool,
-    /// It looked for messages and was given none, in all its time.
+    /// Whether the task tried to get messages but never received any.
     pub found_none: bool,
-    /// It has used up its `task-deadline`.
+    /// Whether the task reached its `task-deadline`.
     pub is_out_of_time: bool,
-    /// The trigger in the trace of its first recorded message.
+    /// The data for the trigger's span, if the task handled a sampled message.
     pub trigger: Option<TriggerTrace>,
-    /// To be stored with the record.
+    /// The recordings to store with the task's record.
     pub(crate) recordings: StoredRecordings,
 }

@@ -18,7 +18,8 @@ use super::{ManagerState, QueueState};
 use crate::contract::failures::{FailuresView, LastFailure};
 use crate::contract::task::TaskId;
 
-/// Queues whose failed attempts are remembered; the one that failed longest ago makes room.
+/// The maximum number of queues whose failed attempts are tracked. The queue whose last failure is
+/// oldest is evicted.
 const MAX_QUEUES: usize = 1_000;
 
 #[derive(Clone, Debug)]
@@ -26,16 +27,17 @@ struct Attempts {
     total: u64,
     last_hour: LastHour,
     last: LastFailure,
-    /// The queue's removals at the last failure.
+    /// The value of the queue's removal counter at the time of the last failure.
     removals: u64,
 }
 
-/// One count of the dead letters that a queue holds.
+/// The cache metadata for the last count of the dead letters on a queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadLetterCount {
-    /// The holder's depth and removals, and the clock's skew: while they stay, the count is right.
+    /// The queue's depth, its removal counter and the clock skew at the time of the count. The
+    /// count is valid while they are unchanged.
     pub(crate) of: (u64, u64, i64),
-    /// It is not repeated before this.
+    /// The earliest time at which the dead letters may be counted again.
     pub(crate) next_count_at: Timestamp,
     pub(crate) is_partial: bool,
 }
@@ -43,18 +45,19 @@ pub(crate) struct DeadLetterCount {
 #[derive(Debug, Default)]
 pub(crate) struct FailingQueues {
     attempts: Mutex<BTreeMap<QueueName, Attempts>>,
-    /// By the queue they came from, then by their holder.
+    /// Dead-letter summaries, keyed by source queue and then by the queue that holds the dead
+    /// letters.
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     pub(crate) last_errors: last_errors::LastErrors,
-    /// By holder.
+    /// The metadata of the last count, keyed by the queue that holds the dead letters.
     pub(crate) dead_letter_counts: Mutex<BTreeMap<QueueName, DeadLetterCount>>,
-    /// Held while counting, so that many readers cause one count.
+    /// Locked while dead letters are counted, so that concurrent readers share one count.
     pub(crate) counting: Mutex<()>,
 }
 
 impl FailingQueues {
-    /// The queue is deleted. Dead letters that came from it are still there.
+    /// Removes the entries of a deleted queue. Dead letters that came from the queue stay listed.
     pub(super) fn forget(&self, queue: &QueueName) {
         self.attempts.lock().remove(queue);
         if self.dead_letter_counts.lock().remove(queue).is_some() {
@@ -62,7 +65,7 @@ impl FailingQueues {
         }
     }
 
-    /// Replaces what is known of the dead letters on `holder`.
+    /// Replaces the summaries of the dead letters on the queue `holder`.
     pub(crate) fn set_dead_letters(&self, holder: &QueueName, groups: Vec<FailuresView>) {
         let mut origins = self.dead_letters.lock();
         origins.retain(|_, holders| {
@@ -77,21 +80,22 @@ impl FailingQueues {
         }
     }
 
-    /// Every queue that may have something to show.
+    /// Returns every queue that has recorded failed attempts or dead letters.
     pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
         let mut queues: BTreeSet<_> = self.attempts.lock().keys().cloned().collect();
         queues.extend(self.dead_letters.lock().keys().cloned());
         queues
     }
 
-    /// Failed attempts of a queue since the host started.
+    /// Returns the number of failed attempts on a queue since the host started.
     pub(crate) fn total(&self, queue: &QueueName) -> u64 {
         self.attempts.lock().get(queue).map_or(0, |it| it.total)
     }
 }
 
 impl ManagerState {
-    /// Counts an attempt on these messages, if the trouble is a failure.
+    /// Records a failed attempt for each message. Deferrals, interruptions and releases are
+    /// ignored.
     pub(crate) fn attempt_failed(
         &self,
         queue: &QueueState,
@@ -141,7 +145,8 @@ impl ManagerState {
         all.insert(queue.name.clone(), attempts);
     }
 
-    /// What failed on a queue; dead letters as they were counted last.
+    /// Returns a summary of a queue's failures. Dead-letter figures come from the most recent
+    /// count.
     pub(crate) fn failures_of(&self, queue: &QueueName, counts: &Counts) -> Option<FailuresView> {
         let holders = self.failing.dead_letters.lock().get(queue).cloned();
         let dead = holders.and_then(|holders| holders.into_values().reduce(FailuresView::and));
@@ -191,7 +196,7 @@ impl ManagerState {
         Some(dead.into_iter().fold(recent, FailuresView::and))
     }
 
-    /// Returns whether the census counted all dead letters that `holder` has now.
+    /// Returns whether the cached count covers all dead letters that are now on the queue `holder`.
     fn is_current(&self, census: &DeadLetterCount, holder: &QueueName) -> bool {
         let (depth, removals, _) = census.of;
         let state = self.queue_state(holder).filter(|_| !census.is_partial);

@@ -1,4 +1,4 @@
-//! Settlements as events of a message's history.
+//! Records settlements in the history of each message.
 
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::Message;
@@ -12,11 +12,11 @@ use super::ManagerState;
 /// Who settled a message.
 #[derive(Clone, Copy)]
 pub(crate) enum Settler {
-    /// With the skew by which the times of its message were shifted for the handler.
+    /// A task, with the clock offset that was added to the message's timestamps for the handler.
     Task(TaskId, Skew),
     Consumer,
     Operator,
-    /// A wait, a lease or its life ended.
+    /// The scheduler, because a delay, a lease or the message itself expired.
     Timer,
 }
 

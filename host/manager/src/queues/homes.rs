@@ -1,4 +1,4 @@
-//! Where each queue lives and which ones move, as any thread sees it.
+//! Thread-safe state that records which manager stores each queue and which queues are being moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,26 +19,29 @@ use super::{ManagerState, QueueState};
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeView, MoveView};
 
-/// A move under way.
+/// The state of a queue move in progress.
 #[derive(Clone)]
 pub(crate) struct Moving {
-    /// Only the loop changes it, once that is durable.
+    /// The durable record of the move. Only the scheduler updates it, after each commit.
     pub(crate) record: Move,
     pub(crate) hindrance: Option<String>,
-    /// When it last got on.
+    /// The time at which the move last made progress.
     pub(crate) since: Timestamp,
-    /// Queues whose handlers have sent it a request, which nobody answers until it has moved.
+    /// The queues whose handlers sent a request to the moving queue. They are held, because no
+    /// reply can arrive until the move ends.
     pub(crate) askers: BTreeSet<QueueName>,
 }
 
 #[derive(Default)]
 pub(crate) struct Homes {
-    /// Some queue has had a `home` since the start. One that moves always has.
+    /// Whether any queue has had a `home` attribute since the host started. A moving queue always
+    /// has that attribute.
     pub(crate) used: AtomicBool,
     pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
-    /// Where a queue's last move from here went, or was to go.
+    /// The destination of each queue's most recent outgoing move, whether or not the move
+    /// completed.
     pub(crate) shipped_to: RwLock<BTreeMap<QueueName, ManagerName>>,
-    /// Told when a move changes its phase or ends.
+    /// Notified when a move changes phase or ends.
     pub(crate) changed: Notify,
 }
 
@@ -79,7 +82,8 @@ impl ManagerState {
         })?
     }
 
-    /// Refuses a put of an application or a channel during a switch. Asked before it is routed.
+    /// Rejects a put from an application or a channel while the queue is switching to a new home.
+    /// Call this before routing the put.
     #[inline]
     pub(crate) fn check_no_switch(&self, queue: &QueueName) -> Result<(), ApiError> {
         match self.homes.is_used() && self.homes.holds_puts(&self.localized(queue)) {
@@ -88,7 +92,8 @@ impl ManagerState {
         }
     }
 
-    /// A message of a queue that moves may be at both homes, so nobody else may settle it.
+    /// Fails if the queue is being moved. Its messages may then exist on both managers, so only the
+    /// move may settle them.
     #[inline]
     pub(crate) fn check_no_move(&self, queue: &QueueName) -> Result<(), ApiError> {
         match self.homes.is_used() && self.homes.move_of(queue).is_some() {
@@ -108,7 +113,8 @@ impl ManagerState {
             .map_or(Ok(()), |home| Err(elsewhere(queue, home)))
     }
 
-    /// Holds the queue `asker` until `target` has moved. False if that does not move.
+    /// Stops the queue `asker` from starting tasks until `target` has moved. Returns false if
+    /// `target` is not being moved.
     pub(crate) fn hold_requester(&self, target: &QueueName, asker: &QueueName) -> bool {
         if !self.homes.is_used() {
             return false;
@@ -119,13 +125,14 @@ impl ManagerState {
         moving.map(|it| it.askers.insert(asker.clone())).is_some()
     }
 
-    /// Whether a move waits for the tasks of that process.
+    /// Returns whether a queue move is waiting for this process's tasks to end.
     pub(crate) fn move_waits_for(&self, process: &ProcessAttributes) -> bool {
         let holds = |(queue, it): (_, &Moving)| it.record.phase.holds_process(process, queue);
         self.homes.is_used() && self.homes.moves.read().iter().any(holds)
     }
 
-    /// What a key for a queue with a home stands for on any way that a put from here has taken.
+    /// Looks up an idempotency key on the local queue and on every transmission queue, because the
+    /// queue's home may have changed since the first put.
     pub(crate) fn find_key_on_any_route(
         &self,
         queue: &QueueName,
@@ -143,7 +150,8 @@ impl ManagerState {
         Ok(None)
     }
 
-    /// This manager's name for what `from` calls `queue`. One with a home is the same everywhere.
+    /// Translates a queue name used by the manager `from` into the local name. A queue with a home
+    /// has the same name on every manager.
     pub(crate) fn name_here(&self, queue: &QueueName, from: &ManagerName) -> QueueName {
         match queue.is_remote() || self.has_home(queue) {
             true => self.localized(queue),

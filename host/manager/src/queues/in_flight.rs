@@ -1,10 +1,9 @@
-//! The in-flight file: which messages handlers are working on, written before each run and never
-//! synced.
+//! The in-flight file, which lists the messages that handlers are working on, so that a crash can
+//! be attributed to them.
 //!
-//! It is memory-mapped, so what is written survives the death of the process (that is what an
-//! attempt must be recorded against); it does not survive a power cut, and need not: then the
-//! kernel lost the attempt with the machine, and no message. Recovery reads it after an unclean end
-//! (see [`crate::scheduler::recovery`]).
+//! The file is memory-mapped and never synced. Its contents survive a crash of the process but not
+//! a power failure, which loses only the record of the attempt and no message. Recovery reads the
+//! file after an unclean shutdown (see [`crate::scheduler::recovery`]).
 
 use std::fs::OpenOptions;
 use std::io;
@@ -17,15 +16,15 @@ use oncue_core::trigger::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// Messages that can be marked at once. More tasks than this run unmarked: their messages are then
-/// not suspects after a crash, which loses a diagnosis and no message.
+/// The maximum number of messages in the in-flight file. Further messages are handled normally, but
+/// cannot be identified as suspects after a crash.
 const SLOTS: usize = 8192;
 
-/// The same without a file.
+/// The number of slots when the in-flight table is kept in memory instead of a file.
 const SLOTS_IN_MEMORY: usize = 256;
 
-/// Bytes of one slot: a used flag, the length of the queue's name, the interrupted count,
-/// origin, sequence, the name, the task.
+/// The size of one slot in bytes. A slot holds a used flag, the length of the queue name, the
+/// interrupted count, the message id, the queue name and the task id.
 const SLOT: usize = 160;
 
 const USED: usize = 0;
@@ -34,22 +33,25 @@ const INTERRUPTED: usize = 2;
 const ORIGIN: usize = 4;
 const SEQUENCE: usize = 8;
 const NAME: usize = 16;
-/// After the longest name. Zero in a file of an older version.
+/// The offset of the task id, which follows the longest possible queue name. Files from older
+/// versions have zero here.
 const TASK: usize = SLOT - 8;
 
-/// A message that a handler works on.
+/// An entry in the in-flight file, identifying a message that a handler is working on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub queue: QueueName,
     pub id: MessageId,
-    /// The low byte of its interrupted count then. Once that has risen, the mark is used up.
+    /// The low byte of the message's interrupted count when it was marked. If the stored count is
+    /// now higher, this crash has already been counted.
     pub interrupted: u8,
-    /// The task that holds it; older versions do not say.
+    /// The task that is handling the message. Older versions do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskId>,
 }
 
-/// The file, or nothing for a volatile manager.
+/// The table of messages that handlers are working on. It is disabled for a manager without a data
+/// directory.
 #[derive(Debug)]
 pub struct InFlight(Option<Mutex<Slots>>);
 
@@ -57,22 +59,22 @@ pub struct InFlight(Option<Mutex<Slots>>);
 struct Slots {
     map: MmapMut,
     free: Vec<u32>,
-    /// False once the host was asked to stop: a mark then leaves its used flag down.
+    /// False once a shutdown was requested. New entries are then written without their used flag.
     marks_suspects: bool,
 }
 
 impl InFlight {
-    /// No file: nothing is marked.
+    /// Creates a disabled table that records nothing.
     #[must_use]
     pub fn none() -> Self {
         Self(None)
     }
 
-    /// Opens or makes the file, and answers what was in flight when the process that wrote it
-    /// ended.
+    /// Opens or creates the file, and returns the messages that were in flight when the previous
+    /// process ended.
     ///
     /// # Errors
-    /// The file cannot be made or mapped.
+    /// The file cannot be created or mapped.
     pub fn open(path: &Path) -> io::Result<(Self, Vec<Mark>)> {
         let file = OpenOptions::new()
             .read(true)
@@ -92,13 +94,14 @@ impl InFlight {
         Ok((Self::over(map), found))
     }
 
-    /// What stands in the file, which is left as it is. Nothing if it cannot be read.
+    /// Reads the file's entries without modifying it. Returns an empty list if the file cannot be
+    /// read.
     #[must_use]
     pub fn peek(path: &Path) -> Vec<Mark> {
         marked(&std::fs::read(path).unwrap_or_default())
     }
 
-    /// Marks that end with the process, for a simulation.
+    /// Creates a table in anonymous memory, for simulations.
     pub(crate) fn in_memory() -> io::Result<Self> {
         MmapMut::map_anon(SLOTS_IN_MEMORY * SLOT).map(Self::over)
     }
@@ -111,13 +114,13 @@ impl InFlight {
         })))
     }
 
-    /// The messages that are marked now.
+    /// Returns the messages that are currently marked as in flight.
     pub(crate) fn marked(&self) -> Vec<Mark> {
         let slots = self.0.as_ref();
         slots.map_or_else(Vec::new, |slots| marked(&slots.lock().map))
     }
 
-    /// Marks a message as in flight; answers its slot.
+    /// Marks a message as in flight and returns its slot, or `None` if no slot is available.
     pub fn mark(
         &self,
         queue: &QueueName,
@@ -140,13 +143,13 @@ impl InFlight {
         *slot.get_mut(INTERRUPTED)? = interrupted as u8;
         slot.get_mut(TASK..SLOT)?
             .copy_from_slice(&task.0.to_le_bytes());
-        // The flag last: a process that dies in between leaves an empty slot.
+        // Set the flag last, so that a crash in between leaves an empty slot.
         *slot.get_mut(USED)? = used;
         Some(number)
     }
 
-    /// The host was asked to stop: however it ends from here on, no message is the cause. Voids
-    /// the marks that are there and those to come.
+    /// Invalidates all current and future entries. Called when a shutdown is requested, after which
+    /// no message should be blamed for the process ending.
     pub fn clear_suspects(&self) {
         let Some(slots) = &self.0 else { return };
         let mut slots = slots.lock();
@@ -155,13 +158,13 @@ impl InFlight {
         flags.filter(|used| **used != 0).for_each(|used| *used = 0);
     }
 
-    /// True when no message can be marked before another mark is taken away.
+    /// Returns whether all slots are in use.
     pub fn is_full(&self) -> bool {
         let slots = self.0.as_ref();
         slots.is_some_and(|slots| slots.lock().free.is_empty())
     }
 
-    /// Takes the mark away: the message is settled or released.
+    /// Frees a slot after its message has been settled or released.
     pub fn clear(&self, slot: Option<u32>) {
         if let (Some(number), Some(slots)) = (slot, &self.0) {
             let mut slots = slots.lock();

@@ -1,4 +1,4 @@
-//! What becomes of a message whose outside consumer failed on it.
+//! Decides what happens to a message after an external consumer fails to process it.
 
 use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
 use oncue_core::message::Message;
@@ -8,8 +8,8 @@ use oncue_core::unit_of_work::Disposition;
 
 use super::ManagerState;
 
-/// What becomes of a message that an outside consumer did not settle well; `None` gives it back as
-/// it was.
+/// Records an external consumer's failure and returns how to settle the message. `None` means that
+/// the message returns to its queue unchanged.
 pub(crate) fn consumer_failed(
     shared: &ManagerState,
     queue: &QueueName,

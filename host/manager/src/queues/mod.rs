@@ -1,8 +1,8 @@
-//! What the manager's loop, its tasks and its applications share: the store, the clock, and one
-//! state per queue (`state`).
+//! The state that the scheduler, tasks and API share: the store, the clock and one [`QueueState`]
+//! per queue.
 //!
-//! Nothing here decides. Gates, indicators, counts and the ledger belong to the loop alone
-//! ([`crate::scheduler::main_loop`]); a queue state only carries changes towards it.
+//! This module makes no scheduling decisions. Trigger state and resource accounting belong to the
+//! scheduler ([`crate::scheduler::main_loop`]), and a queue state only passes changes to it.
 
 pub(crate) mod backups;
 pub(crate) mod channel;
@@ -62,75 +62,79 @@ pub(crate) use history::Settler;
 pub(crate) use state::Moment;
 pub use state::QueueState;
 
-/// Events that a slow reader of `/v1/events` may lag behind before it skips some.
+/// The number of events by which a reader of `/v1/events` may fall behind before it misses events.
 const EVENT_BACKLOG: usize = 1024;
 
-/// Queue names that a wrong one is compared with, to say which was meant.
+/// The maximum number of queue names that are searched for a "did you mean" suggestion.
 const MAX_COMPARED_NAMES: usize = 10_000;
 
-/// Shared by the loop, tasks and applications.
+/// The queue manager's state that the scheduler, tasks and API share.
 pub struct ManagerState {
-    /// Where messages are.
+    /// The message store.
     pub store: Arc<dyn Store>,
-    /// Where that store is shared.
+    /// This host's term as owner, if the store is shared between hosts.
     tenure: Option<tenure::OwnerTerm>,
     /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
     pub(crate) random: Random,
-    /// The host's own time, made of them.
+    /// The host's monotonic time, derived from `clock`.
     pub(crate) time: SteadyTime,
-    /// The queue manager's name, in trigger messages.
+    /// The queue manager's name.
     pub name: String,
-    /// Where the loop waits.
+    /// The scheduler's inbox.
     pub inbox: Arc<Inbox>,
-    /// Task records, newest in memory.
+    /// The most recent task records.
     pub records: Records,
-    /// What the last failed units held.
+    /// The most recent failed units of work.
     pub failures: Failures,
-    /// Which queues fail, and where their dead letters are.
+    /// The failed attempts and dead-letter counts of each queue.
     pub(crate) failing: failing::FailingQueues,
-    /// Messages that handlers work on.
+    /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
-    /// Which message led to which.
+    /// The parent and outcome of each recent message.
     pub(crate) history: History,
-    /// What is counted for monitoring.
+    /// The counters for monitoring.
     pub metrics: Metrics,
-    /// Alarms in numbers.
+    /// The counters of active and raised alarms.
     pub alarm_counts: AlarmCounts,
-    /// What happens, for whoever watches.
+    /// Broadcasts host events to subscribers.
     pub events: broadcast::Sender<HostEvent>,
-    /// True while some queue is held at step 52 for want of room on the host: ends quanta.
+    /// True while a queue cannot start a task because the host is at capacity. Running tasks then
+    /// end when their time slice is used up.
     pub starved: AtomicBool,
-    /// Tasks that are on a processor at the same time, at most, on all machines together.
+    /// The maximum number of tasks that can execute in parallel, over all machines.
     pub(crate) workers: AtomicUsize,
-    /// How soon a task that is started calls its handler.
+    /// The expected time from starting a task to calling its handler.
     pub(crate) begins_in: Duration,
-    /// Tasks in process, of all queues.
+    /// The number of running tasks, over all queues.
     pub(crate) running: AtomicUsize,
-    /// Those of them that are about to poll ([`crate::tasks::live::polling`]).
+    /// The number of running tasks that will soon poll their queue again (see
+    /// [`crate::tasks::live::polling`]).
     pub(crate) about_to_poll: AtomicUsize,
     /// Bytes that tasks hold beyond their memory grants.
     pub(crate) borrowed_bytes: AtomicU64,
-    /// Woken when the host begins to stop, so that waiting gets answer.
+    /// Notified when the host begins to stop, so that waiting gets return.
     pub stop: Notify,
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
     pub(crate) plugin_pins: plugin_pins::PluginPins,
     pub(crate) homes: homes::Homes,
     pub(crate) channels: channel::Channels,
-    /// Tells it from others in this process.
+    /// A number that distinguishes this manager from others in the same process.
     number: u64,
     queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
     owners: AtomicU64,
-    /// Held by a unit that met three state conflicts, so that it runs alone in its namespace.
+    /// The exclusive lock of each state namespace. A unit of work takes it after three state
+    /// conflicts, so that its next attempt cannot conflict.
     alone: Mutex<HashMap<String, Arc<tokio::sync::RwLock<()>>>>,
-    /// Records traces, if anybody does.
+    /// The tracer, if tracing is enabled.
     pub(crate) tracer: Option<Tracer>,
-    /// A bench's look at guests' calls.
+    /// A test hook that observes handlers' operations.
     pub(crate) probe: Option<Arc<dyn Probe>>,
 }
 
-/// Whether a change alone, without messages that became ready, may matter to the rule or to timers.
+/// Returns whether a change in counts can affect the trigger or the timers, apart from messages
+/// becoming ready.
 fn moves_time(delta: &Counts) -> bool {
     // Destructured so that a new field cannot be forgotten here.
     let Counts {
@@ -148,19 +152,21 @@ fn moves_time(delta: &Counts) -> bool {
     leased | leased_open | delayed | retrying | deferred | group_held | parked != 0
 }
 
-/// What the host is doing.
+/// The host's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Running,
-    /// Tasks end as in a drain, while clients are served as ever.
+    /// The store is being handed over to another host. Tasks end as in `Draining`, but clients are
+    /// still served.
     HandingOver,
-    /// Ending: no new task, running ones end at their next boundary.
+    /// The host is stopping. No new tasks start, and running tasks end after their current unit of
+    /// work.
     Draining,
-    /// The deadline is over: running tasks are cut off.
+    /// The shutdown deadline has passed, and running tasks are terminated.
     Cancelling,
 }
 
-/// What a [`ManagerState`] is made of; see its fields.
+/// The arguments for creating a [`ManagerState`], which documents the fields.
 pub(crate) struct StateParts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) member: Option<Arc<Member>>,
@@ -176,7 +182,7 @@ pub(crate) struct StateParts {
     pub(crate) begins_in: Duration,
 }
 
-/// A reading of the stopwatch in microseconds; never 0.
+/// Converts a stopwatch reading to microseconds. The result is at least 1.
 pub(crate) fn micros_of(reading: Duration) -> u64 {
     u64::try_from(reading.as_micros())
         .unwrap_or(u64::MAX)
@@ -184,7 +190,7 @@ pub(crate) fn micros_of(reading: Duration) -> u64 {
 }
 
 impl ManagerState {
-    /// Everything, around a store. The caller attaches it as the store's sink.
+    /// Creates the shared state. The caller must register it as the store's change sink.
     #[must_use]
     pub(crate) fn new(parts: StateParts) -> Arc<Self> {
         Arc::new(Self {
@@ -216,7 +222,7 @@ impl ManagerState {
             channels: parts.channels,
             number: recent::number(),
             queues: RwLock::default(),
-            // Two managers over one store must never name the same owner.
+            // The random prefix keeps owner ids unique among managers that use the same store.
             owners: AtomicU64::new(u64::from(parts.random.fork().u32(..)) << 32 | 1),
             random: parts.random,
             alone: Mutex::new(HashMap::new()),
@@ -225,12 +231,12 @@ impl ManagerState {
         })
     }
 
-    /// A new owner of messages.
+    /// Returns a new, unique id under which messages can be claimed.
     pub fn new_owner(&self) -> OwnerId {
         OwnerId(self.owners.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The state of a queue, if it is defined.
+    /// Returns the state of a queue, if the queue is defined.
     #[must_use]
     pub fn queue_state(&self, queue: &QueueName) -> Option<Arc<QueueState>> {
         self.queues.read().get(queue).cloned()
@@ -247,8 +253,8 @@ impl ManagerState {
         attributes.backout_queue.clone()
     }
 
-    /// Looks at the state of a queue, if it is defined: one that this thread has just looked at,
-    /// without a lock that all threads share.
+    /// Calls `look` with a queue's state, if the queue is defined. A per-thread cache avoids the
+    /// shared lock for recently used queues.
     pub(crate) fn look_up<T>(
         &self,
         queue: &QueueName,
@@ -257,20 +263,20 @@ impl ManagerState {
         recent::look_up(self.number, queue, look, || self.queue_state(queue))
     }
 
-    /// Calls `look` for each queue's state. Holds up those who define queues, and nobody else.
+    /// Calls `look` with each queue's state. Queues cannot be created or deleted during the call.
     pub fn each_queue_state(&self, mut look: impl FnMut(&QueueState)) {
         for queue_state in self.queues.read().values() {
             look(queue_state);
         }
     }
 
-    /// Adds a queue state; before the queue's first message can be committed.
+    /// Registers a queue's state. This must happen before the queue's first message is committed.
     pub fn add_queue_state(&self, queue_state: Arc<QueueState>) {
         let name = queue_state.name.clone();
         self.queues.write().insert(name, queue_state);
     }
 
-    /// Removes the state of a deleted queue. Gets that wait on it learn that it is gone.
+    /// Removes the state of a deleted queue and wakes the gets that are waiting on the queue.
     pub fn remove_queue_state(&self, queue: &QueueName) {
         let removed = self.queues.write().remove(queue);
         self.failing.forget(queue);
@@ -280,7 +286,7 @@ impl ManagerState {
         }
     }
 
-    /// The error for a queue that is not defined, with the name that was meant, if one is near.
+    /// Returns the error for an undefined queue, suggesting a similar name if there is one.
     #[must_use]
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {
         if queue.is_remote() {
@@ -296,13 +302,13 @@ impl ManagerState {
         ApiError::misspelled_queue(queue, meant)
     }
 
-    /// Puts a queue on the dirty list, once, and asks for a turn.
+    /// Adds a queue to the dirty list, unless it is already listed, and wakes the scheduler.
     pub fn mark(&self, queue_state: &Arc<QueueState>) {
         queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
     }
 
-    /// Takes a change over; answers the queue state when messages became ready and waiting gets
-    /// must know.
+    /// Applies a change in message counts. Returns the queue state if messages became ready, so
+    /// that the caller can wake waiting gets.
     fn queue_state_changed(
         &self,
         queue_state: &Arc<QueueState>,
@@ -327,23 +333,23 @@ impl ManagerState {
         change.arrived.then(|| Arc::clone(queue_state))
     }
 
-    /// The rule was asked for a queue: whether messages that become ready there can change its
-    /// answer. While they cannot, they do not wake the loop.
+    /// Sets whether newly ready messages on this queue wake the scheduler. The scheduler turns this
+    /// off while new messages cannot start a task.
     pub(crate) fn set_wakes_on_messages(&self, queue_state: &QueueState, wakes: bool) {
         if queue_state.wakeups().set_wakes_loop(wakes) {
             self.inbox.wake_loop();
         }
     }
 
-    /// A unit of work was refused: where that was for want of room, as
-    /// [`Self::refused_for_room`].
+    /// Calls [`Self::refused_for_room`] if a commit failed because a queue is full.
     pub(crate) fn note_refusal(&self, error: &CommitError) {
         if let CommitError::QueueFull { queue, .. } = error {
             self.refused_for_room(queue);
         }
     }
 
-    /// A put was refused because the queue is full: its alarm is asked in the next turn.
+    /// Records that a put was rejected because the queue is full. The scheduler checks the queue's
+    /// alarm in its next iteration.
     pub fn refused_for_room(&self, queue: &QueueName) {
         if let Some(queue_state) = self.queue_state(queue)
             && !queue_state.refused.swap(true, Ordering::Relaxed)
@@ -354,15 +360,16 @@ impl ManagerState {
         }
     }
 
-    /// Tells whoever watches; nothing is made when nobody does.
+    /// Publishes an event. The closure is not called if there are no subscribers.
     pub fn emit(&self, event: impl FnOnce() -> HostEvent) {
         if self.events.receiver_count() > 0 {
-            // The last one may just have gone.
+            // Sending fails only if the last subscriber has just left.
             let _ = self.events.send(self.to_wall(event()));
         }
     }
 
-    /// A message is set aside because nothing can take it: a person must act.
+    /// Logs and publishes that a message was parked because no backout or dead-letter queue could
+    /// accept it.
     pub fn alarm_parked(&self, queue: &QueueName, message: MessageId) {
         tracing::error!(
             %queue, %message,
@@ -375,7 +382,7 @@ impl ManagerState {
         });
     }
 
-    /// What the host is doing.
+    /// Returns the host's shutdown phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         match self.stopping.load(Ordering::SeqCst) {
@@ -386,7 +393,7 @@ impl ManagerState {
         }
     }
 
-    /// Moves the host towards its end; never back.
+    /// Advances the shutdown phase. An earlier phase than the current one is ignored.
     pub fn enter(&self, phase: Phase) {
         if phase != Phase::Running {
             self.in_flight.clear_suspects();
@@ -395,12 +402,12 @@ impl ManagerState {
         self.stop.notify_waiters();
     }
 
-    /// Resolves once the host is at `phase` or past it.
+    /// Waits until the host has reached `phase` or a later phase.
     pub async fn reached(&self, phase: Phase) {
         loop {
             let woken = self.stop.notified();
             let mut woken = std::pin::pin!(woken);
-            // Registered before the look, so a change in between is not missed.
+            // Subscribe before checking, so that a change in between is not missed.
             woken.as_mut().enable();
             if self.phase() >= phase {
                 return;
@@ -409,56 +416,59 @@ impl ManagerState {
         }
     }
 
-    /// Messages of a queue were settled by someone else than a task: what their failed units
-    /// limited is over.
+    /// Records that messages were settled outside a task. This may lift the limit of one message
+    /// per unit of work that their failure imposed.
     pub fn settled(&self, queue: &QueueName, messages: impl IntoIterator<Item = Sequence>) {
         if let Some(queue_state) = self.queue_state(queue) {
             queue_state.settled(messages);
         }
     }
 
-    /// The lock by which a unit runs alone in a namespace: it holds it for writing from before its
-    /// first read, and other units hold it for reading while they commit. One per namespace that
-    /// ever met three conflicts.
+    /// Returns the exclusive lock of a state namespace, creating it if needed. A unit of work that
+    /// keeps conflicting takes the write lock before its first read. Other units take the read lock
+    /// while they commit.
     pub fn alone(&self, namespace: &str) -> Arc<tokio::sync::RwLock<()>> {
         Arc::clone(self.alone.lock().entry(namespace.to_owned()).or_default())
     }
 
-    /// That lock, when a unit of the namespace ever had to run alone.
+    /// Returns the exclusive lock of a state namespace, if the lock was ever needed.
     #[must_use]
     pub fn existing_exclusive_lock(&self, namespace: &str) -> Option<Arc<tokio::sync::RwLock<()>>> {
         self.alone.lock().get(namespace).cloned()
     }
 
-    /// The stopwatch in microseconds; never 0.
+    /// Returns the monotonic time in microseconds. The result is at least 1.
     pub(crate) fn micros(&self) -> u64 {
         micros_of(self.clock.stopwatch())
     }
 
-    /// Now by the clock of spans, in microseconds since the Unix epoch; 0 when nobody traces.
+    /// Returns the current time for spans, in microseconds since the Unix epoch, or 0 if tracing is
+    /// off.
     pub(crate) fn trace_time(&self) -> u64 {
         let time = |tracer: &Tracer| tracer.time(self.micros(), self.wall());
         self.tracer.as_ref().map_or(0, time)
     }
 
-    /// Steady time now: see [`crate::contract::time`].
+    /// Returns the current steady time (see [`crate::contract::time`]).
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.time.at(self.clock.ran())
     }
 
-    /// The wall clock now, as far as the loop has followed it.
+    /// Returns the current wall-clock time, using the clock offset that the scheduler last
+    /// measured.
     pub(crate) fn wall(&self) -> Timestamp {
         self.to_wall(self.now())
     }
 
-    /// A value as it leaves the manager: its moments by the wall clock.
+    /// Converts a value's timestamps from steady time to wall-clock time.
     pub(crate) fn to_wall<T: ToWall>(&self, mut value: T) -> T {
         self.shift_to_wall(&mut value);
         value
     }
 
-    /// [`Self::to_wall`] in place; answers what was added.
+    /// Converts a value's timestamps to wall-clock time in place, and returns the offset that was
+    /// added.
     pub(crate) fn shift_to_wall(&self, value: &mut impl ToWall) -> Skew {
         let skew = self.time.skew();
         if skew.0 != 0 {
@@ -468,14 +478,14 @@ impl ManagerState {
     }
 }
 
-/// The way of one queue's changes to the loop.
+/// Delivers one queue's change notifications to the scheduler.
 struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueState>);
 
 impl WakeTarget for ToLoop<'_> {
     fn note_time(&self) {
         let (shared, moving) = (self.0, &self.1.moving);
         if moving.marked.load(Ordering::Relaxed) == 0 {
-            // First the one that is read first: a mark that is seen is whole.
+            // Store in the order of reading, so that a reader who sees `marked` has both values.
             let micros = shared.micros();
             moving.marked_micros.store(micros, Ordering::Relaxed);
             moving.marked.store(shared.now().0, Ordering::Relaxed);
@@ -507,7 +517,7 @@ impl ChangeSink for ManagerState {
         match changed {
             Some(None) => {}
             Some(_) if canary("arrival-wakes-no-get") => {}
-            // Out of the look: whom it wakes may look up queues, too.
+            // Notify outside `look_up`, because the woken code may look up queues too.
             Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
             None => tracing::error!(queue = %queue, "a queue that is not defined changed"),
         }

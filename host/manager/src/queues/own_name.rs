@@ -1,6 +1,8 @@
-//! A manager's name belongs to its store from the first batch on, or once a queue has its home
-//! there. Numbers and homes go by it, so it must not change with a forgotten flag, or with the
-//! owner of a shared store.
+//! Persists the queue manager's name in its store, once a channel batch is sent or received or a
+//! queue has its home here.
+//!
+//! Batch numbers and homes depend on the name, so it must not change when a flag is omitted or
+//! another host takes over a shared store.
 
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
@@ -8,11 +10,12 @@ use oncue_store::{Store, StoreError};
 use super::ManagerState;
 use crate::contract::channel::DEFAULT_NAME;
 
-/// No plugin can have this namespace of state.
+/// The state namespace of the stored name. It is not a valid plugin name.
 const NAMESPACE: &str = "oncue/manager";
 const KEY: &str = "name";
 
-/// The name that holds: the store's, or else the setting.
+/// Returns the effective manager name, which is the stored name if there is one and otherwise
+/// `setting`.
 pub(crate) fn settle(store: &dyn Store, setting: &str) -> Result<String, StoreError> {
     let Some((bytes, _)) = store.state(NAMESPACE, KEY)? else {
         return Ok(setting.to_owned());
@@ -27,8 +30,8 @@ pub(crate) fn settle(store: &dyn Store, setting: &str) -> Result<String, StoreEr
     Ok(kept)
 }
 
-/// What the unit of a batch must write, unless an earlier one has. The default is nobody's choice,
-/// so it is not kept.
+/// Returns the write that stores the manager's name, or `None` if a name is already stored. The
+/// default name is never stored, because the operator did not choose it.
 pub(crate) fn keep(shared: &ManagerState) -> Option<StateWrite> {
     let is_kept = matches!(shared.store.state(NAMESPACE, KEY), Ok(Some(_)));
     (!is_kept && shared.name != DEFAULT_NAME).then(|| StateWrite {

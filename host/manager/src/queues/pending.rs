@@ -7,16 +7,16 @@ use oncue_store::Commit;
 
 use crate::observe::traces::Span;
 
-/// Messages that an owner holds.
+/// An owner id and the messages claimed under that id.
 pub(crate) type HeldBy = (OwnerId, Vec<(QueueName, Sequence)>);
 
-/// A commit of the manager's own or of a task that is lost, not yet answered.
+/// An unfinished commit that the scheduler waits for, either its own or that of a lost task.
 #[derive(Debug)]
 pub struct Pending {
     pub(crate) commit: Commit,
-    /// What to give back if it is refused.
+    /// The claimed messages to release if the commit fails.
     pub(crate) held: Option<HeldBy>,
-    /// The spans to emit once it is durable.
+    /// The spans to emit once the commit is durable.
     pub(crate) spans: Vec<Span>,
 }
 

@@ -1,7 +1,7 @@
-//! The queue states that a thread has looked at last: a task's own queue and the one that it puts
-//! to are looked up several times for each message, and the table of all queues has one lock.
+//! A per-thread cache of queue states. A task looks up its input and output queues several times
+//! per message, and the table of all queues has a single lock.
 //!
-//! What is kept is no more than a way to a queue state: one that is gone is looked up again.
+//! A cached state of a deleted queue is ignored and looked up again.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,35 +11,36 @@ use oncue_core::names::QueueName;
 
 use super::state::QueueState;
 
-/// Queue states that a thread keeps.
+/// The number of queue states that each thread caches.
 const KEPT: usize = 2;
 
-/// Queue states with the number of whose they are, the one that was looked at last first.
+/// Cached queue states, each with the number of its manager, most recently used first.
 type RecentQueues = [Option<(u64, Arc<QueueState>)>; KEPT];
 
 thread_local! {
     static RECENT_QUEUES: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
 }
 
-/// A number that no other has asked for.
+/// Returns a number that is unique within this process.
 pub(super) fn number() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Looks at the state of a queue among those of `whose`; `find` finds one that is not kept.
+/// Calls `look` with the state of a queue of the manager numbered `whose`. Calls `find` on a cache
+/// miss.
 pub(super) fn look_up<T>(
     whose: u64,
     queue: &QueueName,
     look: impl FnOnce(&Arc<QueueState>) -> T,
     find: impl FnOnce() -> Option<Arc<QueueState>>,
 ) -> Option<T> {
-    // Not there any more at the thread's end.
+    // The thread-local cache is unavailable while the thread exits.
     if RECENT_QUEUES.try_with(|_| ()).is_err() {
         return find().as_ref().map(look);
     }
     RECENT_QUEUES.with(|queue_states| {
-        // Borrowed while one is looked at.
+        // The cache is already borrowed if this call is nested in another lookup.
         let Ok(mut queue_states) = queue_states.try_borrow_mut() else {
             return find().as_ref().map(look);
         };

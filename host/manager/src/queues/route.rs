@@ -1,4 +1,4 @@
-//! Where a put goes: onto the queue that it names, or onto a transmission queue.
+//! Routes a put to the queue that it names or to a transmission queue.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 use super::{ManagerState, QueueState};
 use crate::contract::error::{Advice, ApiError, Suggestion};
 
-/// The way of a put.
+/// The resolved destination of a put.
 pub(crate) struct Route {
-    /// The local queue that takes it.
+    /// The local queue that stores the message.
     pub(crate) queue: Arc<QueueState>,
-    /// That queue's defaults and limits hold.
+    /// The attributes whose defaults and limits apply to the put.
     pub(crate) attributes: Guard<Arc<QueueAttributes>>,
-    /// The target, if the put does not name `queue`. Boxed: most do.
+    /// The final destination, if the put did not name `queue` directly. It is boxed because this is
+    /// rare.
     to: Option<Box<QueueName>>,
 }
 
@@ -34,12 +35,12 @@ impl Route {
         }
     }
 
-    /// The queue where the message ends up.
+    /// Returns the message's final destination queue.
     pub(crate) fn target(&self) -> &QueueName {
         self.to.as_deref().unwrap_or(&self.queue.name)
     }
 
-    /// The queue whose `max-message-length` holds.
+    /// Returns the queue whose `max-message-length` applies.
     pub(crate) fn limited_by(&self) -> QueueName {
         match self.attributes.home {
             Some(_) => self.target().local(),
@@ -47,18 +48,19 @@ impl Route {
         }
     }
 
-    /// The target, if it is another manager's.
+    /// Returns the final destination if it is on another queue manager.
     pub(crate) fn remote(&self) -> Option<&QueueName> {
         self.to.as_deref().filter(|to| to.is_remote())
     }
 
-    /// An idempotency key as `queue` keeps it: targets share a transmission queue, but no keys.
+    /// Returns an idempotency key in its stored form. Keys for remote queues get the destination as
+    /// a prefix, because several destinations share one transmission queue.
     pub(crate) fn key<'a>(&self, key: &'a str) -> Cow<'a, str> {
         self.remote()
             .map_or(key.into(), |to| scoped_key(to, key).into())
     }
 
-    /// The same for a whole key.
+    /// Applies [`Self::key`] to an [`IdempotencyKey`].
     pub(crate) fn scoped(&self, key: IdempotencyKey) -> IdempotencyKey {
         IdempotencyKey {
             key: self.key(&key.key).into_owned(),
@@ -66,7 +68,7 @@ impl Route {
         }
     }
 
-    /// Sends a finished put this way.
+    /// Rewrites a put so that it follows this route.
     #[inline]
     pub(crate) fn address(&self, put: &mut Put) {
         if self.to.is_some() {
@@ -88,10 +90,10 @@ impl Route {
 }
 
 impl ManagerState {
-    /// Finds the way for a put to `name`.
+    /// Resolves the route for a put to `name`.
     ///
     /// # Errors
-    /// `unknown-queue`; `put-disabled` for a transmission queue itself.
+    /// `unknown-queue`, or `put-disabled` if `name` is a transmission queue.
     #[inline]
     pub(crate) fn route(&self, name: &QueueName) -> Result<Route, Box<ApiError>> {
         match self.look_up(name, Arc::clone).map(Route::onto) {
@@ -102,7 +104,8 @@ impl ManagerState {
         }
     }
 
-    /// The queue's own defaults hold wherever its home is, and so does a disabled put.
+    /// Routes a put to a queue that has a home. The local definition's defaults apply even if the
+    /// home is remote, and so does `put = false`.
     #[cold]
     fn route_home(&self, own: Route) -> Result<Route, Box<ApiError>> {
         let home = own.attributes.home_elsewhere(&self.name);
@@ -141,7 +144,7 @@ impl ManagerState {
         })
     }
 
-    /// Fact and cure for a manager that has no channel.
+    /// Returns the error text, with a fix, for a remote manager to which no channel is defined.
     pub(crate) fn no_channel(&self, to: &ManagerName) -> String {
         self.missing_channel(to).render(|_| true)
     }
@@ -158,7 +161,7 @@ impl ManagerState {
         }
     }
 
-    /// A name without its manager, if that is this one.
+    /// Removes the `@MANAGER` suffix from a queue name if it names this manager.
     pub(crate) fn localized(&self, name: &QueueName) -> QueueName {
         match name.manager() {
             Some(manager) if manager.as_str() == self.name => name.local(),
@@ -166,7 +169,8 @@ impl ManagerState {
         }
     }
 
-    /// The put that replaces a taken message whose header must change, which no move can do.
+    /// Builds a put that copies a claimed message under a new id. This is needed to change a
+    /// header, which moving a message cannot do.
     pub(crate) fn replacement(&self, message: &Message, queue: QueueName) -> Result<Put, ApiError> {
         let mut header = message.header.clone();
         envelope::keep_correlation(&mut header);

@@ -1,7 +1,7 @@
-//! One queue as everybody sees it: its attributes, its gets that wait, and the changes of its
-//! counts that the loop has not taken yet.
+//! The thread-safe state of one queue: its attributes, its waiting gets, and the count changes that
+//! the scheduler has not collected yet.
 //!
-//! Nothing here decides. When a queue is put on the dirty list, [`super::ManagerState`] says.
+//! [`super::ManagerState`] decides when a queue is added to the dirty list.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -18,68 +18,72 @@ use tokio::sync::Notify;
 
 use super::wake::Wakeups;
 
-/// One queue as everybody sees it.
+/// The state of one queue that all threads share.
 #[derive(Debug)]
 pub struct QueueState {
     pub name: QueueName,
-    /// Its attributes now.
+    /// The queue's current attributes.
     pub attributes: ArcSwap<QueueAttributes>,
-    /// Unselective outside gets that wait now.
+    /// The number of external consumers' gets that are waiting for any message.
     pub waiting_inputs: AtomicU32,
-    /// When the last of them ended, in milliseconds since the epoch; 0 for never.
+    /// The time at which the last external consumer's get ended, in milliseconds since the epoch,
+    /// or 0 if none has.
     pub last_input_closed: AtomicU64,
-    /// Told when messages became ready.
+    /// Notified when messages become ready.
     pub arrivals: Notify,
-    /// Limits units to one message while members of a failed unit of several are unsettled.
+    /// Limits units of work to one message after a multi-message unit fails, until all messages of
+    /// that unit are settled.
     unit_limit: Mutex<UnitLimit>,
-    /// Whether it does. Every unit asks, and none has to wait for another to know.
+    /// Whether `unit_limit` is in effect, cached so that it can be read without locking.
     limited: AtomicBool,
-    /// State conflicts in a row of this queue's trigger-style units.
+    /// The number of consecutive state conflicts in this queue's trigger-style units of work.
     pub conflicts: AtomicU32,
-    /// Clears that are under way.
+    /// The number of clear operations in progress.
     pub(crate) clears: AtomicU16,
     /// A message was completed since the last sweep.
     succeeded: AtomicBool,
     /// An attempt failed since the last sweep.
     failed: AtomicBool,
     pub(super) moving: Box<HotCounters>,
-    /// The queue was deleted. One that is defined again under its name has another state.
+    /// Whether the queue was deleted. A new queue with the same name gets a new state.
     pub(super) gone: AtomicBool,
-    /// The loop has found it idle, and nothing has been heard of it since: a sweep passes over it.
-    /// Only the loop writes it.
+    /// Whether the queue has been idle since the scheduler last checked it, so that the periodic
+    /// sweep can skip it. Only the scheduler writes this flag.
     idle: AtomicBool,
-    /// A put was refused for want of room, and the loop has not seen it yet.
+    /// Whether a put was rejected because the queue was full, and the scheduler has not seen that
+    /// yet.
     pub(super) refused: AtomicBool,
 }
 
-/// What moves with each message, in memory of its own: who asks for the rest need not
-/// wait for another core that changes it.
+/// The fields that change with every message. They are allocated separately to avoid false sharing
+/// with the read-mostly fields of [`QueueState`].
 #[derive(Debug)]
 pub(super) struct HotCounters {
     pub(super) depth: AtomicI64,
     wakeups: Wakeups,
     pub(super) delta: Mutex<SparseCounts>,
-    /// Commits that took messages off the queue for good.
+    /// The number of commits that removed messages from the queue.
     pub(super) removals: AtomicU64,
-    /// Messages that applications and handlers put.
+    /// The number of messages that applications and handlers have put.
     puts: AtomicU64,
-    /// When the change came that is not yet taken, in milliseconds since the epoch; 0 for none.
+    /// The time of the oldest urgent change that the scheduler has not collected, in milliseconds
+    /// since the epoch, or 0 if there is none.
     pub(super) marked: AtomicU64,
-    /// The same by the stopwatch, which no one sets.
+    /// The same instant as `marked`, in microseconds of the monotonic clock.
     pub(super) marked_micros: AtomicU64,
 }
 
-/// A point in time by both clocks.
+/// An instant, as read from both the manager's clock and the monotonic stopwatch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    /// By the manager's, which people set and tests move.
+    /// The time on the manager's clock, which tests can advance.
     pub(crate) time: Timestamp,
-    /// By the stopwatch, for what is measured.
+    /// The stopwatch time in microseconds, used to measure latency.
     pub(crate) micros: u64,
 }
 
 impl QueueState {
-    /// The state of a queue with these messages on it.
+    /// Creates the state of a queue with the given message counts.
     #[must_use]
     pub fn new(name: QueueName, attributes: Arc<QueueAttributes>, counts: &Counts) -> Arc<Self> {
         Arc::new(Self {
@@ -109,7 +113,7 @@ impl QueueState {
         })
     }
 
-    /// All committed messages.
+    /// Returns the number of committed messages on the queue.
     #[must_use]
     pub fn depth(&self) -> u64 {
         u64::try_from(self.moving.depth.load(Ordering::Relaxed)).unwrap_or(0)
@@ -119,40 +123,40 @@ impl QueueState {
         &self.moving.wakeups
     }
 
-    /// Messages were put that are not yet durable: wakes the waiting tasks that may begin on them.
+    /// Wakes the waiting tasks that may start on messages whose put is not yet durable.
     pub(crate) fn wake_for_uncommitted(&self) {
         if self.wakeups().has_uncommitted_waits() {
             self.arrivals.notify_waiters();
         }
     }
 
-    /// Takes the change that has gathered. The dirty bit falls first, so a change that comes
-    /// meanwhile puts the queue on the dirty list again.
+    /// Returns and resets the accumulated change in counts. The dirty flag is cleared first, so a
+    /// concurrent change adds the queue to the dirty list again.
     pub fn take_delta(&self) -> Counts {
         self.wakeups().clean();
         self.idle.store(false, Ordering::Relaxed);
         self.moving.delta.lock().take()
     }
 
-    /// The loop has found the queue idle: sweeps pass over it until something is heard of it, and
-    /// the memory that changes took is given back.
+    /// Marks the queue as idle, so that sweeps skip it until it changes, and frees its change
+    /// buffer.
     pub(crate) fn rest(&self) {
         self.moving.delta.lock().trim();
         self.idle.store(true, Ordering::Relaxed);
     }
 
-    /// Nothing has been heard of the queue since it was found idle. The dirty bit is set with every
-    /// change, so a change whose event was lost shows here all the same.
+    /// Returns whether the queue is unchanged since it was marked idle. This checks the dirty flag,
+    /// so it also detects a change whose notification was lost.
     pub(crate) fn is_idle(&self) -> bool {
         self.idle.load(Ordering::Relaxed) && self.wakeups().is_clean()
     }
 
-    /// The queue was deleted.
+    /// Returns whether the queue was deleted.
     pub(crate) fn is_gone(&self) -> bool {
         self.gone.load(Ordering::SeqCst)
     }
 
-    /// When the change came that [`QueueState::take_delta`] has just taken; once.
+    /// Returns and clears the time of the change that [`QueueState::take_delta`] just collected.
     pub(crate) fn take_marked(&self) -> Option<Moment> {
         let micros = self.moving.marked_micros.load(Ordering::Relaxed);
         let marked = self.moving.marked.swap(0, Ordering::Relaxed);
@@ -162,19 +166,20 @@ impl QueueState {
         })
     }
 
-    /// Commits so far that took messages off the queue for good: whether others got something done
-    /// meanwhile.
+    /// Returns the number of commits that have removed messages from the queue. Callers compare two
+    /// readings to detect progress.
     #[must_use]
     pub(crate) fn removals(&self) -> u64 {
         self.moving.removals.load(Ordering::Relaxed)
     }
 
-    /// A put was refused for want of room since [`QueueState::take_refused`].
+    /// Returns whether a put was rejected because the queue was full since the last
+    /// [`QueueState::take_refused`].
     pub(crate) fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// The same, once.
+    /// Returns [`Self::is_refused`] and clears the flag.
     pub(crate) fn take_refused(&self) -> bool {
         self.is_refused() && self.refused.swap(false, Ordering::Relaxed)
     }
@@ -204,37 +209,39 @@ impl QueueState {
         (take(&self.succeeded), take(&self.failed))
     }
 
-    /// Notes messages that were put.
+    /// Adds to the count of messages put.
     pub(crate) fn count_puts(&self, messages: u64) {
         self.moving.puts.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Messages that applications and handlers put since the host started.
+    /// Returns the number of messages that applications and handlers have put since the host
+    /// started.
     #[must_use]
     pub fn puts(&self) -> u64 {
         self.moving.puts.load(Ordering::Relaxed)
     }
 
-    /// Units of this queue are limited to one message.
+    /// Returns whether this queue's units of work are currently limited to one message.
     #[must_use]
     pub fn is_limited(&self) -> bool {
         self.limited.load(Ordering::Acquire)
     }
 
-    /// Members of a failed unit of several: not yet given back, so that whoever takes one of them
-    /// finds the limit.
+    /// Limits units of work to one message after a multi-message unit failed. Call this before
+    /// releasing the messages, so that the next task sees the limit.
     pub(crate) fn failed_together(&self, members: impl IntoIterator<Item = Sequence>) {
         self.limit(|limit| limit.failed(members));
     }
 
-    /// Messages were settled: what their failed units limited is over.
+    /// Records settled messages, and lifts the one-message limit once all messages of the failed
+    /// units are settled.
     pub(crate) fn settled(&self, messages: impl IntoIterator<Item = Sequence>) {
         if self.is_limited() {
             self.limit(|limit| messages.into_iter().for_each(|one| limit.settled(one)));
         }
     }
 
-    /// The queue was cleared: nothing limits units any more.
+    /// Lifts the limit of one message per unit of work, after the queue was cleared.
     pub(crate) fn lift_limit(&self) {
         if self.is_limited() {
             self.limit(UnitLimit::clear);

@@ -1,4 +1,4 @@
-//! This manager's turn as the owner of a shared store, as any thread sees it.
+//! Thread-safe state of this manager's term as the owner of a shared store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,8 @@ use crate::contract::hosts::{HostsView, hosts_view};
 
 pub(crate) struct OwnerTerm {
     member: Arc<Member>,
-    /// The member outlives this manager, and may own the store again for another one.
+    /// Whether this term has ended. `member` cannot tell, because it outlives this manager and may
+    /// own the store again in a later term.
     is_over: AtomicBool,
 }
 
@@ -45,21 +46,22 @@ impl ManagerState {
         }
     }
 
-    /// Whether another host may own the store by now. It asks the clock, since a process that was
-    /// frozen runs on before the store has noticed.
+    /// Returns whether this host's lease has expired, so that another host may own the store. This
+    /// reads the clock, because a process that was frozen resumes before the store notices the
+    /// expiry.
     #[inline]
     pub(crate) fn is_lease_lapsed(&self) -> bool {
         self.tenure.as_ref().is_some_and(OwnerTerm::is_lapsed)
     }
 
-    /// Whether requests are for the next owner.
+    /// Returns whether requests should go to the store's next owner instead of this host.
     #[inline]
     pub(crate) fn has_moved(&self) -> bool {
         let tenure = self.tenure.as_ref();
         tenure.is_some_and(|tenure| tenure.has_ended() || self.phase() == Phase::Cancelling)
     }
 
-    /// The store's own, with a lapse that it has not noticed yet.
+    /// Returns the store's status, including a lease expiry that the store has not noticed yet.
     pub(crate) fn store_status(&self) -> StoreStatus {
         let mut status = self.store.status();
         let lapse = self.is_lease_lapsed().then_some(StopReason::Unconfirmed);

@@ -1,67 +1,70 @@
-//! Whom a change of a queue wakes: the loop, a waiting task, or nobody.
+//! Decides whether a change to a queue wakes the scheduler, a waiting task, or neither.
 //!
-//! Waking the loop costs more than a short handler, so a message is left to a task where one will
-//! see it. Each such hand-over is a pair of flags: one side writes its own and reads the other's,
-//! in `SeqCst`, so at least one of them sees the other. `tests/wake-model` compiles this
-//! file over a model checker's atomics and tries the interleavings; it imports nothing else for
-//! that reason.
+//! Waking the scheduler costs more than running a short handler, so a new message is left to a
+//! running task if that task is sure to see it. Each such handoff uses two flags. Each side writes
+//! its own flag and then reads the other with `SeqCst`, so at least one side sees the other.
+//! `tests/wake-model` compiles this file against a model checker's atomics, which is why it imports
+//! nothing else.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use super::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 
-/// Not on the dirty list.
+/// The queue is not on the dirty list.
 const CLEAN: u8 = 0;
-/// On the list; the next turn is early enough.
+/// The queue is on the dirty list, and can wait for the scheduler's next iteration.
 const LISTED: u8 = 1;
-/// On the list, and the loop was woken for it.
+/// The queue is on the dirty list, and the scheduler has been woken.
 const URGENT: u8 = 2;
 
-/// The loop, as one queue's changes reach it.
+/// The interface through which one queue notifies the scheduler.
 pub(crate) trait WakeTarget {
-    /// The loop is about to be woken for this queue: start latency counts from here.
+    /// Records the current time as the start of the task start latency. Called before the scheduler
+    /// is woken.
     fn note_time(&self);
-    /// Puts the queue on the dirty list, and wakes the loop if `wake`.
+    /// Adds the queue to the dirty list, and wakes the scheduler if `wake` is true.
     fn list(&self, wake: bool);
-    /// Wakes the loop for a queue that is on the list.
+    /// Wakes the scheduler for a queue that is already on the dirty list.
     fn wake(&self);
-    /// Whether every running task of the host is about to poll, so none keeps a worker for long.
+    /// Returns whether every running task will soon poll its queue, so that no task occupies a
+    /// thread for long.
     fn are_all_polling(&self) -> bool;
 }
 
-/// What matters of a commit for waking.
+/// The effects of a commit on one queue that decide who must be woken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CountChange {
-    /// Ready messages more, or fewer.
+    /// The net change in the number of ready messages.
     pub(crate) ready: i64,
-    /// Some message became ready.
+    /// Whether any message became ready.
     pub(crate) arrived: bool,
-    /// A delay, lease or hold began or ended: the loop's timers may be wrong.
+    /// Whether a delay, lease or hold began or ended, so that the scheduler must update its timers.
     pub(crate) moves_time: bool,
 }
 
-/// All flags of one queue that decide who is woken.
+/// The atomic flags that decide who is woken when one queue changes.
 #[derive(Debug)]
 pub(crate) struct Wakeups {
-    /// Committed messages that can be taken now.
+    /// The number of committed messages that are ready for delivery.
     ready: AtomicI64,
-    /// [`CLEAN`], [`LISTED`] or [`URGENT`].
+    /// The queue's dirty-list state: [`CLEAN`], [`LISTED`] or [`URGENT`].
     dirty: AtomicU8,
-    /// An arrival could change what the rule said last. Only the loop writes it.
+    /// Whether a new message could change the result of the last trigger evaluation. Only the
+    /// scheduler writes this flag.
     wakes_loop: AtomicBool,
-    /// A task has emptied the queue and waits for one more message.
+    /// Whether a task has emptied the queue and is waiting for another message.
     idle_wait: AtomicBool,
-    /// Further tasks in an idle wait.
+    /// The number of additional tasks that are waiting on the empty queue.
     extra_waits: AtomicU32,
-    /// Waiting tasks that may begin on a put before it is durable.
+    /// The number of waiting tasks that may start on a message before its put is durable.
     uncommitted_waits: AtomicU32,
-    /// Tasks that are about to poll.
+    /// The number of tasks that will soon poll the queue again.
     polling: AtomicU32,
-    /// Messages were left to those since one of them took some.
+    /// Whether new messages were left for polling tasks to take, instead of waking the scheduler.
     left: AtomicBool,
 }
 
-/// The first idle wait of a queue, until this is dropped.
+/// A guard that marks a task as the first one waiting on an empty queue.
 pub(crate) struct IdleWait<'a>(&'a AtomicBool);
 
 impl Drop for IdleWait<'_> {
@@ -70,7 +73,7 @@ impl Drop for IdleWait<'_> {
     }
 }
 
-/// One of several waits, until this is dropped.
+/// A guard that counts a waiting task until it is dropped.
 pub(crate) struct CountedWait<'a>(&'a AtomicU32);
 
 impl Drop for CountedWait<'_> {
@@ -79,7 +82,7 @@ impl Drop for CountedWait<'_> {
     }
 }
 
-/// The side of whoever changes the queue.
+/// Methods for the thread that changes the queue.
 impl Wakeups {
     pub(crate) fn new(ready: i64) -> Self {
         Self {
@@ -94,8 +97,9 @@ impl Wakeups {
         }
     }
 
-    /// Lists the queue, and wakes the loop unless a task sees to the change or the rule cannot
-    /// care. After an arrival the caller wakes the waiting tasks.
+    /// Adds the queue to the dirty list. Wakes the scheduler unless a running task will handle the
+    /// change or the change cannot start a task. If a message arrived, the caller must wake the
+    /// waiting tasks.
     pub(crate) fn changed(&self, change: CountChange, target: &impl WakeTarget) {
         if change.ready != 0 {
             self.ready.fetch_add(change.ready, SeqCst);
@@ -104,21 +108,22 @@ impl Wakeups {
         if change.moves_time {
             self.mark(true, target);
         } else if change.arrived && change.ready == 1 && self.idle_wait.swap(false, SeqCst) {
-            // The waiting task takes it. More than one are for more than one task.
+            // The waiting task takes a single message. Several messages may need more tasks.
             self.mark(false, target);
         } else if matters() {
             self.mark(!self.is_left_to_tasks(target), target);
         } else {
             self.mark(false, target);
-            // Read again with the queue listed: either the loop, which begins to want arrivals,
-            // sees it there, or this sees that the loop does.
+            // Check again now that the queue is listed. If the scheduler has just enabled wake-ups,
+            // either it sees the listed queue or this thread sees its flag.
             if matters() {
                 self.mark(true, target);
             }
         }
     }
 
-    /// Puts the queue on the dirty list, once; `wake` asks for a turn.
+    /// Adds the queue to the dirty list unless it is already listed, and wakes the scheduler if
+    /// `wake` is true.
     pub(crate) fn mark(&self, wake: bool, target: &impl WakeTarget) {
         if wake {
             target.note_time();
@@ -132,8 +137,9 @@ impl Wakeups {
         }
     }
 
-    /// Leaves an arrival to the tasks that are about to poll. False when there is none, when a task
-    /// waits for one message and more came, and while other tasks may keep the workers from them.
+    /// Tries to leave new messages to the tasks that will soon poll the queue. Returns false if
+    /// there is no such task, if a task is waiting for a single message, or if slow tasks may
+    /// occupy the threads.
     fn is_left_to_tasks(&self, target: &impl WakeTarget) -> bool {
         !self.idle_wait.load(SeqCst)
             && self.polling.load(SeqCst) > 0
@@ -141,22 +147,24 @@ impl Wakeups {
             && self.leave(|polling| polling > 0)
     }
 
-    /// Notes that something is left, and reads again whether so many polling tasks `suffice`: a
-    /// task either sees the note or is seen to have gone. False: the caller wakes the loop.
+    /// Flags that messages were left to polling tasks, then rechecks that enough tasks are polling.
+    /// Each task either sees the flag or is seen to have stopped polling. If this returns false,
+    /// the caller must wake the scheduler.
     pub(crate) fn leave(&self, suffice: impl Fn(u32) -> bool) -> bool {
         self.left.store(true, SeqCst);
         suffice(self.polling.load(SeqCst)) || !self.take_left()
     }
 
-    /// Whether a waiting task wants to be woken by a put that is not yet durable.
+    /// Returns whether a waiting task wants to be woken by a put that is not yet durable.
     pub(crate) fn has_uncommitted_waits(&self) -> bool {
         self.uncommitted_waits.load(SeqCst) > 0
     }
 }
 
-/// The loop's side.
+/// Methods for the scheduler.
 impl Wakeups {
-    /// Comes before the loop reads the counts, so that a change meanwhile lists the queue again.
+    /// Clears the dirty flag. Call this before reading the counts, so that a concurrent change
+    /// lists the queue again.
     pub(crate) fn clean(&self) {
         self.dirty.store(CLEAN, SeqCst);
     }
@@ -165,8 +173,8 @@ impl Wakeups {
         self.dirty.load(SeqCst) == CLEAN
     }
 
-    /// The rule was asked: whether arrivals can change its answer. True when the loop needs another
-    /// turn, for arrivals that went by the old answer.
+    /// Sets whether new messages wake the scheduler. Returns true if the scheduler must run again,
+    /// because messages may have arrived under the old setting.
     #[must_use]
     pub(crate) fn set_wakes_loop(&self, wakes: bool) -> bool {
         if self.wakes_loop.load(Relaxed) == wakes {
@@ -177,7 +185,7 @@ impl Wakeups {
     }
 }
 
-/// A task's side.
+/// Methods for tasks.
 impl Wakeups {
     pub(crate) fn ready(&self) -> i64 {
         self.ready.load(SeqCst)
@@ -187,7 +195,8 @@ impl Wakeups {
         self.polling.fetch_add(1, SeqCst);
     }
 
-    /// True when something was left to the task: the caller wakes the loop.
+    /// Unregisters a polling task. Returns true if messages were left to polling tasks, in which
+    /// case the caller must wake the scheduler.
     #[must_use]
     pub(crate) fn stop_polling(&self) -> bool {
         self.polling.fetch_sub(1, SeqCst);
@@ -198,19 +207,22 @@ impl Wakeups {
         self.left.load(SeqCst)
     }
 
-    /// Takes the note that something was left. Who gets it polls afterwards, or wakes the loop.
+    /// Clears and returns the flag that messages were left to polling tasks. If it was set, the
+    /// caller must poll the queue or wake the scheduler.
     #[must_use]
     pub(crate) fn take_left(&self) -> bool {
         self.left.swap(false, SeqCst)
     }
 
-    /// `None` while another task has the idle wait.
+    /// Registers the first task that waits on the empty queue. Returns `None` if another task is
+    /// already registered.
     pub(crate) fn begin_idle_wait(&self) -> Option<IdleWait<'_>> {
         let taken = self.idle_wait.swap(true, SeqCst);
         (!taken).then(|| IdleWait(&self.idle_wait))
     }
 
-    /// `None` when so many wait that they could not all be on a worker at the same time.
+    /// Registers an additional waiting task. Returns `None` if more tasks would be waiting than
+    /// there are threads to run them.
     pub(crate) fn begin_extra_wait(&self, workers: usize) -> Option<CountedWait<'_>> {
         let before = self.extra_waits.fetch_add(1, SeqCst);
         let wait = CountedWait(&self.extra_waits);

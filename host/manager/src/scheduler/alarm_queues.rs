@@ -21,26 +21,28 @@ use crate::contract::put;
 use crate::contract::status::AlarmView;
 use crate::queues::{ManagerState, QueueState};
 
-/// The putter of these messages. No token can have this name.
+/// The `put-by` value of alarm messages. It is not a valid token name.
 const PUT_BY: &str = "oncue.alarm";
 
-/// The property that says how many messages were left out before this one.
+/// The message property that holds the number of alarm messages that were dropped before this
+/// message.
 const OMITTED_PROPERTY: &str = "oncue-alarms-omitted";
 
-/// Messages of one commit.
+/// The maximum number of alarm messages in one commit.
 const MAX_PUTS: u64 = 100;
 
-/// Time after a refused commit, milliseconds.
+/// The delay before a failed commit is retried, in milliseconds.
 const AGAIN: Millis = 1_000;
 
-/// How long notices may wait before `alarms-undelivered` is raised, milliseconds.
+/// How long alarm messages may stay undelivered before `alarms-undelivered` is raised, in
+/// milliseconds.
 const DELIVERY_GRACE: Millis = 30_000;
 
 /// The queues that receive alarms.
 #[derive(Default)]
 pub(crate) struct AlarmQueues {
     pub(super) by_name: BTreeMap<QueueName, Receiver>,
-    /// When a notice was last sent, if that was after the last checkpoint.
+    /// The time of the last alarm notice, if one was sent since the last checkpoint.
     pub(super) last_sent: Option<Timestamp>,
 }
 
@@ -48,19 +50,19 @@ pub(crate) struct AlarmQueues {
 pub(crate) struct Receiver {
     queue: Arc<QueueState>,
     outbox: Outbox,
-    /// The commit that is not answered, its notices, and the omissions that it reports.
+    /// The commit in progress, with its notices and the number of dropped notices that it reports.
     under_way: Option<(Commit, Vec<Notice>, u64)>,
     not_before: Timestamp,
-    /// Since when notices have waited or been dropped without a successful put.
+    /// The time since which notices have been waiting or dropped without a successful put.
     blocked_since: Option<Timestamp>,
     /// Whether `alarms-undelivered` is raised.
     pub(super) is_reported: bool,
 }
 
-/// A message's body.
+/// The JSON body of an alarm message.
 #[derive(Serialize)]
 struct Body<'a> {
-    /// `raised` or `cleared`.
+    /// The alarm's new state, either `raised` or `cleared`.
     state: &'static str,
     #[serde(flatten)]
     alarm: &'a AlarmView,
@@ -217,7 +219,8 @@ impl Receiver {
             body: notice.body.clone(),
             options: PutOptions {
                 content_type: Some("application/json".to_owned()),
-                // "Cleared" must not pass a "raised" that waits for a retry.
+                // The message group keeps "cleared" from overtaking a "raised" that is waiting for
+                // a retry.
                 group: Some(notice.key.clone()),
                 ..PutOptions::default()
             },

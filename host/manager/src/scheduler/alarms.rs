@@ -15,16 +15,17 @@ use super::catalog::Catalog;
 use crate::contract::status::{AlarmView, AlarmsView, HostEvent};
 use crate::queues::ManagerState;
 
-/// Raised alarms that are listed; those beyond are only counted.
+/// The maximum number of active alarms that are listed. Further alarms are only counted.
 pub const MAX_LISTED: usize = 10_000;
 
-/// Raised alarms whose time is kept over a restart.
+/// The maximum number of alarms whose start time is preserved across a restart.
 const MAX_STORED: usize = 1_000;
 
-/// An alarm of the last run that is not raised so long after the start is over, milliseconds.
+/// An alarm from the previous run is cleared unless it is raised again within this many
+/// milliseconds after startup.
 const RAISED_AGAIN_WITHIN: Millis = 60_000;
 
-/// What an alarm is about.
+/// The object that an alarm concerns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     Host,
@@ -34,7 +35,7 @@ pub(crate) enum Subject {
 }
 
 impl Subject {
-    /// The name of the queue, plugin or target; empty for the host.
+    /// Returns the name of the queue, plugin or target, or an empty string for the host.
     fn name(&self) -> &str {
         match self {
             Self::Host => "",
@@ -45,24 +46,25 @@ impl Subject {
     }
 }
 
-/// An alarm that is listed.
+/// The start time and description of an active alarm.
 #[derive(Debug)]
 struct Listed {
     since: Timestamp,
     detail: String,
 }
 
-/// The raised alarms. A queue's own watch records whether its alarms are raised, so those may be
-/// left out when the list is full. For other subjects this list is the only record.
+/// The active alarms. Queue alarms may be omitted when the list is full, because each queue also
+/// tracks its own alarms. For other subjects this list is the only record.
 #[derive(Default)]
 pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,
-    /// Those of the last run that this one has not raised yet.
+    /// The alarms that were active in the previous run and have not been raised again yet.
     before: RaisedTimes,
     pub(super) receivers: AlarmQueues,
 }
 
-/// When alarms were raised, by [`stored_name`]. Durable.
+/// The time at which each alarm was raised, keyed by [`stored_name`]. It is stored in the
+/// checkpoint.
 pub(crate) type RaisedTimes = BTreeMap<String, Timestamp>;
 
 fn stored_name((subject, alarm): &(Subject, Alarm)) -> String {
@@ -70,7 +72,8 @@ fn stored_name((subject, alarm): &(Subject, Alarm)) -> String {
 }
 
 impl Alarms {
-    /// None is raised yet; one of `before` that is raised soon has stood since then.
+    /// Creates an empty alarm list. An alarm in `before` keeps its original start time if it is
+    /// raised again soon.
     pub(crate) fn after(before: RaisedTimes) -> Self {
         Self {
             before,
@@ -96,7 +99,7 @@ impl Alarms {
         listed.map_while(move |(other, alarm)| (*other == subject).then_some(alarm.as_str()))
     }
 
-    /// What the next start is to know.
+    /// Returns the start times of the active alarms, to be saved for the next run.
     pub(crate) fn raised_times(&self) -> RaisedTimes {
         let listed = self.listed.iter();
         let listed = listed.map(|(key, listed)| (stored_name(key), listed.since));
@@ -133,7 +136,7 @@ impl Alarms {
         let key = (subject, alarm);
         let (since, detail, cleared) = match news {
             News::Stands(detail) => {
-                // Reported once; who asks hears what is now.
+                // The alarm was already reported, so only update the detail that queries return.
                 if let Some(listed) = self.listed.get_mut(&key) {
                     listed.detail = detail;
                 }
@@ -168,7 +171,7 @@ impl Alarms {
         };
         log(alarm, &key.0, &detail, cleared);
         let view = alarm_view(&catalog.shared, &key, since, detail);
-        // It is never cleared, and the end of depth-high says the same.
+        // `depth-low` is never cleared, and clearing `depth-high` carries the same information.
         if alarm != Alarm::DepthLow {
             self.receivers.send(catalog, &view, cleared, now);
         }
@@ -198,7 +201,7 @@ impl Alarms {
     }
 }
 
-/// The reverse of [`stored_name`].
+/// Parses a name produced by [`stored_name`].
 fn parse_stored_name(stored: &str) -> Option<(Subject, Alarm)> {
     let (alarm, name) = stored.split_once('/')?;
     let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;

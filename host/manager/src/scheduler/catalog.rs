@@ -22,10 +22,10 @@ use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginUpdate;
 use crate::queues::ManagerState;
 
-/// Backout queues of backout queues that are followed to find a circle.
+/// The maximum length of a chain of backout queues that is searched for a cycle.
 const MAX_BACKOUT_CHAIN: usize = 1000;
 
-/// The definitions in effect, which every other part of the loop reads.
+/// The queue, process and plugin definitions that are currently in effect.
 pub(crate) struct Catalog {
     pub(crate) shared: Arc<ManagerState>,
     pub(super) host: HostState,
@@ -33,11 +33,13 @@ pub(crate) struct Catalog {
     pub(super) processes: ProcessTable,
     pub(super) plugins: BTreeMap<PluginName, PluginUpdate>,
     pub(super) rollouts: Rollouts,
-    /// The plugins directory has not been read yet, so a missing component may still appear.
+    /// Whether the first scan of the plugins directory is still pending, so that a missing
+    /// component may yet appear.
     pub(super) plugins_awaited: bool,
-    /// The previous run was of version 0.1.0.
+    /// Whether the previous run used version 0.1.0.
     pub(super) is_upgraded: bool,
-    /// The queues that the command being written has frozen.
+    /// The queues that may not start tasks or write rows until the current command's write
+    /// completes.
     pub(super) frozen: BTreeSet<QueueName>,
 }
 
@@ -78,7 +80,8 @@ impl Catalog {
         entry.facts(&self.host, &self.processes)
     }
 
-    /// Returns why steps 60 and 62 would hold a start of the queue, if it has a trigger.
+    /// Returns the reason why a queue with a trigger has no runnable handler, or `None` if it has
+    /// one.
     pub(super) fn unserved(&self, entry: &QueueEntry) -> Option<HoldReason> {
         if entry.attributes.trigger == TriggerType::None
             || entry.attributes.usage == Usage::Transmission
@@ -202,7 +205,7 @@ pub(crate) fn find_cycle(
     name: &QueueName,
     next: impl Fn(&QueueName) -> Option<QueueName>,
 ) -> Option<Fault> {
-    // Its own backout queue is a fault of another kind.
+    // A queue that names itself as its backout queue is reported by another check.
     let first = next(name).filter(|queue| queue != name)?;
     let mut queue = first.clone();
     for _ in 0..MAX_BACKOUT_CHAIN {

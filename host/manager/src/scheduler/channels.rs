@@ -31,10 +31,11 @@ use crate::tasks::channel::Sender;
 
 pub(crate) type PlannedChannel = (ManagerName, ChannelDefinition);
 
-/// Before a channel's name in that of its row.
+/// The prefix of the store row that holds a channel's definition.
 pub(super) const CHANNEL_ROW: &str = "channel/";
 
-/// How long a channel may retry before that is an alarm, milliseconds: longer than a restart.
+/// How long a channel may retry before an alarm is raised, in milliseconds. This allows for a
+/// restart of the receiver.
 const RETRY_GRACE: Millis = 60_000;
 
 /// How long the alarm for dead letters at the receiver lasts after the latest one, milliseconds.
@@ -47,7 +48,8 @@ const NO_CHANNEL: ChannelFacts = ChannelFacts {
     is_owed: false,
 };
 
-/// A full disk refuses only puts, and sending may be all that can free it.
+/// Lets a channel keep sending while the disk is full. A full disk rejects only puts, and sending
+/// may be the only way to free space.
 fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'a> {
     facts.store_stopped &= stopped != Some(StopReason::Full);
     facts
@@ -57,16 +59,17 @@ fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'
 #[derive(Default)]
 pub(crate) struct ChannelTable {
     pub(super) by_queue: BTreeMap<QueueName, Arc<Channel>>,
-    /// Operators' actions. The loop polls them, so none is left half done when its caller goes.
+    /// The operator actions in progress. The scheduler polls them, so they complete even if the
+    /// caller disconnects.
     pub(super) actions: Vec<ChannelTask>,
 }
 
-/// A channel's task. It reports its end also when it is dropped.
+/// A channel's running task. Dropping it reports the task's end to the scheduler.
 struct Running {
     shared: Arc<ManagerState>,
     channel: Arc<Channel>,
     task: TaskId,
-    /// The channel's count at the start.
+    /// The number of batches that the channel had sent when the task started.
     sent_batches: u64,
 }
 
@@ -120,7 +123,7 @@ impl ChannelTable {
             };
             match &shared.channels.link {
                 Some(link) => link.spawn(Box::pin(running.run())),
-                // It fails at its first request, with the reason.
+                // Without a transport the task fails at its first request and reports why.
                 None => self.actions.push(Box::pin(running.run())),
             }
         });
@@ -134,7 +137,8 @@ impl ChannelTable {
         Some((verdict, trace))
     }
 
-    /// Runs step 68 for a channel's task.
+    /// Updates the transmission queue's trigger state after a channel's task has ended (trigger
+    /// step 68).
     pub(super) fn task_ended(
         &self,
         cx: &mut Context,
@@ -149,7 +153,7 @@ impl ChannelTable {
             return;
         };
         channel.status.lock().is_running = false;
-        // A channel that is held paces itself.
+        // A stopped or retrying channel has its own backoff, so the trigger must not add one.
         let facts = channel.facts();
         let end = TaskEnd {
             progress: progressed && facts.hold.is_none(),
@@ -161,7 +165,7 @@ impl ChannelTable {
         cx.ready.push(queue);
     }
 
-    /// Starts an operator's action.
+    /// Starts an operator's stop, start or reset of a channel.
     pub(super) fn operate(
         &mut self,
         shared: &Arc<ManagerState>,
@@ -277,7 +281,8 @@ impl ChannelTable {
         Some(channel::explain(&facts, &of_channel, state, now))
     }
 
-    /// Returns the fault of a definition that would take a queue from its channel.
+    /// Returns a validation error if the definition would change the usage of a transmission queue
+    /// that a channel uses.
     pub(super) fn usage_fault(&self, queue: &QueueName, wanted: &QueueDefinition) -> Option<Fault> {
         let name = &self.by_queue.get(queue)?.name;
         let message = format!("must stay \"transmission\" while channel \"{name}\" has the queue");
@@ -310,8 +315,8 @@ impl ChannelTable {
         Ok(channel)
     }
 
-    /// Restores the stored channels. This must precede the first turn and the first request, either
-    /// of which could take a message that is in doubt.
+    /// Restores the stored channels. This must happen before the scheduler or any request runs,
+    /// because either could take a message of an unconfirmed batch.
     pub(super) fn recover(
         &mut self,
         cx: &mut Context,

@@ -17,13 +17,13 @@ use super::rows::{find, read, row};
 use crate::contract::error::ApiError;
 use crate::contract::time::TimeNote;
 
-/// Name of its row.
+/// The name of the checkpoint's row in the store.
 pub(super) const ROW: &str = "checkpoint";
 
-/// Time between two, milliseconds.
+/// The interval between checkpoints, in milliseconds.
 const PERIOD: Millis = 60_000;
 
-/// The durable form.
+/// The clock state and alarm start times that are saved for the next run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Checkpoint {
@@ -32,8 +32,9 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The last run's. Where that left none, the in-flight file, not yet opened, says how late it
-    /// was at least: a start without a clock must not leave stored dues decades ahead for good.
+    /// Reads the previous run's checkpoint. Without one, the in-flight file's modification time is
+    /// used as a lower bound for the time. Otherwise a start with an unset clock would leave stored
+    /// due times decades ahead.
     pub(crate) fn of(recovered: &Recovered, in_flight: Option<&Path>) -> Result<Self, ApiError> {
         match find(recovered, RecordKind::Host, ROW) {
             Some(bytes) => read(RecordKind::Host, ROW, bytes),
@@ -85,7 +86,8 @@ impl Checkpoints {
     pub(super) fn write_if_due(&mut self, cx: &mut Context, now: Timestamp) {
         // After a crash, the next run has to know which sent alarms are still to be cleared.
         if now >= cx.alarms.receivers.last_sent.unwrap_or(self.next) {
-            // The store learns the time only from claims, and no message may ever come due.
+            // The store learns the time only from `claim_due`, which is not otherwise called if no
+            // message is due.
             if let Err(error) = cx.shared.store.claim_due(OwnerId(0), now, 0) {
                 tracing::debug!(%error, "expired idempotency keys are not forgotten yet");
             }

@@ -9,7 +9,7 @@ use super::alarms::Subject;
 use super::context::Context;
 use crate::contract::time::ClockStep;
 
-/// How long the alarm of a step stands, milliseconds.
+/// How long the alarm for a clock jump stays active, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
 impl fmt::Display for ClockStep {
@@ -20,7 +20,7 @@ impl fmt::Display for ClockStep {
     }
 }
 
-/// Raises the alarm of a recent step, or clears it.
+/// Raises the clock alarm if the wall clock jumped recently, and clears it otherwise.
 pub(super) fn check_clock_alarm(cx: &mut Context, now: Timestamp) {
     let Some(step) = cx.shared.time.last_step() else {
         return;

@@ -43,7 +43,8 @@ impl Manager {
         self.shared.inbox.set_deferred(self.commands.waiting.len());
     }
 
-    /// Returns false while the write is pending. Its completion then wakes the loop.
+    /// Finishes the current command if its write has completed. Returns false while the write is
+    /// pending, in which case its completion wakes the scheduler.
     fn finish_write(&mut self, now: Timestamp) -> bool {
         let Some((mut commit, finish)) = self.commands.writing.take() else {
             return true;
@@ -54,12 +55,12 @@ impl Manager {
         };
         let thawed = std::mem::take(&mut self.cx.catalog.frozen);
         self.shared.inbox.note_command();
-        // Its last step has answered whoever asked.
+        // The result is ignored because the last step has already sent it to the caller.
         let _ = finish(self, written.map(drop).map_err(ApiError::from), now);
         for queue in &thawed {
             match self.commands.waiting.is_empty() {
                 true => self.cx.ready.push(queue),
-                // The next order may freeze it again before its turn.
+                // Evaluate now, because the next command may freeze the queue again.
                 false => self.evaluate(queue, now),
             }
         }
@@ -122,7 +123,7 @@ impl Manager {
         }
     }
 
-    /// Commits and applies a change before the first turn.
+    /// Commits and applies a change during startup, before the scheduler loop runs.
     pub(super) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
         let written = self.shared.store.commit(staged.unit).await;
         let now = self.shared.now();

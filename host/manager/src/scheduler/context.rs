@@ -16,16 +16,17 @@ use super::task_table::TaskTable;
 use crate::contract::status::HostEvent;
 use crate::queues::ManagerState;
 
-/// What a feature of the loop may read, and the ways in which it may act outside its own state.
+/// The scheduler state that all its features share: definitions, running tasks, alarms and pending
+/// commits.
 pub(crate) struct Context {
     pub(crate) shared: Arc<ManagerState>,
     pub(crate) catalog: Catalog,
     pub(crate) tasks: TaskTable,
-    /// The queues whose trigger rule is evaluated in this turn.
+    /// The queues whose trigger is to be evaluated in this iteration of the scheduler loop.
     pub(crate) ready: Fairness,
     pub(crate) alarms: Alarms,
     pub(crate) commits: Commits,
-    /// [`crate::Clock::ran`] at the beginning of this turn.
+    /// The value of [`crate::Clock::ran`] at the start of this iteration.
     pub(crate) ran: Millis,
 }
 

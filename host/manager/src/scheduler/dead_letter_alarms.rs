@@ -17,13 +17,14 @@ use super::alarms::MAX_LISTED;
 use super::catalog::Catalog;
 use super::context::Context;
 
-/// Messages of one read.
+/// The number of messages that a scan reads at a time.
 const PAGE: usize = 32;
 
-/// Bytes that one sweep may read.
+/// The maximum number of bytes that dead-letter scans read per sweep.
 const SWEEP_BYTES: u64 = 4 << 20;
 
-/// The least and the most that a message counts toward [`SWEEP_BYTES`]. A large body is not read.
+/// The minimum and maximum that one message counts towards [`SWEEP_BYTES`]. Large bodies are not
+/// read.
 const MESSAGE_BYTES: (u64, u64) = (4 << 10, 1 << 20);
 
 /// The delay before a scan that missed messages or failed is repeated.
@@ -32,7 +33,8 @@ const RESCAN_DELAY: Millis = 60_000;
 /// Numbers of dead letters by the queue that they came from.
 type Origins = BTreeMap<QueueName, u64>;
 
-/// A holder's depth and removals. Its contents change only together with these.
+/// The depth and removal count of a queue that holds dead letters. Its contents cannot change while
+/// both stay the same.
 type Version = (u64, u64);
 
 /// Counts dead letters by their origin, and raises an alarm for each origin.
@@ -40,7 +42,7 @@ type Version = (u64, u64);
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
     backout_queues: BTreeSet<QueueName>,
-    /// Holders that are not empty.
+    /// The scan state of each non-empty backout or dead-letter queue.
     holders: BTreeMap<QueueName, Holder>,
     raised: BTreeSet<QueueName>,
 }
@@ -48,7 +50,7 @@ pub(crate) struct DeadLetterAlarms {
 #[derive(Debug, Default)]
 struct Holder {
     origins: Origins,
-    /// The version at the start of the last finished scan.
+    /// The queue's depth and removal count at the start of the last finished scan.
     scanned: Option<Version>,
     rescan_at: Option<Timestamp>,
     scan: Option<Scan>,
@@ -61,7 +63,7 @@ struct Scan {
     cursor: Option<String>,
     messages: u64,
     found: Origins,
-    /// Dead letters that arrived during the scan, which may have passed their position.
+    /// The dead letters that arrived during the scan, which the scan may miss.
     arrived: Origins,
 }
 
@@ -98,7 +100,7 @@ impl Holder {
         }
     }
 
-    /// Reads the next page of the scan, and returns the bytes that it counts as.
+    /// Reads the next page of the scan, and returns its cost against [`SWEEP_BYTES`].
     fn read_page(&mut self, store: &dyn Store, queue: &QueueName, now: Timestamp) -> u64 {
         let (least, most) = MESSAGE_BYTES;
         let Some(mut scan) = self.scan.take() else {
@@ -148,14 +150,14 @@ impl DeadLetterAlarms {
         queue.is_dead_letter() || self.backout_queues.contains(queue)
     }
 
-    /// Starts to watch a queue that holds messages, if it is a holder.
+    /// Starts tracking a non-empty queue if it is a backout or dead-letter queue.
     pub(super) fn watch(&mut self, queue: &QueueName) {
         if self.is_holder(queue) && !self.holders.contains_key(queue) {
             self.holders.insert(queue.clone(), Holder::default());
         }
     }
 
-    /// Continues the scans, those first that have waited longest.
+    /// Continues the scans in progress, starting with the scan that has waited longest.
     fn scan(&mut self, store: &dyn Store, now: Timestamp) {
         let scanning = self.holders.iter_mut().filter(|(_, it)| it.scan.is_some());
         let mut scanning: Vec<_> = scanning.collect();

@@ -1,4 +1,5 @@
-//! Applies a set of definitions atomically, giving each exactly the requested operator's layer.
+//! Applies a set of definitions atomically, replacing the operator-defined attributes of each
+//! object.
 //!
 //! A dry run and the real run compute the same plan, so the dry run shows what would change.
 
@@ -25,7 +26,7 @@ use super::staged::{Staged, at_once};
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 
-/// The definitions that a set would change, and the changes.
+/// The result of planning a definition set: the new definitions and the list of changes.
 #[derive(Default)]
 struct Plan {
     processes: Vec<(ProcessName, ProcessDefinition)>,
@@ -169,7 +170,8 @@ fn check_plan(
     Err(ApiError::with_faults(Code::InvalidDefinition, what, faults))
 }
 
-/// A definition with exactly this layer of the operator's, over what a manifest says.
+/// Returns a definition that consists of the manifest's attributes overridden by exactly the
+/// operator's attributes in `layer`.
 fn with_layer<P: Patch>(
     known: Option<&Layered<P>>,
     of_manifest: impl FnOnce() -> Layered<P>,
@@ -182,7 +184,8 @@ fn with_layer<P: Patch>(
 }
 
 impl Plan {
-    /// Records how the operator's layer changes. `before` is `None` for a new definition.
+    /// Records the changes to an object's operator-defined attributes. `before` is `None` for a new
+    /// object.
     fn compare(&mut self, what: Defined, name: &str, before: Option<Raw>, after: Raw) {
         let attributes = match what {
             Defined::Process => PROCESS_ATTRIBUTES,
@@ -217,7 +220,7 @@ impl Plan {
     }
 }
 
-/// The value at a name; a dot leads into a table.
+/// Returns the value of an attribute. A dotted name refers to a member of a table.
 fn value_of<'a>(layer: &'a Raw, name: &str) -> Option<&'a Raw> {
     match name.split_once('.') {
         None => layer.get(name),

@@ -19,17 +19,18 @@ use crate::queues::Settler;
 use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::lease_end::consumer_failed;
 
-/// Messages of one unit.
+/// The maximum number of due messages that are settled in one unit of work.
 const DUE_BATCH: usize = 1000;
 
-/// Units of one turn; the rest waits for the next one, so that a flood of due messages does not
-/// hold the loop.
+/// The maximum number of batches of due messages per scheduler iteration, so that a flood of them
+/// cannot stall the scheduler.
 const DUE_UNITS: usize = 16;
 
 /// Settles the messages whose delay, lease or lifetime has ended.
 pub(crate) struct DueMessages {
-    /// The length of the grace period after an outage in which no consumer could settle. Everything
-    /// that is due waits, because an ack would miss a message that is claimed only to be examined.
+    /// The grace period after an outage during which consumers could not settle messages. Nothing
+    /// that is due is processed in this period, because a late ack would miss a message that the
+    /// scheduler has claimed.
     grace: Millis,
     is_grace_owed: bool,
     grace_until: Option<Timestamp>,

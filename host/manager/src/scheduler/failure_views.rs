@@ -1,4 +1,4 @@
-//! Failures in the loop's views: of a queue, of a plugin, and which queue is listed first.
+//! Adds failure summaries to the views of queues and plugins, and ranks queues by severity.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::contract::failures::FailuresView;
 use crate::contract::plugin::PluginView;
 use crate::queues::ManagerState;
 
-/// How much a queue needs a person, least first.
+/// How urgently a queue needs an operator's attention, from least to most urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     None,
@@ -20,7 +20,8 @@ pub(super) enum Urgency {
     Failing,
 }
 
-/// Whether messages wait for something that is broken.
+/// Returns whether the queue's messages are waiting because a handler, channel or worker is
+/// unavailable.
 fn is_stuck(entry: &QueueEntry) -> bool {
     entry.counts.depth() > 0
         && match entry.reason {

@@ -1,4 +1,4 @@
-//! Alarms about the hosts of a shared store. Its owner raises them.
+//! Alarms about the hosts of a shared store, which the store's owner raises.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,17 @@ pub(crate) struct HostAlarms {
     onsets: BTreeMap<Alarm, Timestamp>,
 }
 
-/// Leases in which a follower may restart and catch up without an alarm.
+/// The time that a follower has to restart and catch up without an alarm, in lease periods.
 const RESTART_LEASES: u64 = 6;
 
-/// Leases after which the roster is true again, when a host or the database has come back.
+/// The time until the roster is accurate again after a host or the database returns, in lease
+/// periods.
 const ROSTER_LEASES: u64 = 2;
 
-/// How long the alarm of a take-over stands, milliseconds.
+/// How long the failover alarm stays active, in milliseconds.
 const TAKEOVER_TIME: Millis = 3_600_000;
 
-/// Hosts that one alarm names.
+/// The maximum number of hosts named in one alarm.
 const MAX_NAMED: usize = 10;
 
 impl HostAlarms {

@@ -1,8 +1,9 @@
-//! What an owner of a shared store leaves to the next one outside the log.
+//! The state that the owner of a shared store passes to its successor outside the log.
 //!
-//! Each beat carries the messages in flight. One that ends its host between two beats stands only
-//! in that host's in-flight file, so a restarted host shows the file on the roster. One crash may
-//! thus be told three times; [`Mark::interrupted`] makes it count once.
+//! Each heartbeat carries the messages in flight. A message that crashes its host between two
+//! heartbeats appears only in that host's in-flight file, so a restarted host publishes the file on
+//! the roster. One crash may therefore be reported three times, and [`Mark::interrupted`] ensures
+//! that it counts once.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,27 +16,31 @@ use crate::contract::time::TimeNote;
 use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
 
-/// Marks in a beat or on the roster. The rest count when their host owns the store again.
+/// The maximum number of in-flight entries in a heartbeat or on the roster. The rest are counted
+/// when their host owns the store again.
 const MAX_MARKS: usize = 512;
 
-/// The key of the note on the roster.
+/// The key of the roster note that lists a restarted host's in-flight messages.
 const NOTE: &str = "in-hand";
 
-/// How long that note stands: an owner that lives so long has got past the message.
+/// The lifetime of the roster note. An owner that survives this long has got past the listed
+/// messages.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
-/// What a beat carries. Other versions read it.
+/// The state that an owner's heartbeat carries for the next owner. Other versions of oncue read
+/// this format.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Inheritance {
-    /// Of the process that wrote it.
+    /// The nonce of the process that wrote this state.
     nonce: u64,
-    /// Fresher than the checkpoint's.
+    /// The owner's clock state, which is more recent than the checkpoint's.
     pub(crate) time: TimeNote,
     pub(crate) in_flight: Vec<Mark>,
 }
 
-/// Shows the other hosts what was in flight when this host's last process ended.
+/// Publishes to the other hosts the messages that were in flight when this host's previous process
+/// ended.
 pub fn publish(member: &Member, marks: Vec<Mark>) {
     if !marks.is_empty()
         && let Ok(text) = serde_json::to_string(&bounded(marks))
@@ -44,7 +49,8 @@ pub fn publish(member: &Member, marks: Vec<Mark>) {
     }
 }
 
-/// Suspects first: whether there is just one decides who is charged.
+/// Truncates the entries to [`MAX_MARKS`]. Suspects are kept first, because a failed attempt is
+/// counted only if there is exactly one suspect.
 fn bounded(mut marks: Vec<Mark>) -> Vec<Mark> {
     marks.sort_by_key(|mark| Reverse(mark.interrupted));
     marks.truncate(MAX_MARKS);
@@ -52,7 +58,8 @@ fn bounded(mut marks: Vec<Mark>) -> Vec<Mark> {
 }
 
 impl Inheritance {
-    /// What the last beat carried, with the marks that restarted hosts have published.
+    /// Returns the state from the previous owner's last heartbeat, plus the in-flight entries that
+    /// restarted hosts have published.
     pub(crate) fn of(member: &Member) -> Self {
         let mut found: Self = serde_json::from_slice(&member.inherited()).unwrap_or_default();
         let (own, roster) = (member.report(), member.roster().unwrap_or_default());
@@ -67,7 +74,8 @@ impl Inheritance {
         found
     }
 
-    /// Has each beat carry this manager's. Called once the last owner's has been committed.
+    /// Makes each heartbeat carry this manager's state. Call this after the previous owner's state
+    /// has been committed.
     pub(crate) fn pass_on(shared: &Arc<ManagerState>) {
         let Some(member) = shared.member() else {
             return;
@@ -88,7 +96,8 @@ impl Inheritance {
     }
 }
 
-/// Whether a process that has lost the lease still speaks, so that no message has ended it.
+/// Returns whether the process that lost the lease still sends heartbeats, which means that no
+/// message crashed it.
 fn has_survived(nonce: u64, roster: &Roster, member: &Member) -> bool {
     let now = member.database_now().unwrap_or(roster.state.now);
     let is_recent = |seen| Duration::from_millis(now.since(seen)) < member.beat() * 3;

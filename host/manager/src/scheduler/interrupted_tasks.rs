@@ -29,7 +29,8 @@ const DETAIL: &str = "the host ended uncleanly while the task was running, so it
 
 type Held<'a> = BTreeSet<(MessageId, &'a QueueName)>;
 
-/// Records the tasks of these marks. Call it before their messages become suspects.
+/// Writes a record for each task named in the in-flight entries. Call this before their messages
+/// are marked as suspects.
 pub(super) fn record_interrupted_tasks(
     cx: &mut Context,
     retention: &RecordRetention,
@@ -100,7 +101,8 @@ fn record_interrupted(
     Ok(())
 }
 
-/// Returns what the definitions tell of a task. The version that it ran is unknown.
+/// Builds a minimal record of an interrupted task from the current definitions. The version that
+/// the task ran is unknown.
 fn empty_record(
     catalog: &Catalog,
     id: TaskId,

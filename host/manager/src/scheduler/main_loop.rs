@@ -1,5 +1,5 @@
-//! The loop. A turn handles all pending events, evaluates the trigger rule of every affected queue,
-//! and returns when the next turn is due.
+//! The scheduler loop. Each iteration, called a turn, handles all pending events, evaluates the
+//! trigger of every affected queue, and returns when the next turn is due.
 //!
 //! A turn never waits for the disk. Tests call [`Manager::turn`] with a manual clock, and
 //! [`crate::queue_manager`] calls it on its own thread.
@@ -35,10 +35,11 @@ use crate::contract::status::AlarmsView;
 use crate::queues::event::Event;
 use crate::queues::{ManagerState, Phase, QueueState};
 
-/// Longest time between two turns, in milliseconds.
+/// The maximum time between two iterations of the scheduler loop, in milliseconds.
 pub const MAX_SLEEP: Millis = 1000;
 
-/// The queue manager's loop. One thread owns it. It sequences the parts that hold the state.
+/// The scheduler, which decides when tasks start. It runs on one thread and coordinates the
+/// components that hold its state.
 pub struct Manager {
     pub(crate) shared: Arc<ManagerState>,
     pub(crate) cx: Context,
@@ -62,7 +63,7 @@ pub struct Manager {
 }
 
 impl Drop for Manager {
-    /// What still runs has outlived its manager: its grants end with the ledger.
+    /// Returns the resource grants of tasks that are still running to their ledgers.
     fn drop(&mut self) {
         while let Some((_, running)) = self.cx.tasks.running.pop_first() {
             let ledger = self.machines.ledger_mut(running.place);
@@ -72,7 +73,8 @@ impl Drop for Manager {
 }
 
 impl Manager {
-    /// Runs one turn, and returns the steady time at which the next is due if no event arrives.
+    /// Runs one iteration of the scheduler loop, and returns the time at which the next is due if
+    /// no event arrives.
     pub fn turn(&mut self) -> Timestamp {
         let now = self.read_clocks();
         self.cx.catalog.host.draining = self.shared.phase() != Phase::Running;
@@ -83,7 +85,7 @@ impl Manager {
             self.follow_store(now);
         }
         self.cx.commits.poll();
-        // First what time alone has changed, so that the rule sees the state as it is now.
+        // Apply expired timers first, so that triggers are evaluated on current state.
         let due = self.due.apply(&mut self.cx, &mut self.stalls, now);
         let (mut events, mut dirty) = self.shared.inbox.take();
         for queue_state in &dirty {
@@ -95,8 +97,8 @@ impl Manager {
             self.handle(event, now, &mut begun);
         }
         self.advance_commands(now);
-        // After the events: queues that wait for capacity which a task's end has freed stand in
-        // line before a queue that has just been served.
+        // Do this after the events, so that queues waiting for freed capacity come before a queue
+        // that was just served.
         for queue_state in dirty.drain(..) {
             self.cx.ready.push(&queue_state.name);
         }
@@ -123,7 +125,7 @@ impl Manager {
         }
         if self.cx.tasks.running.is_empty() && self.commands.is_idle() {
             for answer in self.cx.tasks.idle_waiters.drain(..) {
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 let _ = answer.send(());
             }
         }
@@ -172,14 +174,14 @@ impl Manager {
     /// Applies the changes that have accumulated in a queue's shared state. The caller schedules
     /// the queue's evaluation.
     pub(super) fn absorb(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
-        // What happened to a queue that was deleted since is nothing to another one of its name.
+        // Changes to a deleted queue must not affect a new queue with the same name.
         if queue_state.is_gone() {
             return;
         }
         let Some(entry) = self.cx.catalog.queues.get_mut(&queue_state.name) else {
             return;
         };
-        // Not before: the changes of a queue that is still being defined wait for its entry.
+        // Take the changes only now, so that those of a queue that is still being defined are kept.
         let delta = queue_state.take_delta();
         let (removals, ran) = (queue_state.removals(), self.cx.ran);
         entry.watch.notice(&entry.counts, &delta, removals, ran);
@@ -204,7 +206,7 @@ impl Manager {
         }
     }
 
-    /// Adds to `begun` the queue of a task that has made its first get.
+    /// Handles one event. If a task has made its first get, adds the task's queue to `begun`.
     fn handle(&mut self, event: Event, now: Timestamp, begun: &mut Vec<QueueName>) {
         let cx = &mut self.cx;
         match event {
@@ -247,32 +249,31 @@ impl Manager {
         self.cx.alarms.view(&self.shared)
     }
 
-    /// Steady time now, which [`Self::turn`] answers in.
+    /// Returns the current steady time, which is the time base of [`Self::turn`].
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.now()
     }
 
-    /// How often the rule was asked since the start.
+    /// Returns the number of trigger evaluations since the start.
     #[must_use]
     pub fn asked(&self) -> u64 {
         self.stats.asked
     }
 
-    /// Queues on the dirty list: for tests, which step it by hand.
+    /// Returns the number of queues on the dirty list. Used by tests.
     #[must_use]
     pub fn dirty_len(&self) -> usize {
         self.shared.inbox.dirty_len()
     }
 
-    /// Loses what waits on the dirty list, as a fault would: for tests of the sweep.
+    /// Clears the dirty list, so that tests can check that the sweep recovers lost changes.
     pub fn lose_dirty_list(&self) {
         self.shared.inbox.lose_dirty_list();
     }
 
-    /// Another manager of the same store entered (58) or left (66) its trigger process for the
-    /// queue. Called by a shared store's leased indicator when there is one; until then by tests of
-    /// two managers.
+    /// Records whether another manager of the same store is running the trigger process for the
+    /// queue. Used by tests with two managers.
     pub fn set_elsewhere(&mut self, queue: &QueueName, running: bool) {
         if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
             entry.gate.set_elsewhere(running);
@@ -280,20 +281,22 @@ impl Manager {
         }
     }
 
-    /// Begins to stop, as [`crate::QueueManager::shutdown`] does: for tests, which step it by hand.
+    /// Begins a shutdown like [`crate::QueueManager::shutdown`]. Used by tests that step the loop
+    /// manually.
     pub fn drain(&self) {
         self.shared.enter(Phase::Draining);
         self.shared.inbox.wake_loop();
     }
 
-    /// True when something asks for a turn: for tests, which step it by hand. What waits quietly
-    /// does not.
+    /// Returns whether a wake-up of the scheduler is pending. Used by tests that step the loop
+    /// manually.
     #[must_use]
     pub fn wants_turn(&self) -> bool {
         self.shared.inbox.is_wanted()
     }
 
-    /// True when nothing of the manager's own is under way: for tests, which step it by hand.
+    /// Returns whether no task, command or scheduler commit is in progress. Used by tests that step
+    /// the loop manually.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let Context { commits, tasks, .. } = &self.cx;
@@ -327,7 +330,7 @@ impl Manager {
     fn sweep_one(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
         self.absorb(queue_state, now);
         if canary("sweep-checks-no-alarms") {
-            // The planted fault skips the checks below.
+            // The injected fault skips the checks below.
         } else if !self.cx.catalog.host.draining {
             self.check_alarms(&queue_state.name, now);
             self.stalls
@@ -339,7 +342,7 @@ impl Manager {
             return;
         };
         if entry.counts.counted(0) > 0 && (entry.waiting_inputs > 0 || entry.gate.running() > 0) {
-            // A get may wait behind a suspect whose turn has come, and no arrival tells it.
+            // A get may be waiting behind a suspect that can now run, and no arrival would wake it.
             queue_state.arrivals.notify_waiters();
         }
         if entry.is_idle() {
@@ -365,7 +368,7 @@ impl Manager {
             ran: self.cx.ran,
         };
         let mut watch = entry.watch;
-        // Until the plugins are read, what is missing may be there.
+        // A component that appears missing may exist until the plugins directory has been read.
         let is_known = entry.counted() > 0 && !self.cx.catalog.plugins_awaited;
         let unserved = is_known.then(|| self.cx.catalog.unserved(entry)).flatten();
         let queue_state = self.shared.queue_state(queue);
@@ -390,7 +393,7 @@ impl Manager {
         self.cx.report_alarms(queue, changes, now);
     }
 
-    /// Follows a change of the store's state or of its lease.
+    /// Reevaluates all queues if the store's state or this host's lease has changed.
     fn follow_store(&mut self, now: Timestamp) {
         if self.store_state.refresh(&mut self.cx, now) {
             self.evaluate_all();
@@ -403,7 +406,7 @@ impl Manager {
         !self.channels.actions.is_empty()
     }
 
-    /// Reads the clocks for a turn, and returns the steady time.
+    /// Reads the clocks at the start of an iteration, and returns the steady time.
     pub(crate) fn read_clocks(&mut self) -> Timestamp {
         self.cx.ran = self.shared.clock.ran();
         let wall = self.shared.clock.now();
@@ -413,7 +416,8 @@ impl Manager {
         self.shared.time.at(self.cx.ran)
     }
 
-    /// Compares the clocks, and acts on a step.
+    /// Compares the clocks, and updates the alarm, schedules and checkpoint if the wall clock has
+    /// jumped.
     #[cold]
     pub(super) fn follow_wall_clock(&mut self) {
         let Some(step) = self.shared.time.follow(self.shared.clock.as_ref()) else {
@@ -425,7 +429,7 @@ impl Manager {
         self.checkpoints.write(&mut self.cx, schedules, step.at);
     }
 
-    /// Reads the workers' reports, and sends them any changed orders.
+    /// Reads the workers' reports, and sends the workers any changed instructions.
     #[inline]
     fn follow_workers(&mut self, now: Timestamp) {
         if self.machines.seats.has_news() {

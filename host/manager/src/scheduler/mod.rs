@@ -1,8 +1,9 @@
-//! The manager's loop, which alone writes gates, indicators, the tables and the ledger.
+//! The scheduler, a single-threaded loop that alone updates trigger state, the definition tables
+//! and resource accounting.
 //!
-//! [`main_loop`] runs a turn. Each feature (alarms, machines, targets, schedules, homes, channels)
-//! is a type that owns its state and borrows what else it needs, usually the `Catalog` and the
-//! `Effects`. `Manager` itself sequences a turn, a command or the recovery across those types.
+//! [`main_loop`] runs one iteration. Each feature (alarms, machines, targets, schedules, homes,
+//! channels) is a type that owns its state and borrows the rest, usually the `Catalog` or the
+//! `Context`. `Manager` coordinates those types during an iteration, a command or recovery.
 
 pub(crate) mod alarm_queues;
 pub mod alarms;

@@ -14,19 +14,20 @@ use crate::queues::event::Timer;
 /// What the loop remembers about one queue, mostly for `explain` and traces.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Note {
-    /// Steps of the last trigger that got past step 14.
+    /// The steps of the most recent trigger evaluation that fired.
     pub(crate) trace: Trace,
-    /// When the change came for which the rule is asked next.
+    /// The time of the change that causes the next trigger evaluation.
     pub(crate) changed: Option<Moment>,
-    /// Reasons that have held it since it fired last, with their times; kept only for traces.
+    /// The hold reasons since the trigger last fired, with their times. They are recorded only if
+    /// tracing is on.
     pub(crate) held: Vec<(&'static str, u64)>,
-    /// When it is looked at again by itself.
+    /// The time of the queue's next timer-driven evaluation.
     pub(crate) next_check: Option<Timestamp>,
-    /// Where the last sweep stopped looking for parked messages.
+    /// The cursor at which the next sweep continues to search for parked messages.
     pub(crate) parked_from: Option<String>,
 }
 
-/// The notes of all queues. A queue that has never been active has none.
+/// The scheduler's per-queue notes and timers. A queue that has never been active has no entry.
 #[derive(Default)]
 pub(crate) struct Notes {
     pub(super) by_queue: HashMap<QueueName, Note>,

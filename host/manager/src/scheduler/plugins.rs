@@ -1,4 +1,4 @@
-//! What a plugin's change does to processes, queues and running tasks.
+//! Applies a plugin's changes to processes, queues and running tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::contract::status::HostEvent;
 use crate::queues::ManagerState;
 
 impl Manager {
-    /// Applies a plugin's update: definitions first, durably, then the component.
+    /// Applies a plugin's update. The definitions are stored first, and then the component is
+    /// activated.
     pub(super) fn plugin_changed(
         &mut self,
         mut update: PluginUpdate,
@@ -36,7 +37,7 @@ impl Manager {
         }
         let staged = match &update.definitions {
             Some(definitions) => self.stage_manifest(&update, &process, definitions, now)?,
-            // A bad drop over a good version: what was defined stays.
+            // An invalid file replaced a working version, so keep the current definitions.
             None => {
                 let known = self.cx.catalog.plugins.get(&update.name);
                 update.definitions = known.and_then(|known| known.definitions.clone());
@@ -61,8 +62,8 @@ impl Manager {
         tasks.stop_where(|task| is_outdated(catalog, task));
     }
 
-    /// Removes its process, but keeps the operator's attributes and pause for the next version.
-    /// Its queues stay.
+    /// Removes a deleted plugin's process, but keeps the operator's attributes and pause for a
+    /// future version. The plugin's queues remain.
     fn plugin_removed(
         &mut self,
         update: PluginUpdate,
@@ -84,7 +85,7 @@ impl Manager {
         } else {
             self.stage_definitions(vec![(process.clone(), left)], Vec::new(), now)
         };
-        // The files are gone, whatever the store says.
+        // Remove the plugin even if the write failed, because its files are gone.
         staged.finally(move |manager, written, now| {
             manager.cx.catalog.plugins.remove(&update.name);
             emit_plugin_event(&manager.shared, &update, now);
@@ -97,15 +98,15 @@ impl Manager {
         })
     }
 
-    /// The plugins directory has been read for the first time: what it has not told of is not
-    /// there.
+    /// Records that the first scan of the plugins directory has finished, so that unreported
+    /// plugins count as missing.
     pub(super) fn plugins_read(&mut self) {
         if std::mem::take(&mut self.cx.catalog.plugins_awaited) {
             self.refresh_components();
         }
     }
 
-    /// All that a manifest changes, in one write.
+    /// Stages all definition changes of a plugin's manifest as one write.
     fn stage_manifest(
         &mut self,
         update: &PluginUpdate,
@@ -139,7 +140,8 @@ pub(super) fn handlers(cx: &Context, queues: Option<&BTreeSet<QueueName>>) -> Ha
     let entries = cx.catalog.queues.iter().filter(|it| is_meant(&it.name));
     let processes = BTreeSet::from_iter(entries.filter_map(|it| it.attributes.process.as_ref()));
     let plugins = processes.iter().filter_map(|it| cx.catalog.plugin_of(it));
-    // In message style a task with a message in flight sees its stop before it takes another.
+    // A message-style task with a message in flight sees the stop request before it takes another
+    // message.
     let may_take = |running: &ActiveTask| {
         running.session.upgrade().is_some_and(|session| {
             session.spec.component.style.works_the_queue() || session.unit.lock().taken.is_empty()
@@ -155,7 +157,7 @@ pub(super) fn handlers(cx: &Context, queues: Option<&BTreeSet<QueueName>>) -> Ha
 }
 
 fn emit_plugin_event(shared: &ManagerState, update: &PluginUpdate, now: Timestamp) {
-    // That the next version is compiled is no news of the one that serves.
+    // While the next version compiles, report that instead of the active version's state.
     let state = if update.awaits_next() {
         PluginState::Compiling.as_str()
     } else {

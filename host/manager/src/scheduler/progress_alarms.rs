@@ -13,7 +13,7 @@ use super::context::Context;
 use super::dead_letter_alarms::DeadLetterAlarms;
 use crate::queues::QueueState;
 
-/// The queues that have work and complete none of it.
+/// Tracks the queues that have messages but complete none of them.
 #[derive(Default)]
 pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,

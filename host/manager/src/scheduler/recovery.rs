@@ -21,11 +21,11 @@ use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::in_flight::Mark;
 
-/// Different rows of queues that are remembered while the rest are read.
+/// The maximum number of distinct parsed queue rows that are cached during recovery.
 const MAX_KNOWN_ROWS: usize = 1000;
 
 impl Manager {
-    /// Everything between the opening of the store and the first turn.
+    /// Performs all recovery between opening the store and running the scheduler loop.
     pub(crate) async fn take_over(
         &mut self,
         recovered: &Recovered,
@@ -52,7 +52,7 @@ impl Manager {
         self.prepare(recovered).await
     }
 
-    /// Takes over what stood in the store. The caller has not attached the sink yet.
+    /// Loads the stored queues and processes. This runs before the store's change sink is attached.
     fn recover(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         let counts = recovered.counts.iter().map(|it| (it.0.as_str(), it));
         let mut counts: HashMap<&str, &(QueueName, Counts)> = counts.collect();
@@ -63,7 +63,7 @@ impl Manager {
             .map(|(_, name, bytes)| (name.as_str(), bytes.as_ref()))
             .collect();
         let scheduled = super::schedules::positions(recovered);
-        // Most rows are like one that was read before.
+        // Cache parsed rows, because most queues have identical definitions.
         let mut rows: HashMap<&[u8], QueueRow> = HashMap::new();
         for (kind, name, bytes) in &recovered.records {
             match kind {
@@ -81,7 +81,7 @@ impl Manager {
                     let control = control
                         .get(name.as_str())
                         .and_then(|bytes| serde_json::from_slice(bytes).ok());
-                    // The store's own name of the queue, where it has one: one text in memory.
+                    // Reuse the store's copy of the name, so that it is allocated once.
                     let (name, counts) = match counts.remove(name.as_str()) {
                         Some(known) => known.clone(),
                         None => (valid(QueueName::new(name))?, Counts::default()),
@@ -100,7 +100,8 @@ impl Manager {
                 RecordKind::Control | RecordKind::Plugin | RecordKind::Host => {}
             }
         }
-        // An accepted loss may take a definition and leave the messages that were put after it.
+        // After an operator accepts data loss, a queue's messages may survive without its
+        // definition.
         for (queue, counts) in counts.into_values().cloned() {
             let mut row = QueueRow::default();
             if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
@@ -140,7 +141,7 @@ impl Manager {
         self.sweep.add(queue_state);
     }
 
-    /// What must be there from the first start on, and the number of this start.
+    /// Creates the built-in queues and increments the stored count of host starts.
     async fn prepare(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         let own = [QueueName::dead_letter(), QueueName::replies()].into_iter();
         // An older release may have stored other defaults. An operator's changes stay.
@@ -170,7 +171,7 @@ impl Manager {
     }
 }
 
-/// The definition of the manager's own queues: never triggered, bounded by the disk only.
+/// Returns the definition of a built-in queue, which has no trigger and no practical depth limit.
 fn own_definition(queue: &QueueName) -> QueueDefinition {
     let max_depth = i64::try_from(limits::MAX_DEPTH).unwrap_or(i64::MAX);
     let mut attributes = vec![

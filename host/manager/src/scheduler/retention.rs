@@ -10,21 +10,23 @@ use oncue_store::StoreError;
 use super::context::Context;
 use crate::contract::task_record::TaskRecord;
 
-/// Longest time between two checks for old records, milliseconds. A short age shortens it.
+/// The maximum interval between checks for old task records, in milliseconds. A short retention age
+/// shortens it.
 const LOOK_PERIOD: Millis = 60_000;
 
-/// When there are more than one unit may drop, the next one comes so soon, milliseconds.
+/// The delay before the next deletion while old task records remain, in milliseconds.
 const AGAIN: Millis = 1_000;
 
-/// Bytes of records in memory at most, whatever the store keeps.
+/// The maximum size of the task records in memory, in bytes, regardless of the store's limit.
 const MEMORY_MAX: u64 = 16 << 20;
 
-/// What is kept of task records.
+/// The size and age limits for task records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// Bytes in the store, and in memory up to 16 MiB.
+    /// The maximum size of the records in the store, in bytes. It also applies in memory, up to 16
+    /// MiB.
     pub bytes: u64,
-    /// Milliseconds since the start of a task.
+    /// The maximum age of a record, in milliseconds since its task started.
     pub age: Millis,
 }
 
@@ -38,12 +40,13 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// Bytes of records in memory.
+    /// Returns the size limit for task records in memory, in bytes.
     pub(crate) fn memory(&self) -> usize {
         usize::try_from(self.bytes.min(MEMORY_MAX)).unwrap_or(usize::MAX)
     }
 
-    /// What stays in the store, of records from the id `from` on.
+    /// Returns the store's retention rule, which keeps records with ids from `from` upward within
+    /// the size limit.
     pub(crate) fn keep(&self, from: u64) -> Option<KeepTasks> {
         Some(KeepTasks {
             bytes: self.bytes,
@@ -80,7 +83,7 @@ impl RecordRetention {
                     ..Unit::default()
                 };
                 cx.commits.submit(unit, None);
-                // Until nothing is below it any more.
+                // Repeat soon, until no old record is left.
                 self.next_check = now.after(AGAIN);
             }
             Ok(None) => {}
@@ -93,12 +96,12 @@ impl RecordRetention {
 fn oldest_kept(cx: &Context, limit: Timestamp) -> Result<Option<u64>, StoreError> {
     let store = &cx.shared.store;
     let newest_below = |id: u64| store.tasks(Some(id), 1).map(|mut rows| rows.pop());
-    // Below `old` all are too old, from `young` on none is.
+    // Invariant: all ids below `old` are too old, and none from `young` upward is.
     let (mut old, mut young) = (0, cx.tasks.next_id.0);
     while old < young {
         let middle = old + (young - old) / 2;
         match newest_below(middle + 1)? {
-            // One that cannot be read any more is of no use.
+            // An unreadable record is treated as too old.
             Some((id, row)) if started(&row).is_some_and(|started| started >= limit) => {
                 young = id;
             }

@@ -1,5 +1,6 @@
-//! Rollouts on the loop: they follow what the plugins directory tells, are judged by the sweep, and
-//! are reported back to the directory, which keeps the counts and carries out the verdict.
+//! The scheduler's side of rollouts. It tracks the rollouts that the plugins directory announces,
+//! evaluates them in each sweep and reports back. The directory saves the counters and applies the
+//! verdict.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::contract::task::ComponentVersion;
 use crate::tasks::TaskSession;
 use crate::tasks::rollout::{Rollout, RolloutState};
 
-/// Time between two reports without news, in milliseconds: a restart loses so much of the counts.
+/// The interval between routine rollout reports, in milliseconds. A restart loses the counts of at
+/// most this period.
 const REPORT_PERIOD: Millis = 10_000;
 
 /// The rollouts under way, at most one for each plugin.
@@ -29,12 +31,12 @@ pub(crate) struct Rollouts {
 struct Entry {
     rollout: Arc<Rollout>,
     current: String,
-    /// Why the next version gets no messages.
+    /// The reason why the next version cannot receive messages, if any.
     obstacle: Option<String>,
-    /// When it was judged last, and when a report is due, by [`crate::Clock::ran`].
+    /// The time of the last evaluation, by [`crate::Clock::ran`], which `report_due` also uses.
     judged: Millis,
     report_due: Millis,
-    /// Of the last report: its regressions, and whether it had a decision.
+    /// The number of regressions in the last report, and whether that report had a final verdict.
     reported: (u64, bool),
 }
 
@@ -98,25 +100,26 @@ impl Rollouts {
         entry.obstacle.is_none().then_some(&entry.rollout)
     }
 
-    /// The version that gets a share of the plugin's messages.
+    /// Returns the version that is being rolled out for a plugin, if it can receive messages.
     pub(crate) fn next_of(&self, plugin: &PluginName) -> Option<&ComponentVersion> {
         let entry = self.all.get(plugin)?;
         entry.obstacle.is_none().then_some(&entry.rollout.next)
     }
 
-    /// Has a task that is about to start take part in its plugin's rollout.
+    /// Attaches the plugin's rollout, if any, to a task that is about to start.
     pub(crate) fn enrol(&self, session: &TaskSession) {
         if let Some(rollout) = self.of(session) {
             session.rollout.get_or_init(|| Arc::clone(rollout));
         }
     }
 
-    /// Whether a rollout has begun or ended since the task started.
+    /// Returns whether a rollout has begun or ended since the task started.
     pub(crate) fn changed_for(&self, session: &TaskSession) -> bool {
         self.of(session).map(Arc::as_ptr) != session.rollout.get().map(Arc::as_ptr)
     }
 
-    /// Judges all, and reports what is new or due. A decision is repeated until it is carried out.
+    /// Evaluates all rollouts and sends the reports that are due. A final verdict is resent until
+    /// it is applied.
     pub(crate) fn judge(&mut self, ran: Millis) {
         for (plugin, entry) in &mut self.all {
             let mut status = entry.rollout.status.lock();
@@ -149,7 +152,7 @@ impl Rollouts {
             .collect()
     }
 
-    /// Brings the rollouts up to the plugins and to the attributes of their processes.
+    /// Synchronizes the rollouts with the current plugin states and process attributes.
     pub(crate) fn refresh(
         &mut self,
         plugins: &BTreeMap<PluginName, PluginUpdate>,

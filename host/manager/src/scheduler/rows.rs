@@ -1,7 +1,7 @@
-//! The durable forms of what the loop owns: rows that the store keeps without reading them.
+//! The stored formats of the scheduler's state. The store treats these rows as opaque bytes.
 //!
-//! Written by [`super::definitions`], read by [`super::recovery`]. A new field needs a default, so
-//! that rows of an older version can be read.
+//! Written by [`super::definitions`] and read by [`super::recovery`]. A new field needs a default,
+//! so that rows of an older version can be read.
 
 use bytes::Bytes;
 use oncue_core::code::Code;
@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::contract::error::ApiError;
 
-/// Task ids of one start of the host: the start's number times this, and on.
+/// The size of the range of task ids for each start of the host. The range begins at the start
+/// count times this value.
 pub(crate) const TASKS_PER_START: u64 = 1_000_000_000;
 
-/// The durable form of a queue: its definition, and what operators did to it.
+/// The stored form of a queue, with its definition and whether it is paused.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct QueueRow {
     pub(crate) definition: QueueDefinition,
@@ -32,7 +33,7 @@ pub(crate) struct ProcessRow {
     pub(crate) paused: bool,
 }
 
-/// Name of the host's own row of flags.
+/// The name of the store row that holds [`HostRow`].
 pub(crate) const HOST_ROW: &str = "host";
 
 /// The durable form of the host's flags.
@@ -40,12 +41,12 @@ pub(crate) const HOST_ROW: &str = "host";
 pub(crate) struct HostRow {
     #[serde(default)]
     pub(crate) paused: bool,
-    /// Starts of this data directory, so that task ids never repeat.
+    /// The number of times that a host has started on this store, which keeps task ids unique.
     #[serde(default)]
     pub(crate) starts: u64,
 }
 
-/// A row to write.
+/// Returns the change that writes `value` as a JSON row.
 pub(crate) fn row<T: Serialize>(kind: RecordKind, name: &str, value: &T) -> RecordChange {
     let value = serde_json::to_vec(value).expect("rows are plain data");
     RecordChange {
@@ -81,7 +82,8 @@ pub(crate) fn delete_row(kind: RecordKind, name: String) -> RecordChange {
     RecordChange { kind, name, value }
 }
 
-/// Returns the host's rows whose name is `prefix` and a valid `N`: the `N`, name and value.
+/// Returns the host rows whose name is `prefix` followed by a valid `N`, each as the parsed `N`,
+/// the full name and the value.
 pub(crate) fn host_rows<'a, N: std::str::FromStr>(
     recovered: &'a Recovered,
     prefix: &'a str,

@@ -1,11 +1,11 @@
-//! Scheduled puts on the loop: at each time of a queue's schedule the queue manager itself puts a
-//! message. When that is, core says ([`oncue_core::schedule`]).
+//! Puts a message on a queue at each time of the queue's schedule. [`oncue_core::schedule`]
+//! computes the times.
 //!
-//! The put and the note of its time are one unit of work, so a crash can neither double nor lose
-//! it; after a restart the note says from where on times were missed. A put that is refused is
-//! tried again until the next time is due, which then takes its place.
+//! The put and the schedule's position are committed together, so a crash can neither duplicate nor
+//! lose a put. After a restart, the position shows which times were missed. A rejected put is
+//! retried until the next scheduled time replaces it.
 //!
-//! Schedules alone go by the wall clock: every moment that [`Schedules`] keeps or takes is of it.
+//! Unlike the rest of the scheduler, all timestamps in [`Schedules`] are wall-clock times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
@@ -33,25 +33,27 @@ pub(super) mod runs;
 
 const RUN_ROW_PREFIX: &str = "schedule-run/";
 
-/// Who put the message.
+/// The `put-by` value of scheduled messages.
 pub const PUT_BY: &str = "oncue.schedule";
 
-/// The property with the time that was due, in the schedule's zone.
+/// The message property that holds the scheduled time, in the schedule's time zone.
 pub const TIME_PROPERTY: &str = "oncue-schedule-time";
 
-/// The property with how many times before it were missed; absent when none was.
+/// The message property that holds the number of missed runs before this run. It is absent if no
+/// run was missed.
 pub const MISSED_PROPERTY: &str = "oncue-schedule-missed";
 
-/// Names of the rows that say which time was done last.
+/// The prefix of the store rows that hold each schedule's last completed time.
 const ROW_PREFIX: &str = "schedule/";
 
-/// When a put that was refused or held up is looked at again, milliseconds.
+/// The delay before a rejected or blocked scheduled put is retried, in milliseconds.
 const AGAIN: Millis = 1_000;
 
-/// Scheduled puts of one turn; the rest waits for the next one.
+/// The maximum number of scheduled puts per scheduler iteration. The rest wait for the next
+/// iteration.
 const MAX_PUTS: usize = 100;
 
-/// How long a put's key is remembered at least, milliseconds.
+/// The minimum lifetime of a scheduled put's idempotency key, in milliseconds.
 const KEY_WINDOW: Millis = 86_400_000;
 
 /// One queue's schedule.
@@ -60,7 +62,7 @@ struct ScheduleEntry {
     cron: String,
     timetable: Timetable,
     position: Position,
-    /// When it is looked at; `None` while a put is under way.
+    /// The time of the next check, or `None` while a put is being committed.
     look: Option<Timestamp>,
 }
 
@@ -75,18 +77,19 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
-    /// When the next one is looked at.
+    /// Returns the earliest time at which any schedule must be checked.
     pub(crate) fn next_look(&self) -> Option<Timestamp> {
         self.looks.first().map(|(look, _)| *look)
     }
 
-    /// When the queue's next put is due.
+    /// Returns the time of the queue's next scheduled put.
     pub(crate) fn next(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entries.get(queue)?;
         entry.timetable.next(entry.position.last.max(now))
     }
 
-    /// What becomes durable with a queue's definition.
+    /// Returns the changes to a schedule's rows that must be committed with the queue's new
+    /// definition.
     pub(crate) fn change(
         &self,
         queue: &QueueName,
@@ -105,8 +108,8 @@ impl Schedules {
         }
     }
 
-    /// A queue's definition is in force, or the queue is gone. True when a schedule goes on as it
-    /// was: one of the same times does.
+    /// Updates a queue's schedule after the queue was defined or deleted. Returns true if the
+    /// schedule's times are unchanged, so that it continues from its position.
     pub(crate) fn define(
         &mut self,
         queue: &QueueName,
@@ -126,7 +129,7 @@ impl Schedules {
         goes_on
     }
 
-    /// Takes a schedule in whose last time is known.
+    /// Registers a schedule that continues from a known position.
     pub(crate) fn restore(
         &mut self,
         queue: &QueueName,
@@ -148,10 +151,12 @@ impl Schedules {
         self.look_at(queue, first);
     }
 
-    /// The clock was set by `by` milliseconds and shows `now`. Answers the rows that changed.
+    /// Adjusts the schedules after the wall clock jumped by `by` milliseconds to `now`. Returns the
+    /// rows that changed.
     pub(crate) fn clock_stepped(&mut self, by: i64, now: Timestamp) -> Vec<RecordChange> {
         let mut rows = Vec::new();
-        // One whose put is under way is not among them; it follows when that is answered.
+        // A schedule with a put in progress is not listed here, and is adjusted when the put
+        // completes.
         for (_, queue) in std::mem::take(&mut self.looks) {
             let Some(entry) = self.entries.get_mut(&queue) else {
                 continue;
@@ -191,7 +196,7 @@ impl Schedules {
         }
     }
 
-    /// A time is done: the next one is waited for.
+    /// Marks the scheduled time `at` as completed and waits for the next time.
     fn done(&mut self, queue: &QueueName, at: Timestamp, now: Timestamp) {
         let Some(entry) = self.entries.get_mut(queue) else {
             return;
@@ -201,7 +206,7 @@ impl Schedules {
         self.look_at(queue, next);
     }
 
-    /// A put was refused: it is tried again soon.
+    /// Schedules a retry after a scheduled put was rejected.
     fn refused(&mut self, queue: &QueueName, now: Timestamp) {
         if let Some(entry) = self.entries.get_mut(queue) {
             entry.position = entry.position.resumed(&entry.timetable, now, 0);
@@ -209,11 +214,11 @@ impl Schedules {
         self.look_at(queue, Some(now.after(AGAIN)));
     }
 
-    /// Makes the puts that are due.
+    /// Submits the scheduled puts that are due.
     pub(super) fn put_due(&mut self, cx: &mut Context, now: Timestamp) {
         self.poll(cx, now);
         self.submit(cx, now);
-        // So that the answers wake the loop.
+        // Poll again to register the waker, so that completions wake the scheduler.
         self.poll(cx, now);
     }
 
@@ -230,7 +235,8 @@ impl Schedules {
                     tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
                     self.done(&queue, at, wall);
                     if could_put(&cx.shared, &queue) {
-                        // Else it would stand until the next time, with nothing wrong any more.
+                        // Otherwise the alarm would stay active until the next run, although the
+                        // cause is gone.
                         cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
                     }
                 }
@@ -329,7 +335,8 @@ impl Schedules {
         }
     }
 
-    /// Raises or clears `schedule-unserved`. The sweep skips the schedules' empty queues.
+    /// Raises or clears `schedule-unserved`. This is a separate check because the sweep skips empty
+    /// queues.
     pub(super) fn check_alarms(&self, cx: &mut Context, now: Timestamp) {
         let judged: Vec<_> = self
             .entries
@@ -380,7 +387,7 @@ impl Schedules {
 }
 
 impl ScheduleEntry {
-    /// Whether the schedule has the same times.
+    /// Returns whether `schedule` has the same cron expression and time zone as this entry.
     fn is_of(&self, schedule: &Schedule) -> bool {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
     }
@@ -390,16 +397,16 @@ fn row_name(queue: &QueueName) -> String {
     format!("{ROW_PREFIX}{queue}")
 }
 
-/// What is to be done about a schedule that is looked at.
+/// The action to take after checking a schedule.
 enum ScheduleAction {
-    /// Later.
+    /// Nothing is due. Check again at the given time, if any.
     Wait(Option<Timestamp>),
-    /// The time counts as done, without a message.
+    /// Marks the scheduled time as completed without putting a message.
     Skip(Timestamp),
-    /// The put cannot be made now, for this reason.
+    /// The put is not possible now, for the given reason.
     Refused(String),
-    /// The put, unless another home makes it or the last run is unfinished,
-    /// and where the schedule is with it.
+    /// Commits the put and the schedule's new position. The put is `None` if the queue's home is
+    /// elsewhere or the previous run is unfinished.
     Put(Option<Box<Put>>, Position),
 }
 
@@ -438,8 +445,8 @@ fn scheduled_put(
     let mut put =
         crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
     put.max_depth = Some(attributes.max_depth);
-    // Should the note be lost with the store's answer, the key still knows. A time that comes
-    // again because the clock was set is another put.
+    // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
+    // time that repeats after a clock change is a new run.
     let key = match shared.time.skew().0 {
         0 => format!("{PUT_BY}/{}", due.at.0),
         skew => format!("{PUT_BY}/{}{skew:+}", due.at.0),

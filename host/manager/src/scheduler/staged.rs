@@ -12,7 +12,7 @@ use super::main_loop::Manager;
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
 
-/// Runs on the loop with the store's answer to the write.
+/// A callback that the scheduler runs with the result of a command's write.
 pub(crate) type Finish<T> =
     Box<dyn FnOnce(&mut Manager, Result<(), ApiError>, Timestamp) -> Result<T, ApiError> + Send>;
 
@@ -20,8 +20,8 @@ pub(crate) type Finish<T> =
 pub(crate) struct Staged<T> {
     /// The rows, and any work on messages. A unit without rows is not committed.
     pub(super) unit: Unit,
-    /// Queues that start no task, make no scheduled put and write no row of their own until the
-    /// write is answered: such a row would overwrite the order's.
+    /// The queues that start no task, make no scheduled put and write no row until the write
+    /// completes. Such a row would overwrite the command's row.
     pub(super) frozen: BTreeSet<QueueName>,
     pub(super) finish: Finish<T>,
 }
@@ -68,7 +68,7 @@ impl Staged<()> {
 }
 
 impl<T: 'static> Staged<T> {
-    /// Adds what is done with the result so far, be it a failure.
+    /// Adds a step that receives the result so far, even if that result is an error.
     pub(crate) fn finally<U, F>(self, next: F) -> Staged<U>
     where
         F: FnOnce(&mut Manager, Result<T, ApiError>, Timestamp) -> Result<U, ApiError>,
@@ -107,7 +107,7 @@ pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
     }
 }
 
-/// Sends an answer. It is not an error if the caller has stopped waiting.
+/// Sends a reply. It is not an error if the caller has stopped waiting.
 pub(super) fn reply<T>(answer: Answer<T>, value: T) {
     let _ = answer.send(value);
 }
@@ -117,7 +117,8 @@ pub(super) fn reply<T>(answer: Answer<T>, value: T) {
 pub(crate) struct CommandQueue {
     pub(super) writing: Option<(Commit, Finish<()>)>,
 
-    /// They count against the inbox's bound on commands.
+    /// The commands that wait for the current write. They count towards the inbox's limit on
+    /// commands.
     pub(super) waiting: VecDeque<Command>,
 }
 

@@ -10,15 +10,15 @@ use super::catalog::Catalog;
 use crate::contract::status::BuildView;
 use crate::observe::metrics::LoopCounts;
 
-/// What the loop has done since it started.
+/// The scheduler's counters since it started.
 #[derive(Default)]
 pub(crate) struct Stats {
     pub(crate) build: BuildView,
     pub(crate) started: Timestamp,
     pub(crate) triggers: u64,
-    /// Evaluations of the trigger rule.
+    /// The number of trigger evaluations.
     pub(crate) asked: u64,
-    /// Ended tasks by outcome.
+    /// The number of finished tasks, by outcome.
     pub(crate) outcomes: BTreeMap<&'static str, u64>,
     pub(crate) counts: LoopCounts,
 }
@@ -31,7 +31,7 @@ impl Stats {
         let place = match entry.map(|entry| entry.attributes.trigger) {
             Some(TriggerType::Every) => 1,
             Some(TriggerType::Depth) => 2,
-            // One of type none fires never.
+            // A trigger of type `none` never fires.
             _ => 0,
         };
         if let Some(count) = self.counts.fired.get_mut(place) {

@@ -25,7 +25,8 @@ pub(crate) struct StoreState {
 }
 
 impl StoreState {
-    /// No event will say that this stop is over.
+    /// Returns whether the effective state differs from the store's last report. In that case no
+    /// store event will announce the recovery.
     pub(super) fn is_unreported(&self) -> bool {
         self.stopped != self.told
     }
@@ -60,7 +61,7 @@ impl StoreState {
             tracing::error!(state, "the store does not write");
         } else {
             tracing::info!("the store writes again");
-            // This turn has passed over what fell due meanwhile.
+            // This iteration skipped the timers that expired during the stop, so run another.
             if !canary("freed-disk-leaves-dues") {
                 cx.shared.inbox.wake_loop();
             }
@@ -73,7 +74,8 @@ impl StoreState {
         true
     }
 
-    /// Describes a hold. The trigger rule does not know why the store has stopped.
+    /// Describes a hold reason, adding why the store has stopped, which the trigger rule does not
+    /// know.
     pub(super) fn reason_text(&self, reason: &HoldReason) -> String {
         match (reason, self.stopped) {
             (HoldReason::StoreStopped, Some(StopReason::Unconfirmed)) => {

@@ -22,21 +22,22 @@ use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
 use crate::queues::pending::settlement;
 
-/// Longest time between two turns while a queue waits, milliseconds: that a suspect was settled
-/// does not wake the loop.
+/// The polling interval while a queue waits for a suspect message to be settled, in milliseconds.
+/// Settling a suspect does not wake the scheduler.
 pub(crate) const LOOK_PERIOD: Millis = 20;
 
-/// How long one suspect holds up the others after a single crash, milliseconds.
+/// How long one suspect message may delay the other suspects after a single crash, in milliseconds.
 const TURN: Millis = 3_000;
 
-/// How long the suspect in flight may still run alone.
+/// How much longer the suspect message in flight may run before another suspect is started.
 #[derive(Clone, Copy, Debug, Default)]
 enum SuspectTurn {
     /// No suspect was in flight at the last sweep.
     #[default]
     Free,
     Until(Timestamp),
-    /// The host crashed with a suspect in flight: only one that runs alone can be charged.
+    /// No time limit applies, because the host crashed with a suspect in flight. A crash can be
+    /// attributed only to a suspect that runs alone.
     Unlimited,
 }
 
@@ -49,7 +50,8 @@ pub(crate) struct Suspects {
 }
 
 impl Suspects {
-    /// Lets the next suspect start alongside a slow one.
+    /// Enforces the time limit on the suspect message in flight, after which the next suspect may
+    /// start alongside it.
     pub(super) fn limit_turn(&mut self, shared: &ManagerState, now: Timestamp) {
         self.turn = match self.turn {
             SuspectTurn::Unlimited => return,
@@ -76,7 +78,8 @@ impl Suspects {
             return;
         }
         if cx.shared.store.has_suspect_in_flight() {
-            // Its handler may await a reply from a queue that waits for it.
+            // The suspect's handler may be waiting for a reply from a queue that is blocked by the
+            // suspect.
             for target in cx.tasks.waits.values() {
                 if self.blocked.contains(target) {
                     machines.make_way(cx, target);
@@ -171,7 +174,8 @@ pub(super) fn is_free(
     Ok(state.is_some_and(|it| matches!(it, MessageState::Ready | MessageState::GroupHeld)))
 }
 
-/// Returns whether another owner has already counted the crash that left this mark.
+/// Returns whether another owner of the store has already counted the crash that left this
+/// in-flight entry.
 pub(super) fn is_used_up(shared: &ManagerState, mark: &Mark) -> Result<bool, ApiError> {
     let found = shared.store.find(&mark.queue, mark.id)?;
     Ok(found.is_none_or(|it| it.message.attempts.interrupted_count as u8 != mark.interrupted))

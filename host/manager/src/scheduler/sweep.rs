@@ -1,10 +1,10 @@
-//! The backstop: every queue is asked once a period, in a random order, whatever was or was not
-//! heard of it.
+//! The periodic sweep, which evaluates every queue once per period in random order, in case a
+//! notification was lost.
 //!
-//! A host may have very many queues, most of them idle. So the period is gone through in slices,
-//! each a bounded piece of one turn, and a queue that was found idle is passed over at the cost of
-//! a look at its state: with nothing on it the rule cannot fire, whatever else has changed, and its
-//! state shows every change, also one whose event was lost.
+//! A host may have very many queues, most of them idle. The sweep is therefore split into slices of
+//! bounded size, and skips a queue that has not changed since it was found idle. This is safe
+//! because an empty queue cannot trigger, and its shared state shows every change even if the
+//! notification was lost.
 
 use std::sync::Arc;
 
@@ -19,22 +19,23 @@ use super::context::Context;
 use super::notes::Notes;
 use crate::queues::{ManagerState, QueueState};
 
-/// Messages looked at for parked ones, per queue and sweep.
+/// The maximum number of messages per queue that one sweep searches for parked messages.
 const PARKED_LOOK: usize = 1000;
 
-/// Queues of one slice, unless slices would come too fast.
+/// The target number of queues per slice of the sweep. Slices grow if they would be less than
+/// [`SLICE_GAP`] apart.
 const SLICE_QUEUES: usize = 1000;
 
-/// Least time between two slices, in milliseconds.
+/// The minimum time between two slices of the sweep, in milliseconds.
 const SLICE_GAP: Millis = 10;
 
 /// The sweep's progress through the queues.
 pub(crate) struct Sweep {
-    /// How long it takes to look at every queue, milliseconds.
+    /// The time in which every queue is checked once, in milliseconds.
     pub(crate) period: Millis,
     /// When the next slice is due.
     pub(crate) next: Timestamp,
-    /// Those before `at` have had their turn in this period.
+    /// All queues. Those before index `at` have been checked in the current period.
     queue_states: Vec<Arc<QueueState>>,
     at: usize,
 }
@@ -50,12 +51,12 @@ impl Sweep {
         }
     }
 
-    /// Takes in a queue. One that is deleted is left out by itself.
+    /// Adds a queue to the sweep. Deleted queues are removed automatically.
     pub(crate) fn add(&mut self, queue_state: Arc<QueueState>) {
         self.queue_states.push(queue_state);
     }
 
-    /// How many slices a period has, and the time between two of them.
+    /// Returns the number of slices per period and the time between two slices.
     fn slices(&self) -> (usize, Millis) {
         let most = usize::try_from(self.period / SLICE_GAP).unwrap_or(usize::MAX);
         let wanted = self.queue_states.len().div_ceil(SLICE_QUEUES);
@@ -63,8 +64,8 @@ impl Sweep {
         (slices, self.period / slices as u64)
     }
 
-    /// How many queues are due now; none before the next slice is. A late one takes over what those
-    /// that it has delayed would have done.
+    /// Returns the number of queues to check now, or `None` if the next slice is not due. A late
+    /// slice also covers the slices that it delayed.
     pub(super) fn due(&mut self, now: Timestamp) -> Option<usize> {
         if now < self.next {
             return None;
@@ -86,7 +87,7 @@ impl Sweep {
         is_complete
     }
 
-    /// The next queue, drawn from those that have not had their turn.
+    /// Returns a random queue that has not been checked in the current period.
     #[inline]
     pub(super) fn draw(&mut self, random: &mut fastrand::Rng) -> Option<&Arc<QueueState>> {
         while self.at < self.queue_states.len() {

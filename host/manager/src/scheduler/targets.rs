@@ -26,7 +26,8 @@ use crate::tasks::target::SharedTarget;
 
 mod stored;
 
-/// Every target. Queues and tasks without one have no entry.
+/// The state of all targets, indexed by name, queue and task. Queues and tasks without a target
+/// have no entry.
 #[derive(Default)]
 pub(crate) struct Targets {
     by_name: BTreeMap<TargetName, SharedTarget>,
@@ -50,7 +51,8 @@ impl Targets {
         }
     }
 
-    /// [`trigger::run`], if the queue's target allows it. Has the next queue in its line asked.
+    /// Calls [`trigger::run`] if the queue's target allows another task, and schedules the next
+    /// queue that waits for the target.
     pub(crate) fn run(
         &mut self,
         entry: &mut QueueEntry,
@@ -62,7 +64,8 @@ impl Targets {
         let Some(shared) = self.by_queue.get(&entry.name) else {
             return trigger::run(entry, ledger, ask, |task: &Start<'_>| start(task, None));
         };
-        // Held to the end, so that the new task finds itself counted.
+        // Hold the lock until the end, so that the new task is counted before it can see the
+        // target.
         let mut target = shared.lock();
         let report = target.admit(entry, ledger, ask).unwrap_or_else(|| {
             trigger::run(entry, ledger, ask, |task: &Start<'_>| {
@@ -140,8 +143,8 @@ impl Targets {
         was_refused
     }
 
-    /// Updates the alarms of open circuits, and lets waiting tasks check whether their turn is
-    /// over.
+    /// Updates the alarms of open circuits, and wakes waiting tasks so that they can check whether
+    /// to yield to another queue.
     pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
         let all = self.by_name.iter();
         let open = all.filter(|(_, target)| target.lock().circuit.outage().is_some());

@@ -1,4 +1,5 @@
-//! Step 68: returns an ended task's resources, updates its queue's gate, and keeps its record.
+//! Handles the end of a task (trigger step 68): frees its resources, updates its queue's trigger
+//! state and stores its record.
 
 use oncue_core::canary::canary;
 use oncue_core::outcome::Outcome;
@@ -16,7 +17,7 @@ use crate::queues::ManagerState;
 use crate::queues::event::TaskEnd;
 
 impl Manager {
-    /// Step 68.
+    /// Frees a finished task's resources, updates its queue's trigger state and records the task.
     pub(super) fn task_ended(&mut self, end: TaskEnd, now: Timestamp) {
         let TaskEnd {
             mut record,
@@ -32,7 +33,7 @@ impl Manager {
         let outcome = record.outcome.unwrap_or(Outcome::NoProgress);
         self.cx.tasks.waits.remove(&record.id);
         let mut gate_end = for_the_gate(&record, outcome, progressed);
-        // What the task's last commit changed must be in the counts before the rule is asked again.
+        // Apply the changes of the task's last commit before the trigger is evaluated again.
         let queue_state = self.shared.queue_state(&running.queue);
         if let Some(queue_state) = &queue_state {
             self.absorb(queue_state, now);
@@ -41,7 +42,7 @@ impl Manager {
             && outcome == Outcome::NoProgress
             && let Some(entry) = self.cx.catalog.queues.get(&running.queue)
         {
-            // Nothing counts, or others were quicker: then the queue as a whole goes on.
+            // Do not back off if no message is eligible, or if other tasks took the messages first.
             let others_did =
                 queue_state.is_some_and(|queue_state| queue_state.removals() != running.removals);
             gate_end.found_nothing = others_did || entry.counted() == 0;
@@ -105,8 +106,8 @@ impl Manager {
             );
         }
         if record.has_failed() {
-            // The failure's own commit wrote what was known then; this adds cost, log and steps, so
-            // that they can be read after a restart. Nobody waits for it.
+            // The failure's commit stored a partial record. This write adds the cost, log and
+            // steps, so that they survive a restart.
             if let Some(row) = recordings.row(&record) {
                 let unit = Unit {
                     task: Some(row),
@@ -116,7 +117,8 @@ impl Manager {
                 self.cx.commits.submit(unit, None);
             }
         }
-        // Kept before it is told: whoever hears of the end may ask for the record.
+        // Store the record before publishing the event, because a subscriber may request the
+        // record.
         let record = self.shared.records.add(record);
         self.shared.emit(|| HostEvent::TaskEnded {
             task: record.id,
@@ -129,7 +131,7 @@ impl Manager {
     }
 }
 
-/// Reports a trigger in the trace of the first message that it answered.
+/// Emits the trigger's span in the trace of the task's first sampled message.
 fn emit_trigger_span(
     shared: &ManagerState,
     trigger: TriggerTrace,
@@ -140,7 +142,7 @@ fn emit_trigger_span(
     let Some(tracer) = &shared.tracer else {
         return;
     };
-    // What held it before there was anything to trigger for is another story.
+    // Holds from before the triggering change do not belong to this span.
     let held = held.into_iter().filter(|(_, at)| *at >= trigger.began);
     let held = held.collect();
     tracer.emit(Span {
@@ -162,10 +164,11 @@ fn emit_trigger_span(
     });
 }
 
-/// What the rule hears of an end, as far as the task alone tells it.
+/// Converts a task's outcome into the input of the trigger rule.
 fn for_the_gate(record: &TaskRecord, outcome: Outcome, progressed: bool) -> trigger::TaskEnd {
     trigger::TaskEnd {
-        // One that gave way to another queue must let it pass before it is tried again.
+        // A task that was cancelled to make room for another queue must not restart before that
+        // queue has run.
         progress: progressed && outcome != Outcome::Cancelled,
         ended_ok: !outcome.is_failure() && outcome != Outcome::StateConflict,
         start_failed: (outcome == Outcome::StartFailed)

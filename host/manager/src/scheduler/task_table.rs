@@ -28,20 +28,21 @@ pub(crate) enum Place {
 pub(crate) struct ActiveTask {
     pub(crate) queue: QueueName,
     pub(crate) process: ProcessName,
-    /// The machine that runs it, and of whose ledger its grant is.
+    /// The machine that runs the task and whose ledger issued `grant`.
     pub(crate) place: Place,
     pub(crate) grant: Grant,
-    /// Not the owner: a session that its host has lost must be seen to end.
+    /// The task's session. The reference is weak, so that the session is dropped and reports its
+    /// end if the sandbox loses it.
     pub(crate) session: Weak<TaskSession>,
-    /// Steps that led to its start.
+    /// The trigger steps that led to the task's start.
     pub(crate) trace: Trace,
     /// Milliseconds from the event that fired the trigger to the start.
     pub(crate) start_latency: Millis,
-    /// [`QueueState::removals`] at its start.
+    /// The value of [`QueueState::removals`] when the task started.
     pub(crate) removals: u64,
     /// The trigger's type.
     pub(crate) kind: &'static str,
-    /// What held it before, as [`Note::held`].
+    /// The hold reasons that delayed the task's start, with their times.
     pub(crate) held: Vec<(&'static str, u64)>,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct TaskTable {
     pub(super) running: BTreeMap<TaskId, ActiveTask>,
     /// The tasks that wait for a reply, each with the queue that must send it.
     pub(super) waits: BTreeMap<TaskId, QueueName>,
-    /// Set during recovery, so that ids never repeat across restarts.
+    /// The id of the next task. Recovery sets it so that ids never repeat across restarts.
     pub(super) next_id: TaskId,
     /// Callers that wait until no task runs.
     pub(super) idle_waiters: Vec<Answer<()>>,
@@ -78,7 +79,7 @@ impl TaskTable {
         self.running
             .values()
             .filter_map(|running| {
-                // One that is gone has ended, and its record is on its way here.
+                // A dropped session belongs to a finished task whose record has not arrived yet.
                 let session = running.session.upgrade()?;
                 let mut record = session
                     .progress
@@ -87,9 +88,10 @@ impl TaskTable {
                 if !record.has_failed() {
                     (record.detail, record.backtrace) = (None, None);
                 }
-                // Nothing of its end is settled while it runs.
+                // A running task has no outcome yet.
                 record.outcome = None;
-                // Of the calls that have ended; memory is known at the task's end.
+                // This is the fuel of the finished calls. Memory use is known only when the task
+                // ends.
                 record.cost.fuel = session.fuel.load(Ordering::Relaxed);
                 record.steps = running.trace.numbers();
                 record.start_latency = running.start_latency;

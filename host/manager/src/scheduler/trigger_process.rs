@@ -22,10 +22,11 @@ use crate::contract::task::TaskSpec;
 use crate::queues::QueueState;
 use crate::tasks::TaskSession;
 
-/// Reasons to hold that are kept of one queue between two triggers, for traces.
+/// The maximum number of hold reasons that are recorded for tracing between two triggers of a
+/// queue.
 const MAX_HELD: usize = 16;
 
-/// The session of a task that reached step 64, and its machine.
+/// The machine and session of a task that the trigger process has tried to start.
 type Begun = Option<(Place, Arc<TaskSession>)>;
 
 impl Manager {
@@ -60,7 +61,7 @@ impl Manager {
         }
         let trace = report.trace;
         if trace.has(Step::SetIndicator) {
-            // Used up, whether or not a task came of it: an id never means two starts.
+            // Consume the id even if the start failed, so that no id is used for two starts.
             self.cx.tasks.next_id = TaskId(self.cx.tasks.next_id.0 + 1);
         }
         if let (End::Held { .. }, Some((_, session))) = (&report.end, &begun) {
@@ -71,7 +72,8 @@ impl Manager {
         self.record_outcome(queue, report.end, trace, begun, now);
     }
 
-    /// The trigger process on the chosen machine, or on the host. A channel's leaves no report.
+    /// Runs the trigger process on the chosen machine, or on the host. Returns no report for a
+    /// transmission queue.
     #[inline]
     fn run_steps(
         &mut self,
@@ -83,7 +85,7 @@ impl Manager {
         let (queue, shared) = (&queue_state.name, &self.shared);
         let entry = self.cx.catalog.queues.get_mut(queue)?;
         self.stats.asked += 1;
-        // Never twice: the rule must see what the choice has seen.
+        // Placement has already read the times, and the trigger must see the same values.
         if !self.machines.is_in_use {
             check_times(entry, shared.store.as_ref());
         }
@@ -154,7 +156,7 @@ impl Manager {
             End::Held {
                 reason, retry_at, ..
             } => {
-                // It is tried again every second; only what is new is worth a line.
+                // The start is retried every second, so log only when the reason changes.
                 let known = self.cx.catalog.queues.get(queue).and_then(|it| it.reason);
                 if known != Some(reason.as_str()) {
                     tracing::info!(%queue, %reason, "a start is held");
@@ -168,7 +170,8 @@ impl Manager {
         if acted {
             self.notes.note(queue).trace = trace;
         } else if let Some(note) = self.notes.by_queue.get_mut(queue) {
-            // The rule did not fire for it; a start that is held still waits since it came.
+            // Reset only if the trigger did not fire. A delayed start still measures its latency
+            // from the change.
             note.changed = None;
         }
         if let Some(entry) = self.cx.catalog.queues.get_mut(queue)
@@ -240,7 +243,7 @@ impl Manager {
         self.cx.ready.push(queue);
     }
 
-    /// Runs steps 10 to 66 for a transmission queue.
+    /// Evaluates the trigger of a transmission queue, and starts its channel if the trigger fires.
     fn evaluate_channel(&mut self, queue: &QueueName, now: Timestamp) {
         let task = self.cx.tasks.next_id;
         let (catalog, stopped) = (&mut self.cx.catalog, self.store_state.stopped);
@@ -261,8 +264,8 @@ impl Manager {
         self.channels.check_alarms(&mut self.cx, queue, now);
     }
 
-    /// Runs steps 10 and 16 for a queue that a home or a move holds. Returns false for any other
-    /// queue.
+    /// Keeps a queue from starting tasks if its home is elsewhere or a move requires it. Returns
+    /// whether the queue is held.
     #[cold]
     fn hold_for_home(&mut self, queue: &QueueName, now: Timestamp) -> bool {
         let entry = self.cx.catalog.queues.get(queue);
@@ -286,18 +289,19 @@ impl Manager {
     }
 }
 
-/// Whether messages that become ready can change the answer.
+/// Returns whether newly ready messages could change the result of this trigger evaluation.
 fn wakes_on_messages(end: &End, trigger: TriggerType) -> bool {
     match end {
-        // A start of type first waits for the one under way, however many messages there are.
+        // A trigger of type `first` waits for the running task, however many messages arrive.
         End::NextQueue { reason, .. } => reason.wakes_on_messages(trigger == TriggerType::First),
-        // No message brings a worker.
+        // New messages cannot make a worker available.
         End::Held { step, .. } => *step != Step::NoResources,
         _ => true,
     }
 }
 
-/// What the rule must know of the messages' times, where it looks at them.
+/// Reads the oldest eligible message's time and the next due time from the store, if the trigger
+/// rule needs them.
 fn check_times(entry: &mut QueueEntry, store: &dyn Store) {
     let attributes = &entry.attributes;
     if attributes.trigger == TriggerType::Depth && attributes.trigger_max_wait.is_some() {

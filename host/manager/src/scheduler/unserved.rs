@@ -1,5 +1,6 @@
-//! Queues with a trigger that no process serves, found before their first message: a warning with
-//! the definition, a line in `explain`, and an alarm where a schedule will put.
+//! Detects queues that have a trigger but no runnable process, before their first message arrives.
+//! The result is a warning on definition, a line in `explain`, and an alarm if the queue has a
+//! schedule.
 
 use oncue_core::definition::{Origin, TriggerType};
 use oncue_core::queue_table::QueueEntry;
@@ -31,7 +32,8 @@ pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<
     (!is_loading).then(|| format!("queue \"{queue}\" has {what} and nothing serves it: {reason}"))
 }
 
-/// Returns the `process-serves` line of `explain`. It never decides.
+/// Returns the `process-serves` line of `explain`. The line is informational and does not affect
+/// the verdict.
 pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<ConditionView> {
     let home = entry.attributes.home_elsewhere(&catalog.shared.name);
     if entry.attributes.trigger == TriggerType::None || home.is_some() {

@@ -28,7 +28,8 @@ pub(super) fn notice_upgrade(catalog: &mut Catalog, recovered: &Recovered) {
     }
 }
 
-/// Warns of plugins that shared their state with this one, when it first serves.
+/// Warns, when a plugin first becomes active after an upgrade, if version 0.1.0 shared its state
+/// with other plugins.
 pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     let known = catalog.plugins.get(&update.name);
     if !catalog.is_upgraded || digest(update).is_none() || known.and_then(digest).is_some() {

@@ -85,7 +85,8 @@ impl Manager {
         Ok(self.view_of(entry, now))
     }
 
-    /// Some of the queues. Those outside the part cost a look at what they are sorted by, no more.
+    /// Returns one page of the queues that match the filter. Full views are built only for that
+    /// page.
     fn queue_page(&self, filter: &QueueFilter, now: Timestamp) -> QueuePage {
         let search = filter.search.to_ascii_lowercase();
         let keeps_although_empty = |entry: &QueueEntry| {
@@ -294,7 +295,7 @@ impl Manager {
         }
     }
 
-    /// The loop's part of [`MetricsView`].
+    /// Returns the scheduler's part of [`MetricsView`].
     fn loop_view(&self, status: StatusView) -> LoopView {
         let (tasks, counts) = (&self.cx.tasks, &self.stats.counts);
         let mut view = LoopView {
@@ -357,11 +358,11 @@ fn sort_key(shared: &ManagerState, entry: &QueueEntry, sort: QueueSort) -> u64 {
         QueueSort::Failures => urgency(shared, entry) as u64,
         QueueSort::Depth => u64::try_from(entry.counts.depth()).unwrap_or(0),
         QueueSort::Running => u64::from(entry.gate.running()),
-        // An empty queue has none, which its counts say without the store.
+        // An empty queue has no oldest message, so skip the store lookup.
         QueueSort::OldestAge if entry.counts.depth() <= 0 => 0,
         QueueSort::OldestAge => {
             let oldest = shared.store.oldest(&entry.name, 0);
-            // The earlier, the greater; and more than none.
+            // Older messages get larger keys, and every key is above that of an empty queue.
             oldest.map_or(0, |oldest| u64::MAX - oldest.0)
         }
     }
@@ -396,13 +397,13 @@ pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessVi
     })
 }
 
-/// Whether a queue stands behind a place in the order of a list.
+/// Returns whether a queue sorts after the pagination cursor `after`.
 fn comes_after(filter: &QueueFilter, after: &QueuePlace, key: u64, name: &QueueName) -> bool {
     let by_name = name.cmp(&after.name);
     let order = match (filter.sort, filter.descending) {
         (QueueSort::Name, false) => by_name,
         (QueueSort::Name, true) => by_name.reverse(),
-        // Equals are in the order of names, whichever way the list goes.
+        // Ties are in ascending name order in both directions.
         (_, false) => key.cmp(&after.key).then(by_name),
         (_, true) => after.key.cmp(&key).then(by_name),
     };
@@ -426,7 +427,8 @@ fn origins<P: Patch>(
         .collect()
 }
 
-/// Where a condition's value comes from, in words: an attribute says which layer set it.
+/// Describes where a trigger condition's value comes from, including whether an attribute is a
+/// default or was set by a manifest or an operator.
 fn source(entry: &QueueEntry, source: ConditionSource) -> String {
     match source {
         ConditionSource::Attribute(name) => {
@@ -449,7 +451,8 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
     }
 }
 
-/// A style is chosen when a plugin is loaded, so one that is set afterwards has no effect.
+/// Returns a warning if the `style` attribute differs from the running style. The style is fixed
+/// when a plugin is loaded.
 fn style_warning(entry: &ProcessEntry) -> Option<String> {
     let ComponentState::Ready(version, _) = &entry.component else {
         return None;
@@ -463,7 +466,7 @@ fn style_warning(entry: &ProcessEntry) -> Option<String> {
     })
 }
 
-/// Returns the numbers of individual queues. The caller adds their ages.
+/// Returns the metrics of the selected queues. The caller adds the ages of their oldest messages.
 fn queues_view(catalog: &Catalog, wanted: &QueuesWanted) -> QueuesView {
     let mut view = QueuesView::default();
     for entry in catalog.queues.iter().filter(|it| wanted.is_wanted(it)) {

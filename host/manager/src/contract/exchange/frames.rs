@@ -1,4 +1,5 @@
-//! What the two streams carry. Nothing here is `Debug`, so that no body reaches a log.
+//! The frames that a worker and the host exchange. No type here implements `Debug`, so that message
+//! bodies cannot reach a log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,13 +18,14 @@ use crate::contract::recording::{Entry, Readings, TriggerJson};
 use crate::contract::task::{CallReport, ComponentVersion, TaskCost, TaskId};
 use crate::contract::worker::{Offer, Orders};
 
-/// What a frame counts beside its content, in bytes.
+/// The bytes that each frame is assumed to use in addition to its content.
 pub(crate) const FRAME_OVERHEAD: u64 = 512;
 
-/// Bytes of messages that are sent ahead, and of guesses between two answers.
+/// The byte limit for prefetched messages, and for speculative operations between two replies from
+/// the host.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
-/// From the owner.
+/// A frame from the host to a worker.
 #[derive(Serialize, Deserialize)]
 pub enum Down {
     Orders(Orders),
@@ -31,45 +33,47 @@ pub enum Down {
     Task(TaskId, Order),
 }
 
-/// What to run.
+/// The definitions and inputs that a worker needs to start a task.
 #[derive(Serialize, Deserialize)]
 pub struct Start {
     pub queue: QueueAttributes,
     pub process: ProcessAttributes,
     pub component: ComponentVersion,
-    /// The next version of a rollout.
+    /// The new component version, if a rollout is in progress.
     pub next: Option<ComponentVersion>,
     #[serde(with = "TriggerJson")]
     pub trigger: TriggerMessage,
-    /// Names and values.
+    /// The task's secrets, as pairs of name and value.
     pub secrets: Vec<(String, String)>,
 }
 
-/// For a task that runs.
+/// An instruction from the host to a task that is running on a worker.
 #[derive(Serialize, Deserialize)]
 pub enum Order {
-    /// More of the body of the next message that comes without one.
+    /// A chunk of a large body, which belongs to the next message that is sent without a body.
     Piece {
         offset: u64,
         bytes: Bytes,
     },
     Window(Window),
     Answer(Answer),
-    /// A call that still runs is void.
+    /// Ends the task. The result of any handler call that is still running is discarded.
     End,
 }
 
-/// Calls to make, in order. They replace all earlier ones, a running one too.
+/// The messages for which the worker is to call the handler, in order. A window replaces all
+/// earlier calls, including a running call.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Window {
-    /// The number of the first; the others follow it.
+    /// The call number of the first message. The other messages are numbered consecutively.
     pub first: u64,
     pub messages: VecDeque<Parcel>,
-    /// The version to call, during a rollout.
+    /// The component version to call during a rollout.
     pub side: Option<Side>,
-    /// The instance may have seen a call that is void.
+    /// Whether the worker must create a new instance, because the current instance may have run a
+    /// discarded call.
     pub needs_new_instance: bool,
-    /// Without them the worker guesses nothing.
+    /// The message ids reserved for puts. If this is `None`, the worker does not speculate.
     pub ids: Option<Ids>,
 }
 
@@ -81,7 +85,7 @@ pub struct Ids {
 }
 
 impl Ids {
-    /// Uses one up.
+    /// Removes and returns the next reserved id.
     pub fn pop(&mut self) -> Option<MessageId> {
         Some(MessageId {
             origin: self.origin,
@@ -90,32 +94,32 @@ impl Ids {
     }
 }
 
-/// A delivered message on its way.
+/// A message as it is sent to a worker.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Parcel {
     pub queue: QueueName,
     pub header: Header,
     pub attempts: Attempts,
     pub dead_letter: Option<Box<DeadLetter>>,
-    /// `None` if it went before, in pieces.
+    /// The body, or `None` if the body was sent earlier in chunks.
     pub body: Option<Bytes>,
     pub attempts_left: u32,
     pub fresh: bool,
-    /// The longest output that its queue takes, in bytes.
+    /// The maximum size of the handler's output that the output queue accepts, in bytes.
     pub max_output: Option<u64>,
-    /// The owner's time, from which the life that it has left follows.
+    /// The host's time when it sent the message, used to compute the remaining time to live.
     pub sent: Timestamp,
-    /// The worker's time when it came.
+    /// The worker's time when the message arrived.
     #[serde(skip)]
     pub arrived: Timestamp,
 }
 
-/// What the session answered.
+/// The host's reply to an operation that a handler requested.
 #[derive(Serialize, Deserialize)]
 pub struct Answer {
     pub question: u64,
     pub result: Result<Value, PortError>,
-    /// They replace the earlier ones.
+    /// Newly reserved message ids, which replace the earlier reservation.
     pub ids: Option<Ids>,
 }
 
@@ -133,11 +137,11 @@ pub enum Value {
     Keys(Vec<String>, Option<String>),
 }
 
-/// From the worker.
+/// A frame from a worker to the host.
 #[derive(Serialize, Deserialize)]
 pub enum Up {
     Offer(Offer),
-    /// The tasks that need no processor.
+    /// The tasks that are currently waiting and use no CPU.
     Waiting(BTreeSet<TaskId>),
     Step {
         task: TaskId,
@@ -146,32 +150,33 @@ pub enum Up {
     },
 }
 
-/// What happened in a call.
+/// An event during a handler call on a worker.
 #[derive(Serialize, Deserialize)]
 pub enum Step {
-    /// The guest waits for the answer.
+    /// The handler requested an operation and is waiting for the host's reply.
     Ask {
         question: u64,
         operation: Box<Operation>,
-        /// HTTP requests that were recorded before it.
+        /// The number of HTTP requests that were recorded before this operation.
         requests: usize,
     },
-    /// The guest was told this, and went on.
+    /// The worker predicted this result for the operation, and the handler continued without
+    /// waiting.
     Guess(Box<Operation>, Value),
     Observed(Box<Observed>),
-    /// The call has ended, after so many microseconds.
+    /// The handler call has ended. The number is its duration in microseconds.
     Report(CallReport, u64),
-    /// The task has ended; with the reason, if the worker could not run it.
+    /// The task has ended. The string is the error if the worker could not run the task.
     Finished(Box<TaskCost>, Option<String>),
 }
 
-/// A bucket and a key.
+/// The bucket and key of an entry in a handler's key-value state.
 pub type StateKey = (String, String);
 
-/// A call to the session.
+/// A queue or state operation that a handler on a worker requests from the host.
 #[derive(Serialize, Deserialize)]
 pub enum Operation {
-    /// The handler is about to be called for a suspect.
+    /// Announces that the handler is about to be called for a message suspected of causing a crash.
     Begin,
     Get(GetOptions),
     Browse(QueueName, Option<String>, u32),
@@ -179,26 +184,28 @@ pub enum Operation {
     Put(PutRequest),
     Request(PutRequest, Millis),
     Read(StateKey),
-    /// `None` deletes.
+    /// Writes a state key, or deletes the key if the value is `None`.
     Write(StateKey, Option<Bytes>),
-    /// A bucket and a cursor.
+    /// Lists the keys of a bucket, starting at an optional cursor.
     Keys(String, Option<String>),
     Commit,
     Backout,
 }
 
 impl Operation {
-    /// The session gives back what it fetched ahead, so both ends drop the rest of the window.
+    /// Returns whether the operation releases the prefetched messages, in which case both ends drop
+    /// the rest of the window.
     pub(crate) fn ends_window(&self) -> bool {
         matches!(self, Self::Get(_) | Self::Browse(..) | Self::Depth(_)) || self.is_final()
     }
 
-    /// It has an effect that outlasts a void call.
+    /// Returns whether the operation has an effect that remains even if the handler call is
+    /// discarded.
     pub(crate) fn is_final(&self) -> bool {
         matches!(self, Self::Request(..) | Self::Commit | Self::Backout)
     }
 
-    /// How long the guest chose to wait.
+    /// Returns how long the handler asked to wait, in milliseconds.
     pub(crate) fn wait(&self) -> Millis {
         match self {
             Self::Get(GetOptions {
@@ -209,7 +216,7 @@ impl Operation {
         }
     }
 
-    /// Bytes of all that the guest chose the length of.
+    /// Returns the total size in bytes of the fields whose length the handler controls.
     pub(crate) fn bytes(&self) -> u64 {
         let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let bytes = match self {
@@ -233,17 +240,17 @@ impl Operation {
     }
 }
 
-/// What only the sandbox has seen, for the task's record and a recording.
+/// Data that the worker's sandbox collected for the task record and for a recording.
 #[derive(Serialize, Deserialize)]
 pub struct Observed {
     pub refusals: BTreeMap<String, u64>,
-    /// Names of configuration values.
+    /// The names of configuration values that the handler read but that are not set.
     pub unset: BTreeSet<String>,
     pub exit_status: Option<i32>,
     pub inputs: Option<Inputs>,
 }
 
-/// The sandbox's part of a recording.
+/// The handler inputs that the sandbox captured for a recording.
 #[derive(Serialize, Deserialize)]
 pub struct Inputs {
     pub requests: Vec<Entry>,

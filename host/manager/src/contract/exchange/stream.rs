@@ -1,7 +1,7 @@
-//! Frames in order and once each, over exchanges that may be lost, repeated or late.
+//! Delivers frames in order and exactly once, over requests that may be lost, repeated or delayed.
 //!
-//! Bytes are numbered, and sent until they are acknowledged. A frame is its length in four bytes
-//! and then MessagePack.
+//! Bytes are numbered and are resent until they are acknowledged. A frame is a four-byte length
+//! followed by MessagePack.
 
 use bytes::{Buf, Bytes, BytesMut};
 use oncue_core::canary::canary;
@@ -10,34 +10,35 @@ use serde::de::DeserializeOwned;
 
 use super::{MAX_EXCHANGE_BYTES, Segment};
 
-/// Bytes of a stream in one exchange.
+/// The maximum number of stream bytes in one request or response.
 pub(crate) const SEGMENT_BYTES: usize = MAX_EXCHANGE_BYTES / 2;
 
-/// The same until a link has shown that it carries more in time.
+/// The initial segment size in bytes, used until the connection has proved fast enough for larger
+/// segments.
 pub(crate) const FIRST_SEGMENT_BYTES: usize = 64 << 10;
 
-/// Levels of nesting in a frame.
+/// The maximum nesting depth of a frame.
 const MAX_DEPTH: usize = 32;
 
-/// The other end has broken the protocol.
+/// A protocol violation by the peer.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Violation(pub(crate) &'static str);
 
-/// One end of both streams. Its user bounds what it writes.
+/// One end of a reliable, bidirectional byte stream. The caller must limit how much it writes.
 #[derive(Default)]
 pub struct Stream {
-    /// Written and not acknowledged.
+    /// Bytes that were written but not yet acknowledged.
     outgoing: BytesMut,
     acknowledged: u64,
-    /// Received and not read.
+    /// Bytes that were received but not yet read.
     incoming: BytesMut,
     received: u64,
 }
 
 impl Stream {
-    /// Appends a frame. One that cannot be encoded goes as an empty one, which the other end
-    /// refuses: none is skipped in silence.
+    /// Appends a frame. If encoding fails, an empty frame is sent instead. The peer rejects it, so
+    /// no frame is silently skipped.
     pub fn write(&mut self, frame: &impl Serialize) {
         let encoded = rmp_serde::to_vec_named(frame).unwrap_or_default();
         let length = u32::try_from(encoded.len()).unwrap_or(0);
@@ -45,17 +46,17 @@ impl Stream {
         self.outgoing.extend_from_slice(&encoded[..length as usize]);
     }
 
-    /// Bytes that the other end is not known to have.
+    /// Returns the number of bytes that the peer has not acknowledged.
     pub(crate) fn backlog(&self) -> usize {
         self.outgoing.len()
     }
 
-    /// Bytes that it has.
+    /// Returns the number of bytes that the peer has acknowledged.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// What to send next.
+    /// Returns the next segment to send.
     #[must_use]
     pub fn segment(&self) -> Segment {
         self.segment_of(SEGMENT_BYTES)
@@ -69,7 +70,7 @@ impl Stream {
         }
     }
 
-    /// A segment that only acknowledges.
+    /// Returns a segment that carries an acknowledgement and no data.
     pub(crate) fn receipt(&self) -> Segment {
         Segment {
             offset: self.acknowledged,
@@ -78,10 +79,10 @@ impl Stream {
         }
     }
 
-    /// Takes what is new in a segment.
+    /// Processes a segment from the peer, ignoring bytes that were already received.
     ///
     /// # Errors
-    /// It leaves a gap, or acknowledges what was never written.
+    /// The segment leaves a gap, or acknowledges bytes that were never written.
     pub fn accept(&mut self, segment: &Segment) -> Result<(), Violation> {
         let done = segment.received.saturating_sub(self.acknowledged);
         if done > self.backlog() as u64 || segment.offset > self.received {
@@ -99,10 +100,10 @@ impl Stream {
         Ok(())
     }
 
-    /// The next frame and its length, if all of it is there.
+    /// Returns the next frame and its length, or `None` if the frame is still incomplete.
     ///
     /// # Errors
-    /// It is longer than `max_bytes`, or not understood.
+    /// The frame is longer than `max_bytes` or cannot be decoded.
     pub fn read<T: DeserializeOwned>(
         &mut self,
         max_bytes: u64,
@@ -119,7 +120,7 @@ impl Stream {
         };
         let mut decoder = rmp_serde::Deserializer::from_read_ref(encoded);
         decoder.set_max_depth(MAX_DEPTH);
-        // The decoder's words may quote a body.
+        // The decoder's error is dropped because it may quote a message body.
         let frame = T::deserialize(&mut decoder).map_err(|_quoting| {
             Violation("it sent a frame that is not understood; run one version on both machines")
         })?;
@@ -128,7 +129,8 @@ impl Stream {
     }
 }
 
-/// Drops the first bytes, and with the last one the memory that a large frame took.
+/// Removes `bytes` bytes from the front of the buffer, and frees the allocation once the buffer is
+/// empty.
 fn consume(buffer: &mut BytesMut, bytes: usize) {
     buffer.advance(bytes);
     if buffer.is_empty() {

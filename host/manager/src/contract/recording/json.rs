@@ -1,5 +1,5 @@
-//! How the types that a recording borrows are written in it, so that a rename elsewhere cannot
-//! change the format.
+//! The JSON representation of the shared types that a recording contains. It is defined here so
+//! that a rename elsewhere cannot change the format.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ impl From<MessageJson> for RecordedMessage {
         };
         let body = json.body.map_or(left_out, |Blob(bytes)| bytes.into());
         let message = Message {
-            // Masking, or a person with an editor, may have changed the length.
+            // Masking or manual editing may have changed the body's length.
             header: Header {
                 size: body.len(),
                 ..json.header
@@ -153,8 +153,8 @@ enum TriggerTypeJson {
     None,
 }
 
-/// Leaves out the attributes of workers: no replay depends on them, and versions without workers
-/// would refuse the recording.
+/// Serializes a process definition without its worker attributes. A replay does not need them, and
+/// older versions of oncue would reject them.
 pub(super) fn without_placement<S: serde::Serializer>(
     process: &ProcessAttributes,
     serializer: S,

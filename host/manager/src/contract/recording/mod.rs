@@ -22,50 +22,50 @@ mod json;
 
 pub(crate) use json::TriggerJson;
 
-/// The version of the format.
+/// The version of the recording format.
 pub const FORMAT: u32 = 1;
 
-/// What stands for a secret in a recording, and is its value in a replay. It is valid wherever a
-/// real one is: in a URL, a header or JSON.
+/// Returns the placeholder that replaces a secret in a recording and in its replay. The placeholder
+/// is valid in a URL, a header and JSON.
 #[must_use]
 pub fn placeholder(secret: &str) -> String {
     format!("oncue-secret-{secret}")
 }
 
-/// One failed call of a handler.
+/// The recorded inputs of one failed handler call.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Recording {
-    /// [`FORMAT`].
+    /// The format version, [`FORMAT`].
     pub oncue_recording: u32,
     pub task: TaskId,
     pub component: ComponentVersion,
-    /// When it failed.
+    /// The time of the failure.
     pub time: Timestamp,
     pub outcome: Outcome,
     pub detail: String,
     /// The messages of the failed unit of work.
     pub failed_on: Vec<MessageId>,
-    /// Why a replay may differ, a sentence each.
+    /// The reasons why a replay may differ from the original call, one sentence each.
     pub notes: Vec<String>,
     /// Limits, grants and configuration.
     #[serde(serialize_with = "json::without_placement")]
     pub process: ProcessAttributes,
     #[serde(with = "json::TriggerJson")]
     pub trigger: TriggerMessage,
-    /// What the handler was called for; none in trigger style.
+    /// The message that the handler was called with. `None` for a trigger-style handler.
     pub message: Option<RecordedMessage>,
-    /// The longest output that its queue took, in bytes.
+    /// The maximum size of the handler's output that the output queue accepted, in bytes.
     pub max_output: Option<u64>,
-    /// Its calls to the host, in order.
+    /// The handler's calls to the host, in order.
     pub calls: Vec<Entry>,
     pub clocks: Readings,
-    /// The random bytes that it drew, in order.
+    /// The random bytes that the handler read, in order.
     pub random: Blob,
 }
 
 impl Recording {
-    /// The messages whose bodies the handler could read.
+    /// Returns the messages whose bodies the handler could read.
     pub fn messages_mut(&mut self) -> impl Iterator<Item = &mut Delivered> {
         let got = self
             .calls
@@ -81,12 +81,13 @@ impl Recording {
     }
 }
 
-/// Bytes: in JSON a string if they are UTF-8, else `{"hex": ...}`.
+/// Bytes that are serialized as a JSON string if they are valid UTF-8, and as `{"hex": ...}`
+/// otherwise.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(into = "json::BlobJson", try_from = "json::BlobJson")]
 pub struct Blob(pub Bytes);
 
-/// A message as the handler had it. A body that was left out is `Body::Stored`.
+/// A message as the handler received it. An omitted body is represented by `Body::Stored`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(into = "json::MessageJson", from = "json::MessageJson")]
 pub struct RecordedMessage(pub Arc<Delivered>);
@@ -96,19 +97,19 @@ pub struct RecordedMessage(pub Arc<Delivered>);
 pub enum GuestClock {
     Wall,
     Monotonic,
-    /// Counts down to the deadline.
+    /// The time remaining until the task's deadline.
     TimeLeft,
 }
 
-/// What each clock showed each time that it was read.
+/// The values that the handler read from each clock, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Readings {
-    /// Nanoseconds since the Unix epoch.
+    /// Wall clock readings, in nanoseconds since the Unix epoch.
     pub wall: Vec<u64>,
-    /// Nanoseconds.
+    /// Monotonic clock readings, in nanoseconds.
     pub monotonic: Vec<u64>,
-    /// Milliseconds.
+    /// Readings of the time until the deadline, in milliseconds.
     pub time_left: Vec<u64>,
 }
 
@@ -122,7 +123,7 @@ impl Readings {
     }
 }
 
-/// A call to the host, and what came of it.
+/// A handler's call to the host, and its result.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Entry {
     #[serde(flatten)]
@@ -130,11 +131,12 @@ pub struct Entry {
     pub answer: Answer,
 }
 
-/// As much of a call as tells it from others. What a handler sends is not part of it.
+/// Identifies a handler's call to the host, so that a replay can match it. Payloads that the
+/// handler sent are not included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "kebab-case")]
 pub enum Call {
-    /// `select` is the id or correlation id that was asked for.
+    /// A get. `select` is the requested message id or correlation id.
     Get {
         queue: QueueName,
         select: Option<String>,
@@ -189,13 +191,13 @@ impl fmt::Display for Call {
     }
 }
 
-/// What the host answered.
+/// The recorded result of a handler's call to the host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
-    /// Nothing had come when the handler ended or stopped waiting.
+    /// No result had arrived when the handler ended or stopped waiting.
     Pending,
-    /// It did not fit into the recording.
+    /// The result was too large for the recording.
     LeftOut,
     Refused(PortError),
     Done,
@@ -211,32 +213,32 @@ pub enum Answer {
     Value(Option<Blob>),
     Keys(Vec<String>),
     Response(Box<HttpResponse>),
-    /// An HTTP request failed after so many milliseconds.
+    /// The HTTP request failed after `after` milliseconds.
     NoResponse {
         after: Millis,
         error: String,
     },
 }
 
-/// An HTTP response, as far as it had come.
+/// The part of an HTTP response that the handler had received.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HttpResponse {
-    /// Milliseconds from the request to its headers.
+    /// The time from sending the request to receiving the response headers, in milliseconds.
     pub after: Millis,
     pub status: u16,
     pub headers: Vec<(String, Blob)>,
-    /// The pieces of the body, each with the milliseconds since the request.
+    /// The chunks of the body, each with its arrival time in milliseconds after the request.
     pub body: Vec<(Millis, Blob)>,
     pub end: BodyEnd,
 }
 
-/// What followed the recorded pieces of a body.
+/// The state of a response body after its last recorded chunk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BodyEnd {
-    /// The handler read no further, or the rest did not fit.
+    /// The handler stopped reading, or the rest of the body was too large to record.
     Unknown,
-    /// The handler waited for more.
+    /// The handler was still waiting for more data.
     Pending,
     Complete,
     Trailers(Vec<(String, Blob)>),

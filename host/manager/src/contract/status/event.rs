@@ -1,4 +1,4 @@
-//! The events of a host.
+//! The events that a host publishes to subscribers.
 
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName, TargetName};
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::contract::task::TaskId;
 
-/// Something that happened, for whoever watches.
+/// An event that a host publishes to subscribers.
 #[derive(Clone, Debug, Serialize)]
 #[serde(
     tag = "kind",
@@ -19,36 +19,36 @@ pub enum HostEvent {
     /// A task was started.
     TaskStarted {
         task: TaskId,
-        /// For which queue.
+        /// The queue that triggered the task.
         queue: QueueName,
-        /// Running what.
+        /// The process definition that the task runs.
         process: ProcessName,
-        /// The steps passed.
+        /// The numbers of the trigger steps that were completed.
         steps: Vec<u8>,
         time: Timestamp,
     },
     /// A task ended.
     TaskEnded {
         task: TaskId,
-        /// For which queue.
+        /// The queue that triggered the task.
         queue: QueueName,
         outcome: Outcome,
-        /// Messages settled well.
+        /// The number of messages that the task committed.
         committed: u64,
-        /// Messages that failed.
+        /// The number of messages on which the task failed.
         failed: u64,
         time: Timestamp,
     },
-    /// A queue is held for another reason than before, or no longer.
+    /// The reason why a queue starts no task has changed or no longer applies.
     Held {
         queue: QueueName,
-        /// The code of the reason; `None` when it fires.
+        /// The code of the hold reason, or `None` if the trigger fired.
         reason: Option<&'static str>,
         time: Timestamp,
     },
-    /// A message was parked: an operator must act.
+    /// A failed message was parked on its own queue and needs an operator's attention.
     Parked {
-        /// On which queue.
+        /// The queue that contains the message.
         queue: QueueName,
         message: MessageId,
         time: Timestamp,
@@ -56,43 +56,45 @@ pub enum HostEvent {
     /// A plugin changed.
     Plugin {
         name: String,
-        /// Its state; `compiling` also while the next version is compiled and one serves.
+        /// The plugin's state. It is also `compiling` while a new version compiles and the old
+        /// version is still active.
         state: &'static str,
-        /// Digest of the version that serves now, if one does.
+        /// The digest of the active version, if any.
         digest: Option<String>,
-        /// Why, when quarantined.
+        /// The reason for the quarantine, if the plugin is quarantined.
         reason: Option<String>,
         time: Timestamp,
     },
     /// A definition changed.
     Defined {
-        /// `queue` or `process`.
+        /// The kind of definition, such as `queue` or `process`.
         what: &'static str,
         name: String,
         time: Timestamp,
     },
     /// An alarm was raised or cleared.
     Alarm {
-        /// Its permanent name.
+        /// The alarm's stable name.
         alarm: &'static str,
-        /// The queue that it is about, if it is about one.
+        /// The queue that the alarm concerns, if any.
         queue: Option<QueueName>,
-        /// The plugin, if it is about one.
+        /// The plugin that the alarm concerns, if any.
         plugin: Option<String>,
-        /// The target, if it is about one.
+        /// The target that the alarm concerns, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<TargetName>,
-        /// When it was raised.
+        /// The time at which the alarm was raised.
         since: Timestamp,
-        /// What was last seen, in a sentence.
+        /// The latest description of the problem.
         detail: String,
-        /// It is over.
+        /// Whether the alarm has been cleared.
         cleared: bool,
         time: Timestamp,
     },
-    /// The store stopped writing, or writes again.
+    /// The store stopped or resumed accepting writes.
     Store {
-        /// `ok`, `full`, `sync-failed`, `missing`, `closed`, `unconfirmed`, `moved`.
+        /// The store's state: `ok`, `full`, `sync-failed`, `missing`, `closed`, `unconfirmed` or
+        /// `moved`.
         state: &'static str,
         time: Timestamp,
     },

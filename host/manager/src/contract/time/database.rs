@@ -1,5 +1,5 @@
-//! The clock of a manager on a shared store. Its wall clock is the database's, so that all owners
-//! go by one, however theirs are set.
+//! The clock of a manager on a shared store. It takes wall-clock time from the database, so that
+//! all hosts agree regardless of their own clocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,8 @@ impl Clock for DatabaseClock {
         self.machine.sleep(time)
     }
 
-    /// Comparable within this process only: machines cloned from a snapshot share the boot's name.
+    /// Returns an uptime that is comparable only within this process, because machines cloned from
+    /// one snapshot share a boot id.
     fn uptime(&self) -> Option<Uptime> {
         Some(Uptime {
             boot: self.member.nonce().to_string(),

@@ -1,13 +1,14 @@
-//! The host's *steady time*, by which every length of time goes.
+//! The host's *steady time*, which is used to measure all durations.
 //!
-//! It begins as the wall clock at a data directory's first start and then runs by the monotonic
-//! clock. Every moment in the store and on the loop is a steady time, so setting the wall clock
-//! changes one number, the [`Skew`], however many messages wait. The skew is added to each moment
-//! that leaves the manager (`wall`). Only schedules go by the wall clock.
+//! Steady time equals wall-clock time when a data directory is first used, and then advances with
+//! the monotonic clock. All timestamps in the store and the scheduler are in steady time. Setting
+//! the wall clock therefore changes only one offset, the [`Skew`], however many messages are
+//! waiting. The skew is added to each timestamp that leaves the manager (see `wall`). Only
+//! schedules use the wall clock.
 //!
-//! A note in the store carries steady time over a restart. Within one boot the machine's uptime
-//! says how long the host was down. After a boot only the wall clock can; it is believed unless it
-//! is behind the note, or may have been corrected after a step back.
+//! A record in the store carries steady time across a restart. Within one boot, the machine's
+//! uptime gives the host's downtime. After a reboot only the wall clock is available. It is trusted
+//! unless it is earlier than the record, or may have been corrected after a backward step.
 
 mod database;
 mod wall;
@@ -24,34 +25,37 @@ use super::clock::{Clock, Uptime};
 pub(crate) use database::DatabaseClock;
 pub(crate) use wall::ToWall;
 
-/// The clocks may be so far apart before the skew follows, milliseconds.
+/// The drift between the wall clock and steady time that is tolerated before the skew is updated,
+/// in milliseconds.
 const TOLERANCE: Millis = 100;
 
-/// The least step that people are told of, milliseconds: more than a leap second.
+/// The smallest clock step that is reported, in milliseconds. It is larger than a leap second.
 const MIN_REPORTED_STEP: Millis = 1_500;
 
-/// Readings of the clocks count as simultaneous within so many milliseconds.
+/// Clock readings that are at most this many milliseconds apart count as simultaneous.
 const SIMULTANEOUS: Millis = 2;
 
-/// How often the clocks are read at most, until the thread was not interrupted in between.
+/// The maximum number of attempts to read all clocks without the thread being preempted in between.
 const READ_ATTEMPTS: usize = 8;
 
-/// The least step back whose correction is looked for after a boot, milliseconds.
+/// The smallest backward clock step that is remembered, in milliseconds, so that its correction can
+/// be recognized after a reboot.
 const MIN_BACKWARD_STEP: i64 = 60_000;
 
-/// Steps back that are remembered; the first ones, since they reach furthest.
+/// The maximum number of backward clock steps that are remembered. The earliest are kept, because
+/// they have the largest skew.
 const MAX_SETBACKS: usize = 16;
 
-/// The wall clock was set.
+/// A jump of the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStep {
-    /// Milliseconds ahead; back when negative.
+    /// The size of the jump in milliseconds, negative if the clock went backward.
     pub by: i64,
-    /// When it was noticed.
+    /// The time at which the jump was detected.
     pub at: Timestamp,
 }
 
-/// How the clocks stood to each other at one moment. Durable.
+/// A stored record of how steady time, the wall clock and the uptime related at one instant.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct TimeNote {
@@ -59,12 +63,12 @@ pub(crate) struct TimeNote {
     skew: Skew,
     uptime: Option<Uptime>,
     last_step: Option<ClockStep>,
-    /// The skew before each step back that no step ahead has made good, the greatest first.
+    /// The skew before each backward clock step that has not been corrected yet, largest first.
     earlier_skews: Vec<Skew>,
 }
 
 impl TimeNote {
-    /// The note of a host of which only this is known.
+    /// Creates a record that holds only a lower bound for steady time.
     pub(crate) fn not_before(steady: Timestamp) -> Self {
         Self {
             steady,
@@ -77,7 +81,7 @@ impl TimeNote {
         self.steady
     }
 
-    /// The later of two notes.
+    /// Returns the more recent of two records.
     pub(crate) fn or_later(self, other: Self) -> Self {
         if other.steady > self.steady {
             other
@@ -86,14 +90,15 @@ impl TimeNote {
         }
     }
 
-    /// Steady time at a later reading, if that is of the same boot.
+    /// Computes the steady time of a later reading from the uptime. Returns `None` if the machine
+    /// has rebooted since.
     fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
         let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;
         Some(self.steady.after(passed))
     }
 
-    /// Steady time after a boot. A correction of the clock looks like downtime, so the shortest
-    /// downtime is taken that any known skew gives: at worst messages live longer, once.
+    /// Estimates steady time after a reboot. A clock correction looks like downtime, so this
+    /// assumes the shortest downtime that any known skew implies. At worst, messages expire late.
     fn steady_by_wall(&self, wall: Timestamp) -> Timestamp {
         let is_restored = |earlier: &&Skew| {
             // A clock that is set by hand, or has drifted, may fall short by a tenth of the step.
@@ -121,7 +126,7 @@ impl TimeNote {
     }
 }
 
-/// All clocks at one moment.
+/// A simultaneous reading of all clocks.
 struct Reading {
     ran: Millis,
     wall: Timestamp,
@@ -142,40 +147,42 @@ impl Reading {
     }
 }
 
-/// Steady time and the skew. Any thread reads them; only the loop changes them.
+/// The host's monotonic time and its offset from the wall clock. Any thread may read it, but only
+/// the scheduler updates it.
 #[derive(Debug, Default)]
 pub(crate) struct SteadyTime {
-    /// Steady time less [`Clock::ran`], wrapping.
+    /// Steady time minus [`Clock::ran`], with wrapping arithmetic.
     offset: AtomicU64,
     skew: AtomicI64,
-    /// As of the last comparison of the clocks.
+    /// The result of the last comparison of the clocks.
     note: Mutex<TimeNote>,
 }
 
 impl SteadyTime {
-    /// Steady time at a reading of [`Clock::ran`].
+    /// Converts a reading of [`Clock::ran`] to steady time.
     pub(crate) fn at(&self, ran: Millis) -> Timestamp {
         Timestamp(self.offset.load(Ordering::Relaxed).wrapping_add(ran))
     }
 
-    /// How far the wall clock is ahead of steady time.
+    /// Returns how far the wall clock is ahead of steady time.
     pub(crate) fn skew(&self) -> Skew {
         Skew(self.skew.load(Ordering::Relaxed))
     }
 
-    /// The last time that the wall clock was set, over restarts too.
+    /// Returns the most recent jump of the wall clock, including jumps before a restart.
     pub(crate) fn last_step(&self) -> Option<ClockStep> {
         self.note.lock().last_step
     }
 
-    /// Goes on from the note of the last run. A step meanwhile is found by the first comparison.
+    /// Resumes steady time from the record of the previous run. The next call to [`Self::follow`]
+    /// detects any clock jump during the downtime.
     pub(crate) fn resume(&self, note: TimeNote, clock: &dyn Clock) {
         let reading = Reading::of(clock);
         let by_wall = note.skew.to_steady(reading.wall);
         let steady = match note.steady_by_uptime(&reading) {
             _ if canary("restart-trusts-wall-clock") => by_wall,
             Some(steady) if steady.0.abs_diff(by_wall.0) > TOLERANCE => steady,
-            // While the two agree the wall clock is taken, so that roundings do not add up.
+            // Prefer the wall clock while both agree, so that rounding errors do not accumulate.
             Some(_) => by_wall.max(note.steady),
             None => note.steady_by_wall(reading.wall),
         };
@@ -189,7 +196,7 @@ impl SteadyTime {
         };
     }
 
-    /// What the next start goes on from.
+    /// Returns the record from which the next run resumes steady time.
     pub(crate) fn note(&self, clock: &dyn Clock) -> TimeNote {
         let reading = Reading::of(clock);
         TimeNote {
@@ -199,12 +206,14 @@ impl SteadyTime {
         }
     }
 
-    /// Whether the wall clock shows what it should at a reading of [`Clock::ran`].
+    /// Returns whether `wall` is within tolerance of the time expected at this reading of
+    /// [`Clock::ran`].
     pub(crate) fn agrees(&self, ran: Millis, wall: Timestamp) -> bool {
         self.skew().to_wall(self.at(ran)).0.abs_diff(wall.0) <= TOLERANCE
     }
 
-    /// Compares the clocks with care and has the skew follow; answers a step worth telling.
+    /// Compares the clocks and updates the skew. Returns the clock jump if it is large enough to
+    /// report.
     pub(crate) fn follow(&self, clock: &dyn Clock) -> Option<ClockStep> {
         let reading = Reading::of(clock);
         let mut note = self.note.lock();

@@ -1,4 +1,5 @@
-//! Moments on their way out of the manager: from steady time to what the wall clock shows.
+//! Converts timestamps from the host's internal steady time to wall-clock time as they leave the
+//! manager.
 
 use oncue_core::message::Message;
 use oncue_core::time::{Skew, Timestamp};
@@ -9,9 +10,10 @@ use super::ClockStep;
 use crate::contract::status::{HostEvent, Leased};
 use crate::contract::task_record::TaskRecord;
 
-/// A value with moments in it that people, applications or handlers see.
+/// A value with timestamps that must be converted to wall-clock time before users or handlers see
+/// them.
 pub(crate) trait ToWall {
-    /// Adds the skew to each of them.
+    /// Adds the skew to each timestamp in the value.
     fn shift(&mut self, skew: Skew);
 }
 
@@ -38,7 +40,8 @@ impl<T: ToWall> ToWall for Vec<T> {
 }
 
 impl ToWall for Message {
-    /// Its attempts stay as they are: they go back into the store, and nobody is shown their time.
+    /// Converts all timestamps except those in `attempts`, which are written back to the store and
+    /// never displayed.
     fn shift(&mut self, skew: Skew) {
         self.header.put_time.shift(skew);
         self.header.expires.shift(skew);

@@ -1,8 +1,8 @@
-//! Takes secrets out of a recording before it is kept: the granted ones, and the credentials that
-//! servers commonly hand out in their responses.
+//! Masks secrets in a recording before it is stored. This covers the task's secrets and common
+//! credentials in HTTP responses.
 //!
-//! Each is replaced by the same placeholder everywhere, so a handler that passes one on still makes
-//! the recorded calls.
+//! A secret gets the same placeholder everywhere, so a handler that passes it on still makes the
+//! recorded calls in a replay.
 
 use std::sync::Arc;
 
@@ -21,14 +21,15 @@ use crate::observe::failed_units::KeptBody;
 /// The fields of an OAuth token response.
 const TOKEN_FIELDS: [&str; 3] = ["access_token", "refresh_token", "id_token"];
 
-/// Credentials of responses that are looked for in the rest of a recording.
+/// The maximum number of credentials from HTTP responses that are masked in one recording.
 const MAX_CREDENTIALS: usize = 64;
 
-/// What separates the parts of a URL.
+/// The characters that separate the parts of a URL.
 const SEPARATORS: [char; 4] = ['/', '?', '&', '='];
 
 impl Secrets {
-    /// From pairs of name and value.
+    /// Creates masks that replace each secret with its replay placeholder, from pairs of name and
+    /// value.
     pub(crate) fn with_placeholders(granted: &[(String, String)]) -> Self {
         Self::masked_by(granted, placeholder)
     }
@@ -65,7 +66,7 @@ impl Secrets {
         }
     }
 
-    /// Masks the fields of a message, and its body if it is there.
+    /// Masks the headers of a message, and its body if the body is in memory.
     pub(crate) fn mask_whole(&self, message: &mut Message) {
         let mut none = KeptBody {
             bytes: Bytes::new(),
@@ -150,7 +151,7 @@ impl Secrets {
     }
 
     fn mask_response(&self, response: &mut HttpResponse) {
-        // As a whole, because a secret may lie across two pieces.
+        // Mask the joined body, because a secret may span two chunks.
         let mut body = joined(response);
         let is_whole = matches!(response.end, BodyEnd::Complete | BodyEnd::Trailers(_));
         if self.mask_bytes(&mut body, is_whole) {
@@ -181,7 +182,7 @@ fn joined(response: &HttpResponse) -> Bytes {
     pieces.concat().into()
 }
 
-/// The cookies and tokens in a response.
+/// Returns the cookies and tokens in an HTTP response.
 fn credentials(response: &HttpResponse) -> Vec<String> {
     let in_headers = response.headers.iter().filter_map(|(name, value)| {
         let value = std::str::from_utf8(&value.0).ok()?;

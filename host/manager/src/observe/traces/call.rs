@@ -1,4 +1,5 @@
-//! A handler's work in its trace, while it lasts: what its puts carry, and what will be told of it.
+//! The trace state of a running handler call: the context that its puts carry, and the data for its
+//! spans.
 
 use std::sync::Arc;
 
@@ -12,24 +13,26 @@ use super::{HandlerWork, MAX_LINKS, Sending, Span, What, new_span, set};
 use crate::contract::random::Random;
 use crate::contract::task::TaskSpec;
 
-/// Puts of one call that have spans of their own; further ones are only counted.
+/// The maximum number of puts per handler call that get their own span. Further puts are only
+/// counted.
 const MAX_SENDS: usize = 128;
 
 /// The trace of one call, or of one unit of work in trigger style.
 #[derive(Clone, Debug)]
 pub struct CallTrace {
-    /// What the message carries.
+    /// The trace context of the input message.
     input: TraceContext,
-    /// What puts carry: the work's own span where it is recorded, else what the message carries.
+    /// The trace context for outgoing messages. This is the call's own span if the call is sampled,
+    /// and otherwise the input's context.
     context: TraceContext,
     state: Option<Arc<str>>,
     recorded: Option<Box<Recorded>>,
 }
 
-/// What will be told.
+/// The span data of a sampled handler call.
 #[derive(Clone, Debug)]
 struct Recorded {
-    /// The version that ran, if it is not the task's own.
+    /// The digest of the component version that ran, if it differs from the task's version.
     digest: Option<String>,
     random: Random,
     parent: SpanId,
@@ -59,35 +62,37 @@ struct Sent {
     time: u64,
 }
 
-/// The trigger that the first recorded message of a task belongs to.
+/// The span data of a task's trigger, which is placed in the trace of the task's first sampled
+/// message.
 #[derive(Clone, Debug)]
 pub struct TriggerTrace {
-    /// Its own place.
+    /// The context of the trigger's span.
     pub(crate) context: TraceContext,
-    /// That message's.
+    /// The span id that the first sampled message carried.
     pub(crate) parent: SpanId,
     pub(crate) state: Option<Arc<str>>,
-    /// The change that it answers, in microseconds since the Unix epoch.
+    /// The time of the change that caused the trigger, in microseconds since the Unix epoch.
     pub(crate) began: u64,
-    /// The handler was entered.
+    /// The time at which the handler started, in microseconds since the Unix epoch.
     pub(crate) entered: u64,
 }
 
-/// How a call is to be recorded.
+/// The parameters for starting the span of a handler call.
 pub(crate) struct Begin {
     pub(crate) random: Random,
-    /// Now, in microseconds since the Unix epoch.
+    /// The current time, in microseconds since the Unix epoch.
     pub(crate) now: u64,
-    /// The instance is made for it.
+    /// Whether a new instance is created for this call.
     pub(crate) cold: bool,
-    /// The task's trigger: the parent of its first work, a link of the others.
+    /// The context of the task's trigger span. It is the parent of the first call's span, and later
+    /// calls link to it.
     pub(crate) trigger: TraceContext,
-    /// It is the first.
+    /// Whether this is the task's first sampled call.
     pub(crate) first: bool,
 }
 
 impl CallTrace {
-    /// Passes on what a message carries.
+    /// Creates a trace that propagates the message's context without recording a span.
     pub(crate) fn pass_on(header: &Header, input: TraceContext) -> Self {
         Self {
             input,
@@ -97,7 +102,7 @@ impl CallTrace {
         }
     }
 
-    /// Records the work on a message.
+    /// Creates a trace that records a span for the handling of a message.
     pub(crate) fn record(
         header: &Header,
         attempts: &Attempts,
@@ -134,7 +139,7 @@ impl CallTrace {
         }
     }
 
-    /// The unit of work has one more message.
+    /// Adds another message of the same unit of work as a span link.
     pub(crate) fn also(&mut self, header: &Header) {
         let Some(recorded) = &mut self.recorded else {
             return;
@@ -149,8 +154,8 @@ impl CallTrace {
         }
     }
 
-    /// Has a put carry its place in the trace. One that the handler has given of its own stands;
-    /// the message's, which many handlers copy, does not.
+    /// Writes the trace context into a put's properties. A context that the handler set is kept,
+    /// unless it is just a copy of the input message's context.
     pub(crate) fn mark(&self, properties: &mut Vec<(String, String)>) -> Option<Sending> {
         let given = TraceContext::of(properties).filter(|given| *given != self.input);
         let base = given.unwrap_or(self.context);
@@ -170,7 +175,7 @@ impl CallTrace {
         })
     }
 
-    /// The handler has put a message that [`Self::mark`] has marked.
+    /// Records a put whose properties were prepared by [`Self::mark`].
     pub(crate) fn sent(&mut self, sending: Option<Sending>, put: &Put, time: u64) {
         let Some(recorded) = &mut self.recorded else {
             return;
@@ -194,7 +199,8 @@ impl CallTrace {
         }
     }
 
-    /// The work has ended so. What it put is undone with it when it failed.
+    /// Records the end of the call. If the call did not commit, the spans of its puts are
+    /// discarded.
     pub(crate) fn end(&mut self, now: u64, outcome: Outcome, detail: Option<String>, fuel: u64) {
         let Some(recorded) = &mut self.recorded else {
             return;
@@ -209,14 +215,14 @@ impl CallTrace {
         }
     }
 
-    /// The call is one of another version than its task's.
+    /// Records that the call ran a different component version than its task's.
     pub(crate) fn ran_version(&mut self, digest: &str) {
         if let Some(recorded) = &mut self.recorded {
             recorded.digest = Some(digest.to_owned());
         }
     }
 
-    /// What is to be told, now that it is durable: the work, and its puts.
+    /// Returns the spans of the call and of its puts, to be emitted once the outcome is durable.
     pub(crate) fn spans(self, spec: &TaskSpec) -> Vec<Span> {
         let Some(recorded) = self.recorded else {
             return Vec::new();

@@ -1,27 +1,27 @@
-//! What an outside consumer did with a message, as a span records it.
+//! The span data for an external consumer's operations on a message.
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 
-/// What a consumer, or the end of a time, does with a message.
+/// An operation of an external consumer on a message, or a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumerAction {
-    /// It was got, under a lease.
+    /// The consumer received the message under a lease.
     Receive,
-    /// It was settled for good.
+    /// The consumer acknowledged the message, which removed it.
     Ack,
-    /// It was given back as a failed attempt.
+    /// The consumer returned the message as a failed attempt.
     Nack,
-    /// It was given back untouched: its consumer was gone before it knew of it.
+    /// The message was returned unchanged, because the consumer disconnected before receiving it.
     Release,
-    /// Its lease ended without a word.
+    /// The lease expired before the consumer settled the message.
     LeaseEnd,
-    /// Its life ended unread.
+    /// The message expired before delivery.
     Expire,
 }
 
 impl ConsumerAction {
-    /// The operation's name.
+    /// Returns the operation's name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -34,7 +34,7 @@ impl ConsumerAction {
         }
     }
 
-    /// The kind of operation, in OpenTelemetry's word.
+    /// Returns the OpenTelemetry messaging operation type.
     #[must_use]
     pub const fn operation(self) -> &'static str {
         match self {
@@ -43,25 +43,25 @@ impl ConsumerAction {
         }
     }
 
-    /// The consumer failed on the message.
+    /// Returns whether the action counts as a failed attempt.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(self, Self::Nack | Self::LeaseEnd)
     }
 }
 
-/// A consumer's step.
+/// The span data of one operation of an external consumer.
 #[derive(Clone, Debug)]
 pub struct Consumed {
-    /// From which queue.
+    /// The queue that the message was on.
     pub queue: QueueName,
     pub message: MessageId,
-    /// Bytes of the body.
+    /// The size of the body, in bytes.
     pub size: u64,
     /// Failed attempts before this one.
     pub backout_count: u32,
-    /// What was done.
+    /// The operation that was performed.
     pub step: ConsumerAction,
-    /// Where the message was moved to.
+    /// The queue to which the message was moved, if any.
     pub moved_to: Option<QueueName>,
 }

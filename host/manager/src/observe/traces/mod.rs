@@ -1,16 +1,16 @@
-//! Traces: what happened to a message, as spans of a trace that its putter may have begun.
+//! Distributed tracing of messages, described in `host/docs/operate/traces.md`.
 //!
-//! A span is made from facts once they are finished, as a plain value, and handed over without
-//! waiting; whoever exports spans takes them from a bounded channel, and what does not fit is
-//! counted and lost. With no [`Tracer`] nothing is made: a context that a message carries is passed
-//! on to what its handler puts, and that is all. Rules: `host/docs/operate/traces.md`.
+//! A span is built as a plain value after its operation has finished, and is sent to the exporter
+//! over a bounded channel without blocking. Spans that do not fit are counted and dropped. Without
+//! a [`Tracer`] no spans are built, but a message's trace context is still propagated to the
+//! handler's puts.
 //!
-//! | span | is made when | its parent |
+//! | Span | Emitted when | Parent |
 //! |---|---|---|
-//! | `send` | a put is durable, or refused | the putter's context, or none |
-//! | `trigger` | the task that it led to has ended | the first recorded message of the task |
-//! | `process` | a handler's work is durable, or undone | the message; of the first: the trigger |
-//! | `receive`, `ack`, `nack`, ... | a consumer's lease is durable, or its end | the message |
+//! | `send` | a put is durable or rejected | the producer's context, if any |
+//! | `trigger` | the triggered task has ended | the task's first sampled message |
+//! | `process` | a call is committed or rolled back | the message (first call: the trigger) |
+//! | `receive`, `ack`, `nack`, ... | a lease or its end is durable | the message |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,104 +30,105 @@ use crate::contract::task::TaskId;
 pub mod call;
 pub mod consumer;
 
-/// Spans that may wait for their exporter, unless the host says otherwise.
+/// The default capacity of the buffer of spans that wait for export.
 pub const WAITING_SPANS: usize = 8192;
 
-/// Links of one span; further ones are only counted.
+/// The maximum number of links per span. Further links are only counted.
 pub const MAX_LINKS: usize = 128;
 
-/// How far the clock that spans are timed by may be from the system's before it is set, in
+/// How far the span clock may drift from the system clock before it is resynchronized, in
 /// microseconds.
 const MAX_CLOCK_DRIFT: u64 = 50_000;
 
-/// Where spans go and which are made.
+/// The destination and sampling settings for trace spans.
 #[derive(Clone, Debug)]
 pub struct TraceConfig {
-    /// Takes spans; what does not fit is dropped.
+    /// The channel to the exporter. Spans are dropped when it is full.
     pub spans: mpsc::Sender<Span>,
-    /// Which part of the traces that begin here is recorded, 0 to 1. A trace that began elsewhere
-    /// is recorded if its putter did.
+    /// The fraction of new traces that are sampled, from 0 to 1. A trace that began elsewhere keeps
+    /// the producer's sampling decision.
     pub ratio: f64,
-    /// Told what becomes of them.
+    /// The counters for created, exported and dropped spans.
     pub counts: Arc<TraceCounts>,
 }
 
-/// What becomes of spans.
+/// Counters for created, exported and dropped spans.
 #[derive(Debug, Default)]
 pub struct TraceCounts {
     pub made: Count,
-    /// Lost because too many waited for the exporter.
+    /// Spans that were dropped because the export buffer was full.
     pub full: Count,
-    /// Taken by the collector.
+    /// Spans that the collector accepted.
     pub exported: Count,
-    /// Lost because the collector did not take them.
+    /// Spans that were dropped because the collector did not accept them.
     pub lost: Count,
 }
 
-/// Something that happened, in its trace.
+/// A finished trace span.
 #[derive(Clone, Debug)]
 pub struct Span {
-    /// Its trace and its own id.
+    /// The trace id and the span's own id.
     pub context: TraceContext,
-    /// The span that it comes from; `None` where the trace begins.
+    /// The parent span, or `None` for the root of a trace.
     pub parent: Option<SpanId>,
-    /// What other tracing systems add to the context.
+    /// The W3C `tracestate` value, which carries data of other tracing systems.
     pub state: Option<Arc<str>>,
-    /// When it began, in microseconds since the Unix epoch.
+    /// The start time, in microseconds since the Unix epoch.
     pub began: u64,
-    /// When it ended.
+    /// The end time, in microseconds since the Unix epoch.
     pub ended: u64,
-    /// What it was.
+    /// The operation that the span describes.
     pub what: What,
-    /// Other places in traces that it comes from.
+    /// Links to related spans, possibly in other traces.
     pub links: Vec<TraceContext>,
-    /// Further ones that are not told.
+    /// The number of links that were dropped because of [`MAX_LINKS`].
     pub more_links: u32,
 }
 
-/// What a span is about.
+/// The operation that a span describes, with its attributes.
 #[derive(Clone, Debug)]
 pub enum What {
     Send {
-        /// To which queue.
+        /// The destination queue.
         queue: QueueName,
-        /// The message that it made, or that an earlier put had made.
+        /// The id of the new message, or of the original message if the put was deduplicated.
         message: Option<MessageId>,
-        /// Bytes of the body.
+        /// The size of the body, in bytes.
         size: u64,
-        /// The process definition whose handler made it.
+        /// The process definition whose handler made the put, if a handler made it.
         by: Option<ProcessName>,
-        /// The code of its refusal.
+        /// The error code, if the put was rejected.
         error: Option<&'static str>,
     },
-    /// A trigger, from the change that it answers until its handler was entered.
+    /// A trigger, lasting from the change that caused it until the handler started.
     Trigger(Box<Fired>),
-    /// A handler at work on a message, or on several as one unit of work.
+    /// A handler's processing of one message, or of several in one unit of work.
     Process(Box<HandlerWork>),
-    /// A step of a consumer outside of the host.
+    /// An operation of an external consumer.
     Consumer(Box<Consumed>),
 }
 
-/// A trigger that led to a task.
+/// The span attributes of a trigger that started a task.
 #[derive(Clone, Debug)]
 pub struct Fired {
-    /// For which queue.
+    /// The queue whose trigger fired.
     pub queue: QueueName,
-    /// What was started.
+    /// The process definition that was started.
     pub process: ProcessName,
     pub task: TaskId,
-    /// `first`, `every`, `depth`.
+    /// The trigger type: `first`, `every` or `depth`.
     pub kind: &'static str,
-    /// The steps passed, to the task's end.
+    /// The numbers of the trigger steps that were completed by the end of the task.
     pub steps: Vec<u8>,
-    /// Reasons that held it before, with their times in microseconds since the Unix epoch.
+    /// The hold reasons that delayed the trigger, each with its time in microseconds since the Unix
+    /// epoch.
     pub held: Vec<(&'static str, u64)>,
 }
 
-/// What a handler did.
+/// The span attributes of a handler call.
 #[derive(Clone, Debug)]
 pub struct HandlerWork {
-    /// The triggered queue.
+    /// The queue that triggered the task.
     pub queue: QueueName,
     /// The process definition.
     pub process: ProcessName,
@@ -135,37 +136,37 @@ pub struct HandlerWork {
     /// Digest of the component.
     pub digest: String,
     pub task: TaskId,
-    /// The message, or the first of them.
+    /// The id of the first message in the unit of work.
     pub message: MessageId,
-    /// How many messages.
+    /// The number of messages in the unit of work.
     pub messages: u64,
     /// Failed attempts before this one.
     pub backout_count: u32,
-    /// The instance was made for it.
+    /// Whether a new instance was created for this call.
     pub cold: bool,
-    /// How it ended.
+    /// The outcome of the call.
     pub outcome: Outcome,
-    /// Why, when it failed.
+    /// The error message, if the call failed.
     pub detail: Option<String>,
-    /// Fuel burnt by the call.
+    /// The fuel that the call consumed.
     pub fuel: u64,
-    /// Messages put.
+    /// The number of messages that the call put.
     pub puts: u64,
 }
 
-/// Makes spans and contexts.
+/// Creates trace contexts and sends spans to the exporter.
 #[derive(Debug)]
 pub struct Tracer {
     spans: mpsc::Sender<Span>,
     ratio: f64,
     counts: Arc<TraceCounts>,
-    /// What to add to a running clock to have the Unix time, in microseconds.
+    /// The offset from the monotonic clock to Unix time, in microseconds.
     offset: AtomicU64,
     random: Random,
 }
 
 impl Tracer {
-    /// A tracer of that kind.
+    /// Creates a tracer with the given configuration.
     #[must_use]
     pub fn new(config: TraceConfig, random: Random) -> Self {
         Self {
@@ -177,14 +178,14 @@ impl Tracer {
         }
     }
 
-    /// What became of spans so far.
+    /// Returns the counters for created, exported and dropped spans.
     #[must_use]
     pub fn counts(&self) -> &TraceCounts {
         &self.counts
     }
 
-    /// The time in microseconds since the Unix epoch: the running clock's, brought near the
-    /// system's when that was set.
+    /// Converts the current monotonic time to microseconds since the Unix epoch. Resynchronizes
+    /// with the wall clock `now` if the two have drifted apart.
     pub(crate) fn time(&self, micros: u64, now: Timestamp) -> u64 {
         let wall = now.0.saturating_mul(1000);
         let time = self.offset.load(Ordering::Relaxed).wrapping_add(micros);
@@ -196,12 +197,12 @@ impl Tracer {
         wall
     }
 
-    /// A time of the running clock that is past.
+    /// Converts an earlier monotonic time to microseconds since the Unix epoch.
     pub(crate) fn past(&self, micros: u64) -> u64 {
         self.offset.load(Ordering::Relaxed).wrapping_add(micros)
     }
 
-    /// Hands a span over, or drops it.
+    /// Sends a span to the exporter, or drops it if the buffer is full.
     pub(crate) fn emit(&self, span: Span) {
         self.counts.made.add(1);
         if self.spans.try_send(span).is_err() {
@@ -209,10 +210,10 @@ impl Tracer {
         }
     }
 
-    /// A new trace, if this one is to be recorded.
+    /// Starts a new trace, or returns `None` if the trace is not sampled.
     fn begin(&self) -> Option<TraceContext> {
         let mut random = self.random.fork();
-        // Not zero, which is no trace.
+        // Zero is not a valid trace id.
         let trace = random.u128(1..);
         let recorded = self.ratio >= 1.0 || random.f64() < self.ratio;
         recorded.then(|| TraceContext {
@@ -222,7 +223,8 @@ impl Tracer {
         })
     }
 
-    /// The context of an application's put, if it is recorded; the properties then carry it.
+    /// Starts the span of an application's put and writes its context into the properties. Returns
+    /// `None` if the put is not sampled.
     pub(crate) fn sending(&self, properties: &mut Vec<(String, String)>) -> Option<Sending> {
         let parent = TraceContext::of(properties);
         let context = match parent {
@@ -238,7 +240,7 @@ impl Tracer {
     }
 }
 
-/// A put that is recorded, until it is known what became of it.
+/// The span of a sampled put whose outcome is not yet known.
 #[derive(Debug)]
 pub(crate) struct Sending {
     pub(crate) context: TraceContext,
@@ -246,12 +248,12 @@ pub(crate) struct Sending {
     pub(crate) state: Option<Arc<str>>,
 }
 
-/// A new step; never zero, which is none.
+/// Returns a random span id. It is never zero, which is invalid.
 pub(crate) fn new_span(random: &Random) -> SpanId {
     SpanId(random.fork().u64(1..))
 }
 
-/// Has properties carry a context.
+/// Sets the `traceparent` property to the given context.
 pub(crate) fn set(properties: &mut Vec<(String, String)>, context: &TraceContext) {
     let written = context.to_string();
     match properties.iter_mut().find(|(name, _)| name == PARENT) {

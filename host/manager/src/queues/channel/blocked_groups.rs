@@ -18,16 +18,17 @@ use crate::queues::ManagerState;
 /// The state namespace of the rows. No plugin can have this name.
 const NAMESPACE: &str = "oncue/blocked-groups";
 
-/// Dead letters that one row lists: the oldest ones, and always the newest.
+/// The maximum number of dead letters listed in one row. The oldest ones and the newest one are
+/// kept.
 const MAX_LISTED: usize = 32;
 
-/// Rows that one batch checks, to delete those that block nothing.
+/// The number of rows that each batch checks, in order to delete rows that no longer block a group.
 const CLEANED_PER_BATCH: usize = 32;
 
-/// Rows that are read at a time in a search.
+/// The number of rows that a search reads at a time.
 const PAGE: usize = 256;
 
-/// A group of one queue.
+/// Identifies a message group on a queue.
 #[derive(Clone, Copy)]
 pub(crate) struct Group<'a> {
     pub(crate) queue: &'a QueueName,
@@ -57,7 +58,7 @@ pub(crate) struct Blocker {
 
 struct Row {
     revision: Option<Revision>,
-    /// Oldest first, beginning with `blocker`.
+    /// The ids of the group's dead letters, oldest first, beginning with `blocker`.
     listed: Vec<MessageId>,
     blocker: Option<Blocker>,
     has_grown: bool,
@@ -106,7 +107,7 @@ fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, S
     use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
 
     let found = shared.store.find(&QueueName::dead_letter(), id)?;
-    // One that was redriven and has then failed in a handler has had its turn.
+    // A message that was redriven and then failed in a handler was already delivered in order.
     Ok(found
         .and_then(|found| found.message.dead_letter)
         .filter(|record| !record.expired && !record.resent)
@@ -141,7 +142,7 @@ pub(crate) fn any_blocker(
     }
 }
 
-/// The blocked groups as one batch reads and changes them.
+/// A view of the blocked message groups that buffers the changes made by one batch.
 pub(crate) struct BlockedGroups<'a> {
     shared: &'a ManagerState,
     sender: &'a ManagerName,
@@ -167,7 +168,7 @@ impl<'a> BlockedGroups<'a> {
         })
     }
 
-    /// Returns the dead letter behind which the sender's next member of the group must go.
+    /// Returns the dead letter that blocks this sender's next message in the group, if any.
     pub(crate) fn blocker(&mut self, group: Group<'_>) -> Result<Option<Blocker>, StoreError> {
         let own = self.row(group.key(Some(self.sender)))?.blocker;
         Ok(own.or(self.row(group.key(None))?.blocker))

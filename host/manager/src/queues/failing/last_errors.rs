@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 
 use crate::contract::failures::LastFailure;
 
-/// Messages whose last error is kept. The message that first failed longest ago makes room.
+/// The maximum number of messages whose last error is kept. The message whose first failure is
+/// oldest is evicted.
 const MAX_MESSAGES: usize = 32_768;
 
 #[derive(Debug, Default)]

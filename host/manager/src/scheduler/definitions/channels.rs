@@ -21,7 +21,7 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, row};
 use crate::scheduler::staged::{Staged, answering};
 
-/// Operators' actions that may be under way at a time.
+/// The maximum number of operator actions on channels that may be in progress at once.
 const MAX_ACTIONS: usize = 1_000;
 
 type PlannedQueue = (QueueName, QueueDefinition);
@@ -120,8 +120,8 @@ pub(crate) fn channel_definition(
     Some(channel.status.lock().definition.clone())
 }
 
-/// Adds the missing transmission queues to the plan. Their usage is set below the operator's layer,
-/// so that a definition set need not repeat it.
+/// Adds the missing transmission queues to the plan. Their `usage` is set as a base attribute, so
+/// that a definition set need not repeat it.
 pub(crate) fn add_transmission_queues(
     catalog: &Catalog,
     channels: &[PlannedChannel],
@@ -186,7 +186,7 @@ pub(crate) fn check_channels<'a>(
     faults
 }
 
-/// Adds checked channels to the write that has their queues.
+/// Adds validated channel definitions to the write that creates their transmission queues.
 pub(crate) fn with_channels(mut staged: Staged<()>, channels: Vec<PlannedChannel>) -> Staged<()> {
     for (name, definition) in &channels {
         let name = format!("{CHANNEL_ROW}{name}");
@@ -200,7 +200,7 @@ pub(crate) fn with_channels(mut staged: Staged<()>, channels: Vec<PlannedChannel
             let is_new = manager.shared.channels.get(&planned.0).is_none();
             let channel = manager.channels.install(&mut manager.cx, planned, now)?;
             manager.cx.announce("channel", channel.name.as_str(), now);
-            // The definition may be the cure. If it is not, the channel stops again.
+            // The new definition may fix the cause. If it does not, the channel stops again.
             let curable = [StopCause::WrongManager, StopCause::NameTaken];
             let stop = channel.progress().stop;
             if stop.is_some_and(|stop| is_new || curable.contains(&stop.cause)) {

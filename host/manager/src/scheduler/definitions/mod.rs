@@ -26,8 +26,8 @@ pub(super) mod processes;
 mod queues;
 
 impl Manager {
-    /// Makes or replaces definitions that are checked, in one write. Processes come into force
-    /// first: queues name them. A queue whose definition is the same is left alone.
+    /// Creates or replaces validated definitions in one write. Processes take effect first, because
+    /// queues refer to them. Unchanged queues are skipped.
     pub(super) fn stage_definitions(
         &mut self,
         processes: Vec<(ProcessName, ProcessDefinition)>,
@@ -49,7 +49,7 @@ impl Manager {
                 Some(_) => {
                     let its_rows =
                         queue_rows(&self.cx.catalog, &self.schedules, &name, &definition, now);
-                    // Beside its definition, those that the loop writes too.
+                    // The extra rows are ones that the scheduler also writes, so freeze the queue.
                     if its_rows.len() > 1 {
                         frozen.insert(name.clone());
                     }
@@ -127,8 +127,8 @@ pub(super) fn pause(
     Ok(Staged::write(vec![change]).after(move |manager, _| manager.set_paused(&target, paused)))
 }
 
-/// Stages a change of trigger control. The gate changes at once because it produces the row, and
-/// the queue is frozen until the row is durable.
+/// Stages turning a queue's trigger on or off. The in-memory state changes at once because it
+/// produces the row to store. The queue starts no task until the row is durable.
 pub(super) fn set_trigger(
     catalog: &mut Catalog,
     name: QueueName,

@@ -27,15 +27,16 @@ use crate::scheduler::rows::{delete_row, queue_row, row};
 use crate::scheduler::schedules::Schedules;
 use crate::scheduler::staged::{Staged, answering};
 
-/// Where the answer to a definition goes: the queue, and whether it is new.
+/// The reply channel of a queue definition. It carries the queue's view and whether the queue was
+/// created.
 type DefineAnswer = Answer<Result<(QueueView, bool), ApiError>>;
 
-/// A queue that is to be made, and its state.
+/// The scheduler entry and shared state of a queue that is being created.
 pub(crate) type NewQueue = (QueueEntry, Arc<QueueState>);
 
 impl Manager {
-    /// Alters the queue if it is there. A new one is made together with the new ones next in line:
-    /// one write makes them all, so that a host of many queues is set up in little time.
+    /// Creates or alters a queue. Consecutive commands that create queues are combined into one
+    /// write, so that many queues can be set up quickly.
     pub(crate) fn define_queues(
         &mut self,
         name: QueueName,
@@ -77,7 +78,8 @@ impl Manager {
         })
     }
 
-    /// Takes the next order if it makes a queue that cannot depend on those gathered.
+    /// Takes the next waiting command if it creates a queue that cannot depend on the queues in
+    /// `gathered`.
     fn next_new_queue(&mut self, gathered: &BTreeMap<QueueName, DefineAnswer>) -> Option<Command> {
         let Command::DefineQueue(name, patch, _) = self.commands.waiting.front()? else {
             return None;
@@ -147,15 +149,15 @@ impl Manager {
             cx.set_queue_alarm(name, Alarm::ScheduleUnserved, None, now);
         }
         if !goes_on {
-            // What could not be put is not to be put any more.
+            // The schedule changed, so its rejected put is no longer due.
             cx.set_queue_alarm(name, Alarm::ScheduleRefused, None, now);
         }
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
             if let Some(queue_state) = self.shared.queue_state(name) {
                 queue_state.attributes.store(Arc::clone(&entry.attributes));
             }
-            // What a running task works by has changed: it ends at its next boundary, and the next
-            // start goes by the new definition.
+            // Running tasks use the old attributes, so stop them after their current unit of work.
+            // The next task uses the new definition.
             if before.is_some_and(|before| before != entry.attributes) {
                 self.cx.tasks.stop_where(|running| running.queue == *name);
             }
@@ -248,9 +250,9 @@ pub(super) fn prepare_queues(
         let schedule = entry.attributes.schedule.as_deref();
         rows.extend(schedules.change(&name, schedule, catalog.shared.to_wall(now)));
         let queue_state = QueueState::new(name, Arc::clone(&entry.attributes), &Counts::default());
-        // It is asked below, and nothing is on it.
+        // The queue is empty, and is evaluated when it is installed.
         queue_state.rest();
-        // The queue state first: the store reports the queue's first change to it.
+        // Register the queue state first, because the store reports the queue's first change to it.
         catalog.shared.add_queue_state(Arc::clone(&queue_state));
         made.push((entry, queue_state));
     }
@@ -285,7 +287,8 @@ fn check_queue(
     name: &QueueName,
     definition: &QueueDefinition,
 ) -> Result<(), ApiError> {
-    // Handler tests have no other manager: a local queue of the whole name stands in for its.
+    // Handler tests have no remote manager, so a local queue named QUEUE@MANAGER stands in for the
+    // remote queue.
     let stands_in = cx.shared.probe.is_some().then(|| name.local());
     let mut faults = definition.check_for(stands_in.as_ref().unwrap_or(name));
     faults.extend(cx.catalog.backout_cycle(name, definition));

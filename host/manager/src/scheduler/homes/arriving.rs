@@ -1,4 +1,5 @@
-//! The new home's side of a move. A part and its count are one unit of work.
+//! The receiving side of a queue move. Each batch of messages is committed together with the move's
+//! progress.
 
 use oncue_core::canary::canary;
 use oncue_core::home::{Move, MovePhase, Needs};
@@ -17,7 +18,8 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
-/// For an old home that goes on with a move although the queue has left, as after a restore.
+/// Returns the error text for a sender that continues a move although the queue has already moved,
+/// as happens after a restore from backup.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
         "its home is \"{home}\" already, where the messages that \"{from}\" has may have been \
@@ -50,7 +52,7 @@ impl HomeTable {
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
-        // The switch waits for it, and holds handlers and puts meanwhile.
+        // The switch would wait for the stopped channel, blocking handlers and puts.
         let way_back = catalog.shared.channels.get(from);
         if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
             unmet.push(format!("start the channel \"{from}\""));
@@ -104,14 +106,14 @@ impl Manager {
             let home = self.shared.home_elsewhere(queue);
             let is_from_home = home.as_ref() == Some(&theirs.other);
             return at_once(match step {
-                // Else each would name the other.
+                // Otherwise each manager would name the other as the home.
                 MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
                     "the move was given up; run \"oncue queue move {queue} --to {0} \
                          --force\" at \"{0}\"",
                     theirs.other
                 )),
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
-                // A cancel would make two homes.
+                // Cancelling would leave the queue with two homes.
                 _ if self.cx.catalog.queues.get(queue).is_some() && !is_from_home => {
                     let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
                     HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
@@ -159,8 +161,8 @@ impl Manager {
         staged.then(|_, _| Ok(answer))
     }
 
-    /// Stops puts, and is done once the earlier ones have reached the old home. They come back as
-    /// part of the backlog, before anything that is put here afterwards.
+    /// Blocks new puts, and reports completion once earlier puts have reached the old home. Those
+    /// messages return with the backlog, ahead of any later put.
     fn flush(
         &mut self,
         queue: &QueueName,
@@ -181,7 +183,7 @@ impl Manager {
         if let Some(users) = users_of(&self.cx, &queue) {
             return at_once(HomeAnswer::Waits(users));
         }
-        // Commits are in order: after one more write every earlier put can be seen.
+        // Commits are ordered, so every earlier put is visible after one more write.
         let written = match self.homes.flush_ends.contains_key(&queue) {
             true => Staged::nothing(),
             false => self.stage_move(&queue, row, None, now),

@@ -1,6 +1,9 @@
-//! Two managers that both hold a queue forward nothing, so no request would reveal it. Therefore
-//! each tells the others now and then whose home it is, and raises an alarm where one disagrees.
-//! So it does for queues that it has given away, which a restore of their new home would undo.
+//! Detects managers that disagree about a queue's home.
+//!
+//! If two managers both store a queue, neither forwards requests, so normal traffic would not
+//! reveal the conflict. Each manager therefore periodically tells the others which queues it
+//! stores, and raises an alarm on a conflict. It also checks the queues that it has moved away,
+//! because restoring their new home from a backup would undo the move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
@@ -20,16 +23,17 @@ use crate::scheduler::context::Context;
 
 const PERIOD: Millis = 300_000;
 
-/// After a change or a dispute. It leaves time to apply one file to several managers.
+/// The delay before homes are compared after a change or a conflict. It leaves time to apply one
+/// definitions file to several managers.
 const SOON: Millis = 10_000;
 
-/// Names of one request: all of them fit into an answer.
+/// The maximum number of queue names per request, chosen so that all of them fit in the response.
 const PAGE: usize = 400;
 
 #[derive(Default)]
 pub(super) struct Claims {
     next: Option<Timestamp>,
-    /// Lives while some manager is being asked.
+    /// A reference that stays alive while a comparison with another manager is in progress.
     asking: Weak<Vec<QueueName>>,
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
 }
@@ -55,7 +59,7 @@ async fn compare(
             false => HomeRequest::Claims(page.to_vec()),
         };
         let answer = call(&shared, &with, request).await;
-        // What it said last stands until it is reached.
+        // Keep the manager's last result until it can be reached again.
         let Ok(HomeAnswer::Disputed(queues)) = answer else {
             return;
         };

@@ -1,4 +1,4 @@
-//! What homes and moves hold back: starts of tasks, and changes of definitions.
+//! Decides when a queue's home or move must block task starts and definition changes.
 
 use oncue_core::channel::envelope;
 use oncue_core::definition::{Fault, QueueDefinition};
@@ -15,10 +15,11 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::ActiveTask;
 
-/// Messages of a transmission queue that are looked through. Further ones may be for any queue.
+/// The maximum number of messages that are searched on a transmission queue. Further messages are
+/// assumed to be for any queue.
 pub(super) const LOOKED_THROUGH: usize = 100;
 
-/// Whether a move of `queue` must wait for the task.
+/// Returns whether a move of `queue` must wait for the task to end.
 pub(super) fn uses(task: &ActiveTask, queue: &QueueName, phase: MovePhase) -> bool {
     task.queue == *queue
         || (task.session.upgrade())
@@ -101,7 +102,7 @@ pub(crate) fn home_fault(
         could_move: before.home.is_some()
             && (after.home.as_ref()).is_some_and(|home| cx.shared.channels.get(home).is_some()),
         has_puts_under_way: channel.is_some_and(|it| {
-            // A put is routed when it is made, so one in an open unit of work goes the old way.
+            // A put is routed when it is made, so an uncommitted put would still use the old route.
             let mut running = cx.tasks.running.values();
             running.any(|task| uses(task, queue, MovePhase::Pausing))
                 || may_carry(&cx.shared, &it.queue, queue)

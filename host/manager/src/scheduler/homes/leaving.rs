@@ -1,4 +1,5 @@
-//! The old home's side of a move: an operator's order, and what [`super::mover`] has achieved.
+//! The sending side of a queue move: handles the operator's command and records the progress of
+//! [`super::mover`].
 
 use oncue_core::code::Code;
 use oncue_core::definition::Usage;
@@ -22,7 +23,8 @@ use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
 impl Manager {
-    /// Answers what the new home must be asked, if it must and has not agreed yet.
+    /// Stages an operator's move command. If the new home has yet to agree, the result is the
+    /// requirements to check with it.
     pub(super) fn order_move(
         &mut self,
         queue: &QueueName,
@@ -141,7 +143,7 @@ fn needs_of(
     })
 }
 
-/// Claims the messages of a part that have neither expired nor been lost in a restart.
+/// Claims the messages of a transferred batch, except those that expired or were lost in a restart.
 fn take_part(
     shared: &ManagerState,
     owner: OwnerId,

@@ -27,24 +27,24 @@ pub(super) mod strays;
 
 const ROW_PREFIX: &str = "move/";
 
-/// Moves of one manager at a time. Each has a part in memory.
+/// The maximum number of concurrent queue moves per manager. Each move keeps one batch in memory.
 const MAX_MOVES: usize = 64;
 
-/// A move that does not get on for so long raises an alarm.
+/// The time without progress after which a queue move raises an alarm, in milliseconds.
 const STALLED: Millis = 60_000;
 
-/// What is kept of a queue that moves or has moved.
+/// The stored record of a queue that is moving or has moved.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct MoveRow {
     current: Option<Move>,
-    /// Moves to this manager that have ended.
+    /// The number of finished moves of this queue to this manager.
     turn: u64,
-    /// The last part that has arrived, while the sender may still have it too.
+    /// The last batch received, kept while the sender may still have its messages.
     last: Vec<Shipped>,
-    /// Where the last move went, if it was one from here.
+    /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
-    /// Those that the queue had when its last move from here began.
+    /// The pauses and limits that the queue had when its last outgoing move began.
     safeguards: Safeguards,
 }
 
@@ -52,10 +52,11 @@ struct MoveRow {
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,
-    /// Of a queue whose move waits for a channel: all that it waits for has a lower sequence.
+    /// For each move that waits for a channel, a sequence number above all messages that the move
+    /// waits for.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
-    /// The store has been asked to keep this manager's name.
+    /// Whether the write that stores this manager's name has been submitted.
     is_name_kept: bool,
 }
 
@@ -64,14 +65,14 @@ impl HomeTable {
         self.rows.get(queue).cloned().unwrap_or_default()
     }
 
-    /// What goes with a queue that is deleted.
+    /// Returns the deletion of a queue's move record, for a queue that is being deleted.
     pub(crate) fn deletion(&self, queue: &QueueName) -> Option<RecordChange> {
         self.rows
             .contains_key(queue)
             .then(|| delete_row(RecordKind::Host, format!("{ROW_PREFIX}{queue}")))
     }
 
-    /// Follows the definition, alteration or deletion of a queue.
+    /// Updates the state of homes after a queue was defined, altered or deleted.
     pub(super) fn update_queue(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         match cx.catalog.queues.get(queue) {
             None if self.rows.remove(queue).is_some() => note_shipment(&cx.shared, queue, None),
@@ -86,7 +87,8 @@ impl HomeTable {
         }
     }
 
-    /// Stores this manager's name. Under another name it would treat its own messages as strays.
+    /// Stores this manager's name. If it restarted under another name, it would forward its own
+    /// queues' messages as misplaced.
     fn keep_name(&mut self, cx: &mut Context) {
         if !std::mem::replace(&mut self.is_name_kept, true)
             && let Some(write) = own_name::keep(&cx.shared)

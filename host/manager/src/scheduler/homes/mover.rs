@@ -1,5 +1,6 @@
-//! Drives a move from the old home, beside the loop. It may be dropped at any moment: the next one
-//! goes on from the phase, and learns from the new home which messages have arrived.
+//! The background task that drives a queue move from the old home. It can be dropped at any time,
+//! because its successor resumes from the stored phase and asks the new home which messages have
+//! arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +24,15 @@ use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::channel::Sender;
 
-/// The pause after a hindrance doubles between these.
+/// The minimum and maximum retry delay of a move, in milliseconds. The delay doubles after each
+/// failure.
 const PAUSES: (Millis, Millis) = (5, 1_000);
 
-/// A switch whose requests fail for so long is given up, so that puts are taken again.
+/// The time after which a failing switch of homes is abandoned so that puts are accepted again, in
+/// milliseconds.
 const SWITCH_PATIENCE: Millis = 5_000;
 
-/// Asks another manager about homes.
+/// Sends a request about queue homes to another manager and returns its response.
 pub(crate) async fn call(
     shared: &ManagerState,
     to: &ManagerName,
@@ -49,7 +52,7 @@ pub(crate) async fn call(
     }
 }
 
-/// Runs `work` where channels run, until the manager stops.
+/// Spawns `work` on the channels' runtime. The work is cancelled when the manager stops.
 pub(super) fn beside_loop(
     shared: &Arc<ManagerState>,
     work: impl Future<Output = ()> + Send + 'static,
@@ -92,8 +95,8 @@ struct Mover {
     shared: Arc<ManagerState>,
     queue: QueueName,
     rounds: Rounds,
-    /// The last key that was shipped. `None` until a part was committed in this switch, after which
-    /// every earlier put can be seen.
+    /// The last idempotency key that was transferred. It is `None` until a batch has been committed
+    /// during this switch, which makes every earlier put visible.
     keys_after: Option<String>,
 }
 
@@ -115,7 +118,7 @@ impl Mover {
             if matches!(record.phase, MovePhase::Pausing | MovePhase::Switching)
                 && now.since(well_at) >= SWITCH_PATIENCE
             {
-                // If it cannot be written, it is tried after the next fault.
+                // If this write fails, it is retried after the next error.
                 let _ = self.advance(&record, None, Some(MovePhase::Copying)).await;
             }
             if let Some(moving) = self.shared.homes.moves.write().get_mut(&self.queue) {
@@ -229,7 +232,7 @@ impl Mover {
         })
     }
 
-    /// The next keys, and the last of them if more may follow.
+    /// Returns the next page of idempotency keys to transfer, and a cursor if more may follow.
     fn keys(&self, after: &str) -> Result<(Cargo, Option<String>), StoreError> {
         let mut keys = self.shared.store.keys(&self.queue, after, PART_KEYS)?;
         let now = self.shared.now();
@@ -260,7 +263,7 @@ impl Mover {
     ) -> Result<T, MoveDelay> {
         let (answer, wait) = oneshot::channel();
         let command = Command::Home(order(self.queue.clone(), answer));
-        // A refused command drops its answer.
+        // A rejected command drops its reply channel, which is handled below.
         let _ = self.shared.inbox.command(command);
         match wait.await {
             Ok(answer) => answer.map_err(|error| MoveDelay::Fault(error.message)),

@@ -110,7 +110,8 @@ pub(super) fn plugin_with_state<'a>(
     Ok((!keys.is_empty()).then_some(plugin))
 }
 
-/// Returns the digest that serves the queue, if a newer version is being kept from it.
+/// Returns the digest of the queue's active handler version, if a rollback, rollout or quarantine
+/// keeps a newer version from replacing it.
 fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     let serving = catalog.handler_of(entry)?;
     let plugin = catalog.plugins.get(&serving.plugin)?;
@@ -119,7 +120,8 @@ fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     is_held.then(|| serving.digest.clone())
 }
 
-/// Returns what the new home must confirm, or refuses a move that nothing there can make safe.
+/// Returns the conditions that the new home must confirm before the move. Fails if the move would
+/// be unsafe regardless.
 pub(super) fn precautions_of(
     catalog: &Catalog,
     targets: &Targets,
@@ -157,7 +159,8 @@ pub(super) fn precautions_of(
     })
 }
 
-/// Dead letters stay behind, so the new home would not hold their groups back.
+/// Fails if a dead letter blocks one of the queue's message groups. Dead letters are not moved, so
+/// the new home would deliver the group out of order.
 fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<(), ApiError> {
     let Some(blocker) = any_blocker(shared, queue)? else {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Sends on what lands on a queue whose home is elsewhere: messages that were backed out to it,
-//! alarms, a put that crossed the change of home, the rest of a cancelled move.
+//! Forwards messages that end up on a queue whose home is another manager. These include backed-out
+//! messages, alarms, puts that raced with a change of home, and the remainder of a cancelled move.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
     }
     let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
     let mut gather = || -> Result<(), ApiError> {
-        // One that is in use holds back only its group.
+        // A message that is in use delays only its own group.
         let mut groups_in_use = BTreeSet::new();
         for found in shared.store.earliest(queue, PART_MESSAGES, BATCH_BYTES)? {
             let id = found.message.header.id;

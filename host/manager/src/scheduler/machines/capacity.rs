@@ -1,6 +1,6 @@
 //! Shares capacity between tasks. A task lends its slot while it waits for a reply, and its fuel
-//! while it waits for anything. A requester yields to the queue that it waits for, and a quantum
-//! ends when another queue lacks room.
+//! while it waits for anything. A requesting task is cancelled if it blocks the queue that must
+//! reply, and a task's time slice is enforced when another queue lacks capacity.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,8 @@ use crate::contract::command::Answer;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::{Place, TaskTable};
 
-/// Queues asked when capacity is freed, of those that wait for it, longest first.
+/// The maximum number of waiting queues that are evaluated when capacity is freed, longest wait
+/// first.
 const ASKED_ON_RETURN: usize = 64;
 
 impl Machines {
@@ -26,7 +27,7 @@ impl Machines {
         };
         let place = running.place;
         self.ledger_mut(place).lend_slot(&running.grant);
-        // If the target cannot start even so, the requester will have to give way.
+        // If the target still cannot start a task, the requester will be cancelled.
         cx.ready.push(&target);
         cx.tasks.waits.insert(task, target);
         self.capacity_freed(cx, place);
@@ -76,8 +77,8 @@ impl Machines {
         }
     }
 
-    /// Hands out freed slots, memory or fuel: first to resuming tasks, then to queues held at step
-    /// 52.
+    /// Hands out freed slots, memory or fuel, first to resuming tasks and then to queues that are
+    /// waiting for capacity.
     pub(crate) fn capacity_freed(&mut self, cx: &mut Context, place: Place) {
         if canary("freed-slot-wakes-nobody") {
             return;
@@ -93,7 +94,7 @@ impl Machines {
                 return;
             }
             if let Some((_, Some(answer))) = resuming.pop_front() {
-                // A call that has ended meanwhile does not care.
+                // The call may have ended in the meantime.
                 let _ = answer.send(());
             }
         }
@@ -118,7 +119,7 @@ impl Machines {
         let Some(youngest) = sessions.next() else {
             return;
         };
-        // One at a time: its end has the target asked again.
+        // Cancel one task at a time, because its end causes the target to be evaluated again.
         if !youngest.is_request_cancelled()
             && !sessions.any(|session| session.is_request_cancelled())
         {
@@ -135,8 +136,8 @@ impl Machines {
         }
     }
 
-    /// Notifies running tasks whether a spent quantum ends them, and wakes those that wait in a
-    /// get.
+    /// Tells running tasks whether they must end once their time slice is used up, and wakes tasks
+    /// that are waiting in a get.
     pub(crate) fn end_quanta(&self, tasks: &TaskTable, swept: bool) {
         let tell = |flag: &AtomicBool, ledger: &Ledger, resuming: &Resuming| {
             let starved = ledger.anyone_waits() || !resuming.is_empty();

@@ -1,4 +1,5 @@
-//! Workers that went within the last hour, and the alarm for those that were lost.
+//! Tracks workers that disconnected within the last hour, and raises the alarm for those that were
+//! lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +13,16 @@ use crate::scheduler::alarms::Subject;
 use crate::scheduler::context::Context;
 use crate::tasks::worker_session::WorkerSession;
 
-/// Machines that one list names.
+/// The maximum number of machines named in one message.
 const NAMED: usize = 6;
 
-/// How long a departure is remembered, milliseconds.
+/// How long a disconnected worker is remembered, in milliseconds.
 const REMEMBERED: Millis = 3_600_000;
 
 pub(super) struct Departure {
     pub(super) seat: Arc<WorkerSession>,
     at: Timestamp,
-    /// Why it went, if nobody meant it to.
+    /// The reason for the disconnect, if it was unplanned.
     pub(super) lost: Option<String>,
 }
 
@@ -35,7 +36,8 @@ impl Departure {
     }
 }
 
-/// The newest first; one for each name, and [`MAX_WORKERS`] in all.
+/// The recently disconnected workers, newest first, with one entry per name and at most
+/// [`MAX_WORKERS`] entries.
 #[derive(Default)]
 pub(super) struct Departures(VecDeque<Departure>);
 
@@ -57,7 +59,7 @@ impl Departures {
         self.0.retain(|it| it.seat.name.as_str() != name);
     }
 
-    /// True when one was forgotten.
+    /// Removes old departures, and returns whether any was removed.
     pub(super) fn forget_old(&mut self, now: Timestamp) -> bool {
         let before = self.0.len();
         self.0.retain(|it| now.since(it.at) < REMEMBERED);
@@ -78,7 +80,7 @@ impl Machines {
     }
 }
 
-/// The first few in words, and how many more there are.
+/// Formats the first [`NAMED`] items as a list, followed by the number of remaining items.
 pub(super) fn listed<T>(all: Vec<T>, words: impl Fn(T) -> String) -> String {
     let more = all.len().saturating_sub(NAMED);
     let mut parts: Vec<_> = all.into_iter().take(NAMED).map(words).collect();

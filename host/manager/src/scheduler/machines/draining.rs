@@ -1,5 +1,5 @@
-//! Machines that an operator has taken out. They are kept by name, so that a drain outlives the
-//! restart of a worker and of the manager.
+//! Tracks the machines that an operator has drained. They are stored by name, so that a drain
+//! survives a restart of the worker or the manager.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use crate::scheduler::context::Context;
 use crate::scheduler::rows::{find, read, row};
 use crate::scheduler::staged::Staged;
 
-/// Name of the row that lists them.
+/// The name of the store row that lists the drained machines.
 const ROW: &str = "drained";
 
-/// Most machines that are drained at a time.
+/// The maximum number of drained machines.
 const MAX_DRAINED: usize = 1_000;
 
 impl Machines {

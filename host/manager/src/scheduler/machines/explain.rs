@@ -14,7 +14,7 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::task_table::Place;
 
 impl Machines {
-    /// Describes what keeps each machine from the task, closest fit first.
+    /// Describes why each machine cannot run the task, closest match first.
     fn candidates(
         &self,
         catalog: &Catalog,
@@ -78,7 +78,8 @@ impl Machines {
         parts.join(", ") + &cure.unwrap_or_default()
     }
 
-    /// Describes the machines of a queue that lacks room or fails to start, if there are several.
+    /// Describes the candidate machines for a queue whose task lacks capacity or fails to start.
+    /// Returns `None` if no worker is connected.
     pub(crate) fn describe(
         &self,
         catalog: &Catalog,
@@ -96,7 +97,8 @@ impl Machines {
         matters.then(|| format!("; {}", self.candidates(catalog, process, &need, now)))
     }
 
-    /// Returns the `machine-fits` line of `explain`, even for an empty queue. It never decides.
+    /// Returns the `machine-fits` line of `explain`, even for an empty queue. The line is
+    /// informational and does not affect the verdict.
     pub(crate) fn condition(
         &self,
         catalog: &Catalog,

@@ -12,10 +12,10 @@ use super::Machines;
 use crate::contract::status::VisibleQueues;
 use crate::scheduler::task_table::{ActiveTask, Place, TaskTable};
 
-/// Processes that are named, and queues of each.
+/// The maximum number of processes named in a description, and of queues named per process.
 const NAMED: usize = 3;
 
-/// The resource that lacks.
+/// The resource that a queue is waiting for.
 #[derive(Clone, Copy)]
 enum Resource {
     Slots,
@@ -23,12 +23,12 @@ enum Resource {
     Fuel,
 }
 
-/// What some tasks hold of it.
+/// The amount of a resource that a group of tasks holds.
 #[derive(Default)]
 struct Holding<'a> {
     tasks: u64,
     amount: u64,
-    /// How many of the tasks each queue has.
+    /// The number of these tasks on each queue.
     queues: BTreeMap<&'a QueueName, u64>,
 }
 
@@ -114,7 +114,7 @@ impl Machines {
     ) -> Vec<String> {
         let amount = |task: &ActiveTask| match resource {
             _ if !places.contains(&task.place) => 0,
-            // Also of a task that has lent its slot: it keeps its instance.
+            // A task that has lent its slot counts too, because it keeps its instance.
             Resource::Slots => 1,
             Resource::Memory => self.ledger_at(task.place).holding(&task.grant).memory,
             Resource::Fuel => self.ledger_at(task.place).holding(&task.grant).fuel,

@@ -34,24 +34,25 @@ pub(super) mod placing;
 mod supply;
 mod views;
 
-/// Tasks of one machine whose reply is there and that want their slot back, in order.
+/// The tasks on one machine that have received their reply and are waiting for a slot, in order.
 pub(crate) type Resuming = VecDeque<(TaskId, Option<Answer<()>>)>;
 
-/// With more queues than this, workers hear of changed definitions once a sweep, not at each.
+/// With more queues than this, workers are notified of definition changes once per sweep instead of
+/// after each change.
 const PROMPT_QUEUES: usize = 1_000;
 
-/// A worker on the loop. One that is gone stays until its tasks have ended.
+/// The scheduler's state for one worker. A disconnected worker is kept until its tasks have ended.
 pub(super) struct Worker {
     pub(super) seat: Arc<WorkerSession>,
     pub(super) task_host: Arc<dyn TaskHost>,
     pub(super) ledger: Ledger,
     pub(super) resuming: Resuming,
-    /// As the loop has last taken them.
+    /// The worker's offer and rights, as last read by the scheduler.
     terms: Arc<Terms>,
     is_gone: bool,
 }
 
-/// The settings of the host as a machine. `ManagerConfig` describes them.
+/// The host's own settings for running tasks, documented in `ManagerConfig`.
 pub(crate) struct HostMachine {
     pub(crate) capacity: Resources,
     pub(crate) labels: BTreeSet<Label>,
@@ -62,7 +63,7 @@ pub(crate) struct HostMachine {
 /// The host and its workers, each with its capacity.
 pub(crate) struct Machines {
     shared: Arc<ManagerState>,
-    /// The host's sandbox. Each worker has its own, as it has its own ledger and resuming tasks.
+    /// The sandbox that runs tasks on the host itself.
     task_host: Arc<dyn TaskHost>,
     pub(super) ledger: Ledger,
     resuming: Resuming,
@@ -74,16 +75,19 @@ pub(crate) struct Machines {
     pub(super) ignores_runs_on: bool,
     pub(super) workers: BTreeMap<Place, Worker>,
     departures: departures::Departures,
-    /// Names of workers and hosts; durable.
+    /// The names of the drained workers and hosts. The set is persisted.
     drained: BTreeSet<String>,
     penalties: BTreeMap<(Place, ProcessName), Penalty>,
-    /// Tasks that were asked to end because of their machine, and where their work is to go on.
+    /// The tasks that were asked to end so that their work can move, each with the intended new
+    /// machine.
     sent_away: BTreeMap<TaskId, Option<Place>>,
-    /// Of the ledgers of workers that are gone.
+    /// The counts of refused starts from workers that have disconnected.
     past_refusals: RefusalCounts,
-    /// False while there is nothing to choose: no worker, no `runs-on`, no drain.
+    /// Whether tasks need placement at all. False if there is no worker, no `runs-on` attribute and
+    /// no drained machine.
     pub(super) is_in_use: bool,
-    /// Workers' orders are to be made anew in this turn, or at the next sweep.
+    /// Whether the workers' instructions must be recomputed in this iteration. `orders_due_later`
+    /// defers that to the next sweep.
     pub(super) orders_due_now: bool,
     orders_due_later: bool,
 }
@@ -180,7 +184,7 @@ impl Machines {
         }
     }
 
-    /// Adds the workers that have joined, and reads the current terms of all workers.
+    /// Adds the workers that have joined, and reads the current offer and rights of every worker.
     #[cold]
     pub(super) fn read_reports(&mut self, catalog: &Catalog, now: Timestamp) {
         for (seat, task_host) in self.seats.take_news() {
@@ -199,7 +203,7 @@ impl Machines {
         }
         // In the order of joining, so that a worker's return follows its departure.
         for worker in self.workers.values_mut().filter(|it| !it.is_gone) {
-            // Read first: the terms of a closed seat are its last.
+            // Check for closure first, so that the terms read from a closed session are final.
             worker.is_gone = !worker.seat.is_open();
             worker.terms = worker.seat.terms.load_full();
             worker.ledger.set_capacity(worker.terms.offer.capacity);
@@ -254,7 +258,7 @@ impl Machines {
         self.orders_due_now = true;
     }
 
-    /// Marks the workers' orders as outdated after a queue was defined, altered or deleted.
+    /// Marks the workers' instructions as outdated after a queue was defined, altered or deleted.
     pub(super) fn bindings_changed(&mut self, catalog: &Catalog) {
         self.orders_due_later = true;
         self.orders_due_now |= catalog.queues.len() <= PROMPT_QUEUES;

@@ -1,5 +1,5 @@
-//! Tasks that are on the wrong machine. None is moved: it ends at its next boundary, and the rule
-//! starts another.
+//! Rebalances tasks between machines. A task is never migrated. It ends after its current unit of
+//! work, and the trigger starts a new task elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::{ActiveTask, Place, TaskTable};
 
-/// Tasks for which one sweep looks for a better machine.
+/// The maximum number of tasks that one sweep considers for rebalancing.
 const MAX_LOOKS: usize = 1_000;
 
 impl Machines {
@@ -26,7 +26,7 @@ impl Machines {
         }
     }
 
-    /// Stops the tasks that could not be started on their machine now.
+    /// Stops the tasks whose machine is no longer allowed to run them.
     pub(super) fn end_misplaced_tasks(&mut self, cx: &Context) {
         let mut misplaced = Vec::new();
         for (&task, running) in &cx.tasks.running {
@@ -117,7 +117,7 @@ impl Machines {
     }
 }
 
-/// What each machine's load will be when the tasks that were sent away have ended.
+/// The projected load of each machine after the rebalanced tasks have ended.
 type Loads = BTreeMap<Place, Load>;
 
 fn shift(loads: &mut Loads, from: Place, to: Option<Place>) {

@@ -1,4 +1,5 @@
-//! The choice of a machine for a queue's next task, and what follows from its start and its end.
+//! Chooses the machine for a queue's next task, and handles the results of starting and ending the
+//! task there.
 
 use std::sync::Arc;
 
@@ -21,21 +22,23 @@ use crate::scheduler::task_table::{ActiveTask, Place};
 use crate::tasks::worker_session::{Terms, WorkerSession};
 use crate::tasks::{StartError, TaskHost, TaskSession};
 
-/// Which ledger step 50 asks.
+/// The result of choosing a machine for a task, which determines whose capacity is checked.
 pub(crate) enum Choice {
-    /// That of `place`. If it has no room, neither have the others that fit.
+    /// The task is to run on `place`. If that machine has no capacity, neither do the others in
+    /// `fitting`.
     At {
         place: Place,
         fitting: Vec<Place>,
         demand: Demand,
     },
-    /// None: no machine fits.
+    /// No machine is suitable for the task.
     Nowhere(HoldReason),
-    /// One that just suffices: step 62 will hold the start, and no shortage is to hide why.
+    /// The component is not ready. The placeholder ledger has just enough capacity, so that the
+    /// reported reason is the component and not a shortage.
     Unready(Box<Ledger>),
 }
 
-/// What the trigger process works with.
+/// The machine on which a task is to be started, with its ledger and sandbox.
 pub(crate) struct Site<'a> {
     pub(crate) place: Place,
     pub(crate) ledger: &'a mut Ledger,
@@ -50,7 +53,8 @@ pub(crate) struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// A worker that lacks the next version of a rollout serves with the current one alone.
+    /// Starts the task. A worker that has not loaded the next version of a rollout runs only the
+    /// current version.
     #[inline]
     pub(crate) fn start(
         &self,
@@ -165,7 +169,7 @@ impl Machines {
             let shortage = machine
                 .ledger
                 .lacks(queue, need.demand, facts.running == 0, now);
-            // Room first, then a shortage that tasks cure by ending.
+            // Prefer a machine with capacity, then one whose shortage ends when a task ends.
             let rank = shortage.map(|it| matches!(it, Shortage::Headroom { .. }));
             (*place, rank, machine.load())
         });
@@ -184,8 +188,8 @@ impl Machines {
         })
     }
 
-    /// Makes a queue that lacks room wait at exactly the machines that fit. A queue whose start
-    /// failed is evaluated again at once if another machine can serve it.
+    /// Registers a queue that lacks capacity as waiting on exactly the suitable machines. A queue
+    /// whose start failed is evaluated again at once if another machine can serve it.
     pub(crate) fn after_placing(
         &mut self,
         cx: &mut Context,
@@ -246,8 +250,8 @@ impl Machines {
         has_other
     }
 
-    /// Adjusts a task's end before step 68, so that its queue does not back off for a machine's
-    /// fault.
+    /// Adjusts the report of a task's end, so that its queue does not back off because of a
+    /// machine's failure.
     pub(crate) fn task_ended(
         &mut self,
         cx: &mut Context,

@@ -1,4 +1,5 @@
-//! What a worker is told to load and may fetch: only what a task of its own could need.
+//! Decides which components a worker loads and may fetch. A worker gets only the components that
+//! its tasks could need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,17 +58,19 @@ impl Machines {
         matching(allowed.first()?)
     }
 
-    /// Recomputes every worker's orders.
+    /// Recomputes every worker's instructions, which list the components to load.
     #[cold]
     pub(crate) fn send_worker_orders(&mut self, cx: &Context) {
         let is_compiling = |(_, it): (_, &ProcessEntry)| it.component == ComponentState::Compiling;
-        // A version that was replaced stays loaded while a task of it may be on its way there.
+        // A replaced version stays loaded while one of its tasks may still be starting on the
+        // worker.
         let on_workers = cx.tasks.running.values().filter_map(|running| {
             self.workers.get(&running.place)?;
             Some(running).filter(|it| is_outdated(&cx.catalog, it))
         });
         let with_old_tasks: BTreeSet<_> = on_workers.map(|running| running.place).collect();
-        // Most workers share their rights, and each look may go through all queues.
+        // Cache by rights, because most workers have the same rights and each computation may scan
+        // all queues.
         let mut by_rights = BTreeMap::new();
         for (place, worker) in self.connected() {
             let (machine, rights) = (self.machine(place), &worker.terms.rights);

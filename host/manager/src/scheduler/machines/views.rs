@@ -13,10 +13,11 @@ use crate::contract::worker::{WorkerComponent, WorkerState, WorkerView, WorkersV
 use crate::scheduler::task_table::{Place, TaskTable};
 use crate::tasks::worker_session::WorkerSession;
 
-/// Troubles that are listed of one machine.
+/// The maximum number of problems listed for one machine.
 const MAX_TROUBLES: usize = 20;
 
-/// How long a refused namesake is shown, in milliseconds. It asks again far sooner.
+/// How long a warning about a second worker with the same name is shown, in milliseconds. That
+/// worker retries much sooner.
 const CONTESTED: Millis = 10_000;
 
 impl Machines {
@@ -134,7 +135,7 @@ impl Machines {
     }
 }
 
-/// What is known of a worker whether it is there or not.
+/// Returns the parts of a worker's view that are available even after it has disconnected.
 fn view_of(seat: &WorkerSession, now: Timestamp) -> WorkerView {
     let terms = seat.terms.load();
     let contested = Timestamp(seat.contested.load(Ordering::Relaxed));

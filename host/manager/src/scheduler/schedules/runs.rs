@@ -15,7 +15,8 @@ use crate::contract::error::ApiError;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::staged::Staged;
 
-/// Puts the schedule's message now, whatever `overlap` says. The next scheduled time stays.
+/// Puts the schedule's message immediately, ignoring `overlap`. The next scheduled time is
+/// unchanged.
 pub(crate) fn run_schedule(
     catalog: &Catalog,
     queue: QueueName,
