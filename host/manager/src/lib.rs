@@ -1,20 +1,20 @@
-//! The queue manager: one loop that evaluates queues and starts tasks, and the sessions that tasks
-//! run in.
+//! The queue manager: a scheduler loop that evaluates queues and starts tasks, and the sessions in
+//! which tasks run.
 //!
-//! Each folder imports only those below it; `tests/tidy` holds the order.
+//! Each module imports only the modules listed below it. `tests/tidy` enforces the order.
 //!
-//! | Folder | What |
+//! | Module | Purpose |
 //! |---|---|
-//! | [`worker`] | runs another machine's tasks |
-//! | [`queue_manager`] | opens, runs and ends it all |
-//! | [`api`] | what front doors call |
-//! | [`scheduler`] | the loop; only it writes gates, tables and the ledger |
-//! | [`tasks`] | one task's unit of work, and the seam to the sandbox |
-//! | [`queues`] | per-queue shared state, wake-ups, the loop's inbox |
-//! | [`observe`] | metrics, traces, records |
-//! | [`contract`] | plain types that cross threads; the seams to time and chance |
+//! | [`worker`] | runs tasks for another machine |
+//! | [`queue_manager`] | starts, runs and shuts down a queue manager |
+//! | [`api`] | the interface that front ends call |
+//! | [`scheduler`] | the loop that owns trigger state, definitions and resource accounting |
+//! | [`tasks`] | a task's units of work, and the interface to the sandbox |
+//! | [`queues`] | shared per-queue state, wake-ups and the scheduler's inbox |
+//! | [`observe`] | metrics, traces and task records |
+//! | [`contract`] | plain types that cross threads, and the clock and random interfaces |
 //!
-//! Refuses to do: know wasmtime, HTTP, or files other than the in-flight file.
+//! The crate does not depend on wasmtime or HTTP, and uses no file except the in-flight file.
 
 pub mod api;
 pub mod contract;

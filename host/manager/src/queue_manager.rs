@@ -1,10 +1,9 @@
-//! The queue manager as a whole: opened over a store, run on a thread of its own, shut down by a
-//! protocol.
+//! Opens a queue manager on a store, runs it on its own thread and shuts it down.
 //!
-//! Shutdown: no new task starts and running ones end at their next unit boundary (*draining*); at
-//! the deadline what still runs is cut off, undone and uncharged (*cancelling*); then the loop ends
-//! and the store is closed. What was owed is owed again at the next start, because owed is
-//! computed.
+//! Shutdown has two phases. While *draining*, no task starts and running tasks end after their
+//! current unit of work. At the deadline, *cancelling* terminates the remaining tasks and rolls
+//! them back without counting a failed attempt. The scheduler then exits and the store is closed.
+//! No trigger is lost, because the next start computes triggers from the queues' contents.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -55,52 +54,55 @@ mod trial;
 pub use replay::replay;
 pub use trial::trial_start;
 
-/// Commands to the plugins directory that may wait.
+/// The capacity of the command channel to the plugins directory.
 const PLUGIN_COMMANDS: usize = 16;
 
-/// After the deadline of a shutdown, how long tasks that were cut off may take to be gone.
+/// How long a shutdown waits for tasks to end after it has terminated them.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
-/// How a queue manager is set up.
+/// The configuration of a queue manager.
 pub struct ManagerConfig {
-    /// Its name, in trigger messages.
+    /// The queue manager's name.
     pub name: String,
-    /// What the program was built from, to be shown.
+    /// The program's build information, shown in the status.
     pub build: BuildView,
-    /// All there is to run tasks with.
+    /// The slots, memory and fuel available for tasks.
     pub capacity: Resources,
-    /// What `runs-on` may ask of this host, beside `host` and its name.
+    /// The labels that `runs-on` can match on this host, in addition to `host` and the host's name.
     pub labels: BTreeSet<Label>,
-    /// Runs every process here, whatever its `runs-on`: for an author's machine.
+    /// Whether to run every process on this host regardless of `runs-on`, for local development.
     pub ignores_runs_on: bool,
-    /// What step 50 reserves for a queue to which nothing is bound.
+    /// The resources that the trigger reserves for a queue that has no process.
     pub default_demand: Demand,
-    /// Milliseconds between two sweeps.
+    /// The interval at which every queue is reevaluated, in milliseconds.
     pub sweep_period: Millis,
-    /// How much is kept of task records.
+    /// The size and age limits for task records.
     pub retention: Retention,
-    /// Whether a dead letter that expires is marked and kept, or deleted.
+    /// Whether an expired dead letter is marked and kept instead of deleted.
     pub keeps_expired_dead_letters: bool,
-    /// The in-flight file; `None` for a volatile manager.
+    /// The path of the in-flight file, or `None` for a manager without a data directory.
     pub in_flight: Option<PathBuf>,
-    /// Stands for that file in a simulation: what [`Manager::in_flight`] said at the last end.
+    /// Replaces the in-flight file in a simulation, with the result of [`Manager::in_flight`] from
+    /// the previous run.
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
-    /// This host among those of a shared store, which it must own.
+    /// This host's membership in a shared store. The host must be the store's owner.
     pub member: Option<Arc<Member>>,
-    /// The way to other managers. Without it, channels retry for ever.
+    /// The transport to other managers. Without it, channels retry forever.
     pub channel_link: Option<Arc<dyn ChannelLink>>,
-    /// For so many milliseconds after a start or a lapse, no consumer's lease is taken back: acks
-    /// that other hosts have held meanwhile go first.
+    /// The time after a start or a store outage in which no consumer's lease expires, in
+    /// milliseconds. It lets acks that other hosts have buffered arrive first.
     pub lease_grace: Millis,
-    /// After so many milliseconds of silence a worker's messages go elsewhere.
+    /// The time without contact after which a worker is considered lost and its messages are
+    /// redelivered, in milliseconds.
     pub worker_timeout: Millis,
-    /// Seed of all chance, lease tokens included: for tests. A host has `None`.
+    /// A fixed seed for all random numbers, including lease tokens. It is for tests only, and
+    /// `None` in production.
     pub seed: Option<u64>,
-    /// Real memory headroom in bytes, if it can be measured.
+    /// Returns the machine's free memory in bytes, if that can be measured.
     pub headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
-    /// Records traces, and where to; `None` records none.
+    /// The tracing configuration, or `None` to disable tracing.
     pub traces: Option<TraceConfig>,
-    /// Sees the calls of guests: a bench's. A host has none.
+    /// A test hook that observes handlers' operations. It is `None` in production.
     pub probe: Option<Arc<dyn Probe>>,
     /// Whether a plugins directory will be read. Until it has been, a component that was not
     /// reported counts as compiling rather than missing.
@@ -149,11 +151,11 @@ pub struct QueueManager {
 }
 
 impl Manager {
-    /// A manager over a store: recovered, not yet running. For tests, which step it by hand; see
-    /// [`QueueManager::start`].
+    /// Opens and recovers a manager without running it, for tests that step the loop manually. See
+    /// also [`QueueManager::start`].
     ///
     /// # Errors
-    /// A store that cannot be read or written, or definitions that cannot be understood.
+    /// The store cannot be read or written, or a stored definition is invalid.
     pub fn open(
         config: ManagerConfig,
         store: Arc<dyn Store>,
@@ -163,10 +165,10 @@ impl Manager {
         pollster::block_on(Self::opening(config, store, clock, task_host))
     }
 
-    /// [`Self::open`] for a caller whose own thread steps the store.
+    /// The async form of [`Self::open`], for a caller that drives the store on the same thread.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// Same as [`Self::open`].
     pub async fn opening(
         mut config: ManagerConfig,
         store: Arc<dyn Store>,
@@ -175,7 +177,8 @@ impl Manager {
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
         config.name = own_name::settle(store.as_ref(), &config.name)?;
-        // The file's date is by this machine's clock, which a shared store does not go by.
+        // The file's timestamp is from this machine's clock, but a shared store uses the database's
+        // clock.
         let file = config.in_flight.as_deref();
         let dated = file.filter(|_| config.member.is_none());
         let mut checkpoint = Checkpoint::of(&recovered, dated)?;
@@ -186,7 +189,7 @@ impl Manager {
                 checkpoint.time = checkpoint.time.or_later(inherited.time);
                 suspects.extend(inherited.in_flight);
             } else {
-                // An owner has ended in order since the file was written.
+                // An owner has shut down cleanly since the file was written.
                 suspects.clear();
             }
             clock = Arc::new(DatabaseClock {
@@ -219,19 +222,19 @@ impl Manager {
         Ok((manager, handle, plugin_commands))
     }
 
-    /// The messages that would be suspects if the process died now.
+    /// Returns the messages in flight, which would become suspects if the process crashed now.
     #[must_use]
     pub fn in_flight(&self) -> Vec<(QueueName, MessageId)> {
         Vec::from_iter(self.marks().into_iter().map(|mark| (mark.queue, mark.id)))
     }
 
-    /// The same as the in-flight file has them, for [`crate::scheduler::inheritance::publish`].
+    /// Returns the entries of the in-flight file, for [`crate::scheduler::inheritance::publish`].
     #[must_use]
     pub fn marks(&self) -> Vec<Mark> {
         self.shared.in_flight.marked()
     }
 
-    /// A loop that knows nothing of the store yet.
+    /// Creates a scheduler with empty state, before recovery.
     fn new(
         config: ManagerConfig,
         task_host: Arc<dyn TaskHost>,
@@ -288,10 +291,10 @@ impl Manager {
 }
 
 impl QueueManager {
-    /// Opens a manager and runs it on a thread of its own.
+    /// Opens a manager and runs it on its own thread.
     ///
     /// # Errors
-    /// As [`Manager::open`], or no thread could be made.
+    /// Those of [`Manager::open`], or the thread cannot be spawned.
     pub fn start(
         config: ManagerConfig,
         store: Arc<dyn Store>,
@@ -314,19 +317,19 @@ impl QueueManager {
         })
     }
 
-    /// To talk to it.
+    /// Returns a handle for calling the queue manager.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// The plugins directory's end of its commands. `None` the second time.
+    /// Takes the receiver of commands for the plugins directory. Later calls return `None`.
     pub fn take_plugin_commands(&mut self) -> Option<mpsc::Receiver<PluginCommand>> {
         self.plugin_commands.take()
     }
 
-    /// Ends it: drains for at most `deadline`, then cuts off, then closes the store. True when
-    /// every task ended by itself.
+    /// Shuts the manager down. Waits up to `deadline` for running tasks, terminates the rest and
+    /// closes the store. Returns true if no task had to be terminated.
     pub async fn shutdown(mut self, deadline: Duration) -> bool {
         let shared = Arc::clone(&self.handle.shared);
         let drained = self.enter_and_wait(Phase::Draining, deadline).await;
@@ -364,7 +367,7 @@ impl QueueManager {
     }
 }
 
-/// The in-flight file, and the messages that stood in it after an unclean end.
+/// Opens the in-flight file, and returns the entries that an unclean shutdown left in it.
 fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), ApiError> {
     if let Some(left) = config.left_in_flight.take() {
         let internal = |error| ApiError::new(Code::Internal, error);
@@ -393,7 +396,7 @@ fn run(manager: &mut Manager) {
         let sleep = next.since(shared.now());
         shared.inbox.wait(sleep);
     }
-    // Closing the store waits for it.
+    // Closing the store waits for this write.
     let now = manager.read_clocks();
     manager.checkpoints.write(&mut manager.cx, Vec::new(), now);
 }

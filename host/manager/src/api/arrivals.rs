@@ -1,4 +1,5 @@
-//! From the messages of a batch to puts: each to its target, or to the dead-letter queue.
+//! Converts the messages of a received channel batch to puts, each to its destination queue or to
+//! the dead-letter queue.
 
 use std::collections::BTreeMap;
 
@@ -25,17 +26,17 @@ use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::homes::moving;
 
-/// Why a message does not reach its target.
+/// The reason why a received message is not put on its destination queue.
 enum Obstacle {
-    /// It is there already, under its idempotency key.
+    /// The message is a duplicate according to its idempotency key.
     Repeat,
-    /// The local queue that would take it is full.
+    /// The local queue that would store the message is full.
     Full {
         queue: QueueName,
         why: String,
     },
     Lasting(DeadLetterReason, String),
-    /// This host cannot decide, so the batch fails and is sent again.
+    /// A store read failed, so the whole batch fails and is sent again.
     Unreadable(StoreError),
 }
 
@@ -45,14 +46,16 @@ impl From<ApiError> for Obstacle {
     }
 }
 
-/// Precedes the manager in a dead letter's origin if nothing vouches for it.
+/// The prefix added to the manager name in a dead letter's origin if the sender's token does not
+/// prove that name.
 const UNVERIFIED: &str = "unverified.";
 
-/// Properties that an invalid message keeps beyond a put's limit, and their bytes. A manager adds
-/// some of its own to messages that may already be at the limit.
+/// The extra number and bytes of properties that an invalid message may keep beyond a put's limits.
+/// Managers add their own properties to messages that may already be at the limit.
 const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
 
-/// What is left of a header that a put may not have.
+/// The validation errors and the remaining properties of a received message whose header is
+/// invalid.
 struct Salvaged {
     faults: String,
     properties: Vec<(String, String)>,
@@ -88,7 +91,7 @@ fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
     Some(Salvaged { faults, properties })
 }
 
-/// The puts of one batch.
+/// Collects the puts for one received channel batch.
 pub(super) struct Arrivals<'a> {
     shared: &'a ManagerState,
     rights: &'a SenderRights,
@@ -96,7 +99,7 @@ pub(super) struct Arrivals<'a> {
     pub(super) puts: Vec<Put>,
     pub(super) dead_letters: Vec<DeadLetterReason>,
     pub(super) groups: BlockedGroups<'a>,
-    /// Puts so far, by queue.
+    /// The number of puts collected so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
 }
@@ -119,7 +122,8 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    /// Adds messages until one must wait for room, and returns that one.
+    /// Adds the batch's messages until one must wait for room on its queue, and returns that
+    /// message's id.
     pub(super) fn add_all(
         &mut self,
         batch: &Batch,
@@ -155,8 +159,8 @@ impl<'a> Arrivals<'a> {
         Ok(None)
     }
 
-    /// Returns the message as it is here, and what is wrong with its header if a put of it would be
-    /// refused. The sender's transmission queue has given it its defaults.
+    /// Converts a received message to a local put. Also returns the validation errors if its header
+    /// is invalid. The sender has already applied defaults.
     pub(super) fn put_of(&self, carried: &Carried) -> Result<(Put, Option<String>), ApiError> {
         let (shared, now) = (self.shared, self.shared.now());
         let mut options = carried.options();
@@ -202,14 +206,15 @@ impl<'a> Arrivals<'a> {
         if manager == *self.from && self.rights.vouches_for(self.from) {
             return origin.at(self.from);
         }
-        // No channel leads there, so a redrive leaves the dead letter where it is.
+        // No channel has this name, so a redrive leaves the dead letter in place.
         let claimed = manager.as_str().trim_start_matches(UNVERIFIED);
         let marked = ManagerName::new(&format!("{UNVERIFIED}{claimed:.64}"));
         origin.at(&marked.expect("a prefix and a shortened name make a valid name"))
     }
 
-    /// An old home that was forced to give a queue up sends the rest before this manager knows. It
-    /// must wait, or it would go back and forth until it is dead.
+    /// Rejects messages from the old home of a queue that is still arriving here. After a forced
+    /// move the old home forwards its remaining messages early, and they would bounce between the
+    /// managers until they hit the hop limit.
     fn check_no_return(&self, queue: &QueueName) -> Result<(), ApiError> {
         let (homes, queue) = (&self.shared.homes, self.shared.localized(queue));
         match homes.is_used().then(|| homes.move_of(&queue)).flatten() {
@@ -218,7 +223,7 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    /// Routes a put, if nothing stands in its way.
+    /// Checks a received put and routes it to its queue, or returns why it cannot be delivered.
     fn direct(
         &mut self,
         put: &mut Put,
@@ -241,7 +246,7 @@ impl<'a> Arrivals<'a> {
         let is_relayed = route.remote().is_some();
         let has_expired = put.dead_letter.as_ref().is_some_and(|it| it.expired);
         if has_expired && !is_relayed && route.attributes.process.is_some() {
-            // It has lost its expiry on the way, and a handler must not take it for work.
+            // The message is an expired dead letter, which must not reach a handler.
             (put.queue, put.due, put.key) = (QueueName::dead_letter(), None, None);
             return Ok(());
         }
@@ -249,7 +254,8 @@ impl<'a> Arrivals<'a> {
             && !is_relayed
             && self.shared.homes.shipped_to.read().get(target) == Some(self.from)
         {
-            // Back from a move that was given up. The queue had taken it, so no limit holds.
+            // The message returns from a cancelled move. The queue accepted it before, so no limit
+            // applies.
             *self.added.entry(target.clone()).or_default() += 1;
             put.key = None;
             return Ok(());
@@ -281,7 +287,8 @@ impl<'a> Arrivals<'a> {
         put.header.hop_count += u8::from(is_relayed);
         put.max_depth = Some(max);
         route.address(put);
-        // Only the home remembers a key: a message that passed here twice would be its own repeat.
+        // Only the home stores the key. Otherwise a message that passed here twice would be dropped
+        // as a duplicate.
         let window = route.attributes.idempotency_window;
         put.key.take_if(|_| is_relayed || window == 0);
         if let Some(key) = &mut put.key {
@@ -290,8 +297,8 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Gives a reply its expiry, and keeps a sender that may not reply to this manager's requests
-    /// from having a handler do it.
+    /// Caps the expiry of a reply. Also stops a sender that may not put to `oncue.replies` from
+    /// forging a reply through a handler.
     fn limit_reply(&self, put: &mut Put, attributes: &QueueAttributes) {
         let (replies, header) = (QueueName::replies(), &mut put.header);
         if put.queue == replies {
@@ -304,7 +311,8 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    /// Keeps a message behind the dead letters of its group.
+    /// Rejects a message if an earlier message of its group is a dead letter, to preserve the
+    /// group's order.
     fn check_group(&mut self, put: &Put) -> Result<(), Obstacle> {
         if canary("channel-group-passes-dead-letter") {
             return Ok(());
@@ -320,11 +328,12 @@ impl<'a> Arrivals<'a> {
              the group's dead letters",
             blocker.id
         );
-        // With the same reason, the same redrive takes both.
+        // Use the blocker's reason, so that one redrive selects both messages.
         Err(Obstacle::Lasting(blocker.reason, why))
     }
 
-    /// Finds what the store would, which could only refuse the whole batch.
+    /// Checks a put's idempotency key in advance, because a conflict in the store would fail the
+    /// whole batch.
     fn check_key(&self, put: &Put) -> Result<(), Obstacle> {
         let Some(key) = &put.key else { return Ok(()) };
         let store = &self.shared.store;
@@ -358,7 +367,7 @@ impl<'a> Arrivals<'a> {
         let target = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         let mut record = DeadLetter::of_channel(reason, target, why, self.shared.now());
         if let Some(earlier) = &put.dead_letter {
-            // Without its marks, the next redrive would deliver it.
+            // Keep the marks, or the next redrive would deliver the message.
             (record.expired, record.resent) = (earlier.expired, earlier.resent);
         }
         put.dead_letter = Some(record);
@@ -367,7 +376,7 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// The puts are durable.
+    /// Updates the metrics after the batch's puts have been committed.
     pub(super) fn count(self) {
         let metrics = &self.shared.metrics;
         for (queue, count) in self.added {

@@ -9,7 +9,7 @@ use super::handle::Backups;
 use crate::contract::error::ApiError;
 
 impl Backups<'_> {
-    /// Takes a snapshot of the store and holds it for reading.
+    /// Starts a backup by taking a snapshot of the store.
     ///
     /// # Errors
     /// `too-many-backups`, `not-supported` on a volatile host, or a failed read.
@@ -25,7 +25,7 @@ impl Backups<'_> {
         Ok(summary)
     }
 
-    /// Returns each backup that the host holds, and how long it has not been read.
+    /// Returns each backup in progress, with the time since it was last read.
     #[must_use]
     pub fn list(self) -> Vec<(Summary, Millis)> {
         self.shared.backups.list(self.shared.now())

@@ -1,5 +1,5 @@
-//! Work on all messages of a queue. It is done in small units of work, one at a time, so that the
-//! store's lock, its committer and the caller's thread serve everybody else in between.
+//! Operations on all messages of a queue. They run as a series of small units of work, so that
+//! other clients can use the store in between.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,14 +19,16 @@ use crate::contract::error::ApiError;
 use crate::queues::pending::settlement;
 use crate::queues::{Phase, QueueState, Settler};
 
-/// Messages of one unit.
+/// The number of messages per unit of work in a bulk operation.
 pub(super) const BULK_PAGE: usize = 250;
 
-/// Pages of one walk through a queue, which may grow meanwhile: ten million messages.
+/// The maximum number of pages in one scan of a queue, which may grow during the scan. This allows
+/// ten million messages.
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// From `began`, a steady time, until now, as the times of browsed messages go.
+    /// Returns the period from the steady time `began` until now, in the wall-clock time that
+    /// browsed messages use.
     pub(super) fn wall_period_since(&self, began: Timestamp) -> Period {
         Period {
             after: self.shared.to_wall(began),
@@ -34,7 +36,7 @@ impl Handle {
         }
     }
 
-    /// Returns the next page of a walk through all messages of a queue.
+    /// Returns the next page of a scan through all messages of a queue.
     pub(super) fn bulk_page(
         &self,
         queue: &QueueName,
@@ -43,7 +45,7 @@ impl Handle {
         self.messages().browse(queue, cursor, BULK_PAGE, false)
     }
 
-    /// Between two pages: lets others run, and ends the work when the host stops.
+    /// Yields to other tasks between two pages of a bulk operation. Fails if the host is stopping.
     pub(super) async fn give_way(&self) -> Result<(), ApiError> {
         tokio::task::yield_now().await;
         match self.shared.phase() {
@@ -55,7 +57,7 @@ impl Handle {
         }
     }
 
-    /// Settles those of a page's messages that nobody holds; answers how many.
+    /// Settles the messages of a page that are not in flight, and returns their number.
     pub(super) async fn settle_page<'a>(
         &self,
         queue: &QueueName,
@@ -63,8 +65,8 @@ impl Handle {
     ) -> Result<u64, ApiError> {
         let mut unit = BulkUnit::new(self, queue);
         let mut done = 0;
-        // A page is ordered by priority. Messages for another manager are put anew, which must not
-        // reorder a group.
+        // A page is ordered by priority. Sort it by sequence, because messages for another manager
+        // get new ids and their groups must stay in order.
         let mut page = Vec::from_iter(page);
         page.sort_by_key(|(browsed, _)| browsed.message.header.id.sequence);
         for (browsed, mut disposition) in page {
@@ -80,7 +82,7 @@ impl Handle {
                     continue;
                 }
                 if let Disposition::Requeue(attempts) = &mut disposition {
-                    // It may have failed once more since it was browsed.
+                    // The message may have failed again since it was browsed.
                     *attempts = message.attempts;
                 }
                 unit.settle(message, disposition);
@@ -96,12 +98,12 @@ impl Handle {
 }
 
 impl Messages<'_> {
-    /// Removes all messages that were put before the call and are not in flight. Returns their
+    /// Removes all messages that were put before the call and are not in flight, and returns their
     /// number.
     ///
     /// # Errors
-    /// `unknown-queue`, `draining`, or a store that does not write. What was removed until then is
-    /// gone, and the error says how much.
+    /// `unknown-queue`, `draining`, or a failed write. Messages removed before the error stay
+    /// removed, and the error reports how many.
     pub async fn clear(self, queue: &QueueName) -> Result<u64, ApiError> {
         let _mark = ClearMark::on(self.handle.queue_state(queue)?);
         let mut clear = Clear {
@@ -124,13 +126,14 @@ fn marks(message: &Message) -> Option<(bool, bool)> {
     Some((record.expired, record.resent))
 }
 
-/// The error of work that got part of the way. Logged too: whoever asked may have left.
+/// Adds the number of completed messages to the error of an interrupted bulk operation. The error
+/// is also logged, because the client may have disconnected.
 pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> ApiError {
     if done > 0 {
         // A delete passes on the error of its last clear, which has a count of its own.
         let changed = done.saturating_add(error.changed_messages.into());
         if error.code == Code::StoreMoved {
-            // That code would have the whole request repeated.
+            // `store-moved` would make the client repeat the whole request.
             let fact = "the store has moved to another host; ask again for the rest";
             error = ApiError::new(Code::Draining, fact);
         }
@@ -143,8 +146,8 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
     error
 }
 
-/// The time for which some work has run. It has an end, so that a dead letter which a wrong clock
-/// dated ahead is not spared for ever.
+/// The time span during which a bulk operation has been running. It has an upper bound, so that a
+/// dead letter dated in the future by a wrong clock is not skipped forever.
 #[derive(Clone, Copy)]
 pub(super) struct Period {
     after: Timestamp,
@@ -152,14 +155,15 @@ pub(super) struct Period {
 }
 
 impl Period {
-    /// Whether a message failed in it. A move keeps the sequence, so only the record can tell.
+    /// Returns whether the message became a dead letter during this period. Only its record can
+    /// show this, because a moved message keeps its sequence number.
     pub(super) fn covers(self, record: Option<&DeadLetter>) -> bool {
         record.is_some_and(|record| self.after < record.time && record.time <= self.until)
     }
 }
 
-/// Keeps redrives away from a queue while it is cleared: what they move has an old sequence and no
-/// record, so the clear could not tell it from what it is to remove.
+/// A guard that blocks redrives to a queue while the queue is being cleared. A redriven message has
+/// an old sequence number and no record, so the clear would remove it.
 struct ClearMark(Arc<QueueState>);
 
 impl ClearMark {
@@ -182,9 +186,10 @@ pub(super) fn is_being_cleared(queue: &QueueState) -> bool {
 struct Clear<'a> {
     handle: &'a Handle,
     queue: &'a QueueName,
-    /// Messages from here on were put after the clear was asked for, and stay.
+    /// The first sequence number after the start of the clear. Messages from this number upward are
+    /// kept.
     end: Sequence,
-    /// Messages that failed after this stay too.
+    /// The start time of the clear. Messages that became dead letters later are kept.
     began: Timestamp,
     removed: u64,
 }
@@ -194,12 +199,14 @@ impl Clear<'_> {
         while self.remove_oldest_ready().await? == BULK_PAGE as u64 {
             self.handle.give_way().await?;
         }
-        // A message may slip behind a walk: it falls due, or the head of its group is removed.
+        // Repeat, because a scan can miss a message that becomes due or becomes the head of its
+        // group.
         while self.remove_browsed().await? > 0 {}
         Ok(())
     }
 
-    /// The cheap way, for what is ready: a take reads each message once, outside the store's lock.
+    /// Removes one batch of the oldest ready messages. This is cheaper than browsing, because each
+    /// message is read once and outside the store's lock.
     async fn remove_oldest_ready(&mut self) -> Result<u64, ApiError> {
         let shared = &self.handle.shared;
         let mut unit = BulkUnit::new(self.handle, self.queue);
@@ -213,7 +220,7 @@ impl Clear<'_> {
             now: shared.now(),
         };
         let taken = match shared.store.take(&take) {
-            // A browse passes over a damaged message, and logs it.
+            // Leave damaged messages to the browse, which skips and logs them.
             Err(StoreError::Corrupt(_)) => return Ok(0),
             taken => taken?,
         };
@@ -236,7 +243,7 @@ impl Clear<'_> {
         Ok(removed)
     }
 
-    /// One walk through messages of every state.
+    /// Scans the queue once and removes messages in any state. Returns the number removed.
     async fn remove_browsed(&mut self) -> Result<u64, ApiError> {
         let (before, end) = (self.removed, self.end);
         let mut cursor = None;
@@ -259,12 +266,13 @@ impl Clear<'_> {
     }
 }
 
-/// Taken messages of one queue and what becomes of them. Given back unless it commits.
+/// A batch of claimed messages from one queue, with their settlements. The messages are released if
+/// the batch is dropped without a commit.
 struct BulkUnit<'a> {
     queue: &'a QueueName,
     held: ClaimedMessages<'a>,
     settles: Vec<(Message, Disposition)>,
-    /// What replaces messages that go to another manager.
+    /// The puts that replace messages which are moved to another manager.
     puts: Vec<Put>,
     put_bytes: u64,
 }

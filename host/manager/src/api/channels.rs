@@ -35,11 +35,11 @@ impl Channels<'_> {
         Ok(self.shared.channels.named(name)?.view(self.shared))
     }
 
-    /// Creates a channel with its transmission queue, or alters an existing one. The flag is true
-    /// if it was created.
+    /// Creates a channel with its transmission queue, or alters an existing channel. The returned
+    /// flag is true if the channel was created.
     ///
     /// # Errors
-    /// `invalid-definition` with all faults, or a store that does not write.
+    /// `invalid-definition` with all validation errors, or a failed write.
     pub async fn define(
         self,
         name: ManagerName,
@@ -65,7 +65,8 @@ impl Channels<'_> {
         Ok(self.define(name, patch).await?.0)
     }
 
-    /// Deletes a channel and its empty transmission queue. Its numbers stay, as the receiver's do.
+    /// Deletes a channel and its empty transmission queue. The channel's batch numbers are kept,
+    /// because the receiver keeps them too.
     ///
     /// # Errors
     /// `unknown-channel`, `queue-not-empty`, `queue-in-use`.
@@ -74,19 +75,21 @@ impl Channels<'_> {
             .await
     }
 
-    /// Stops a channel, over restarts too. A batch that is on its way may still arrive.
+    /// Stops a channel. It stays stopped across restarts. A batch that was already sent may still
+    /// arrive.
     ///
     /// # Errors
-    /// `unknown-channel`, or a store that does not write.
+    /// `unknown-channel`, or a failed write.
     pub async fn stop(self, name: ManagerName) -> Result<ChannelView, ApiError> {
         self.operate(&name, ChannelAction::Stop).await?;
         self.get(&name)
     }
 
-    /// Makes a stopped or retrying channel try now. It stops again if the two ends still disagree.
+    /// Starts a stopped channel, or makes a retrying channel retry now. The channel stops again if
+    /// sender and receiver still disagree.
     ///
     /// # Errors
-    /// As [`Channels::stop`].
+    /// Same as [`Channels::stop`].
     pub async fn start(self, name: ManagerName) -> Result<ChannelView, ApiError> {
         self.operate(&name, ChannelAction::Start).await?;
         self.get(&name)
@@ -129,7 +132,7 @@ impl Channels<'_> {
             refusal => return Err(failed(sender.describe(&refusal))),
         };
         let mismatch = match before.judge(channel.origin(), &theirs) {
-            // If batches went meanwhile, there is nothing to compare the answer with.
+            // If a batch was sent in the meantime, the response cannot be compared.
             Finding::Mismatch(cause) if before == channel.progress() => Some(format!(
                 "it cannot send {}",
                 before.describe(cause, &name, &theirs)
@@ -137,7 +140,8 @@ impl Channels<'_> {
             _ => None,
         };
         if mismatch.is_some() {
-            // Only a stopped channel can be reset.
+            // Make the channel detect the mismatch and stop, because only a stopped channel can be
+            // reset.
             let mut status = channel.status.lock();
             (status.is_in_step, status.wants_check) = (false, true);
             drop(status);

@@ -1,5 +1,5 @@
-//! Counts dead letters by the queue they came from. The store has no such index, so they are read:
-//! off the loop, only when somebody looks, and only after a change.
+//! Counts dead letters by their source queue. The store has no such index, so the messages are read
+//! on demand, outside the scheduler, and only after a change.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::contract::error::ApiError;
 use crate::contract::failures::{FailuresView, LastFailure};
 use crate::queues::failing::DeadLetterCount;
 
-/// Up to so many messages are counted after every change. Of more, a count holds a millisecond for
-/// each message that was read.
+/// The queue depth up to which dead letters are recounted after every change. For a deeper queue, a
+/// count is cached for one millisecond per message read.
 const ALWAYS_COUNTED: u64 = 500;
 
 impl DeadLetters<'_> {
-    /// Returns the dead-letter and backout queues, of one queue or of all, that are due for a
-    /// count.
+    /// Returns the dead-letter and backout queues whose counts are out of date, for one source
+    /// queue or for all.
     #[must_use]
     pub fn uncounted_holders(self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
         let mut holders = BTreeSet::from([QueueName::dead_letter()]);
@@ -52,7 +52,8 @@ impl DeadLetters<'_> {
         queues
     }
 
-    /// What a count would be of, if one is due.
+    /// Returns the queue's current depth, removal count and clock skew if its dead letters must be
+    /// recounted.
     fn due_for_count(self, holder: &QueueName) -> Option<(u64, u64, i64)> {
         let state = self.shared.queue_state(holder)?;
         let depth = state.depth();
@@ -70,8 +71,8 @@ impl DeadLetters<'_> {
         is_due.then_some(of)
     }
 
-    /// Counts what those queues hold, for the views of queues and plugins. It waits for the disk.
-    /// Once it has read twice [`MAX_DEAD_LETTERS`], the remaining queues wait for the next call.
+    /// Counts the dead letters on the given queues, blocking on disk reads. After twice
+    /// [`MAX_DEAD_LETTERS`] messages, the remaining queues are left for the next call.
     ///
     /// # Errors
     /// A failed read.

@@ -1,4 +1,4 @@
-//! Dead letters: what there is, by groups; back to where they came from; away for good.
+//! Summarizes, redrives and discards dead letters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,33 +14,34 @@ use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
 
-/// Dead letters of one redrive or discard.
+/// The maximum number of dead letters in one redrive or discard.
 pub const MAX_REDRIVE: usize = 100_000;
 
-/// Messages that one summary of dead letters looks at.
+/// The maximum number of messages that one summary of dead letters reads.
 pub const MAX_DEAD_LETTERS: usize = 10_000;
 
-/// Longest detail of a group, in characters.
+/// The maximum length of the error text of a group of dead letters, in characters.
 const DETAIL_LENGTH: usize = 400;
 
-/// Which dead letters are meant. Messages without a dead-letter record are never among them.
+/// Selects the dead letters to redrive or discard. Messages without a dead-letter record never
+/// match.
 #[derive(Clone, Debug, Default)]
 pub struct DeadLetterFilter {
-    /// Only these; all when empty.
+    /// Selects only these message ids. An empty list selects all.
     pub ids: Vec<MessageId>,
-    /// Only those that came from this queue.
+    /// Selects only dead letters that came from this queue.
     pub from: Option<QueueName>,
-    /// Only those whose cause has this [`fingerprint`].
+    /// Selects only dead letters whose cause has this [`fingerprint`].
     pub cause: Option<u64>,
-    /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
+    /// Selects only dead letters with this reason or last outcome, such as `rejected` or `trapped`.
     pub reason: Option<String>,
-    /// Only those whose detail contains this text.
+    /// Selects only dead letters whose error text contains this string.
     pub detail: Option<String>,
-    /// At most this many, the oldest first; 0 means [`MAX_REDRIVE`].
+    /// The maximum number of dead letters to select, oldest first. 0 means [`MAX_REDRIVE`].
     pub max: usize,
-    /// A redrive also takes those that are marked as expired.
+    /// Whether a redrive includes dead letters that are marked as expired.
     pub include_expired: bool,
-    /// A redrive also takes those that are marked as resent.
+    /// Whether a redrive includes dead letters that are marked as resent.
     pub include_resent: bool,
 }
 
@@ -68,15 +69,15 @@ impl DeadLetterFilter {
                 .is_none_or(|text| record.detail.contains(text))
     }
 
-    /// Whether a redrive may take one that is meant. What a sender was forbidden to put must not
-    /// reach that queue with a redrive of something else.
+    /// Returns whether a matching dead letter may be redriven. A `not-permitted` message must be
+    /// selected by reason or id, so that a general redrive cannot deliver a forbidden put.
     fn frees(&self, record: &DeadLetter) -> bool {
         record.reason != DeadLetterReason::NotPermitted
             || self.reason.is_some()
             || !self.ids.is_empty()
     }
 
-    /// Returns whether a dead letter is left out because of a mark.
+    /// Returns whether a dead letter is skipped because it is marked as expired or resent.
     fn skips(&self, record: &DeadLetter) -> bool {
         (record.expired && !self.include_expired) || (record.resent && !self.include_resent)
     }
@@ -89,22 +90,23 @@ impl DeadLetterFilter {
     }
 }
 
-/// What became of the dead letters that were meant.
+/// The result of a redrive or discard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLettersDone {
-    /// Redriven, or discarded.
+    /// The number of dead letters that were redriven or discarded.
     pub done: u64,
-    /// Still there: the queue they came from is gone or being cleared, somebody holds them, or
-    /// they are `not-permitted`.
+    /// The number of selected dead letters that stayed in place, because they are in flight or
+    /// `not-permitted`, or their source queue is deleted or being cleared.
     pub stayed: u64,
-    /// Skipped by a redrive because they have expired.
+    /// The number of dead letters that a redrive skipped because they have expired.
     pub expired: u64,
-    /// Skipped by a redrive because they were resent.
+    /// The number of dead letters that a redrive skipped because they were resent.
     pub resent: u64,
-    /// Plugins of the queues to which messages went back, of which a next version is being
-    /// compiled that came during the redrive: until it is ready, the version before it gets them.
+    /// The plugins of the destination queues that began compiling a new version during the redrive.
+    /// Their previous version handles the messages until the new one is ready.
     pub compiling: Vec<PluginName>,
-    /// Plugins of those queues whose latest file was refused: the version before it gets them.
+    /// The plugins of the destination queues whose newest file was rejected, so that their previous
+    /// version handles the messages.
     pub quarantined: Vec<PluginName>,
 }
 
@@ -149,13 +151,15 @@ impl DeadLetters<'_> {
         Ok(view)
     }
 
-    /// Puts dead letters back on the queue that each came from, with attempts at zero. Waits first
-    /// until new files of those queues' plugins serve or are refused.
+    /// Moves dead letters back to their source queues and resets their attempt counts. First waits
+    /// for any new plugin files of those queues to be loaded or rejected.
+    ///
+    /// A dead letter stays in place if its source queue is deleted or being cleared, if it is
+    /// `not-permitted` and not selected by reason or id, or if it is marked as expired or resent
+    /// and the filter does not include such messages.
     ///
     /// # Errors
-    /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
-    /// or being cleared stay; so do those that are `not-permitted`, unless reason or id names them,
-    /// and those that are marked as expired or resent, unless the filter includes them.
+    /// `unknown-queue`, `plugin-loading`, or a failed write.
     pub async fn redrive(
         self,
         queue: &QueueName,
@@ -183,7 +187,7 @@ impl DeadLetters<'_> {
             })
         });
         let mut answer = settled.await?;
-        // The messages have moved, which must be told even if the manager does not answer.
+        // The messages have moved, so report success even if the scheduler does not reply.
         let handlers = plugins.handlers(Some(origins)).await.unwrap_or_default();
         for (name, plugin) in handlers.plugins {
             if plugin.awaits_next() {
@@ -195,7 +199,7 @@ impl DeadLetters<'_> {
         Ok(answer)
     }
 
-    /// The queues to which a redrive would put messages.
+    /// Returns the queues to which a redrive would move messages.
     async fn origins(
         self,
         queue: &QueueName,
@@ -235,10 +239,10 @@ impl DeadLetters<'_> {
         Ok(selection)
     }
 
-    /// Removes dead letters for good.
+    /// Permanently removes the dead letters that match the filter.
     ///
     /// # Errors
-    /// `unknown-queue`, or a store that does not write.
+    /// `unknown-queue`, or a failed write.
     pub async fn discard(
         self,
         queue: &QueueName,
@@ -253,8 +257,9 @@ impl DeadLetters<'_> {
             .await
     }
 
-    /// Settles those that are meant, a unit for each page; `None` leaves one where it is. Those
-    /// that fail meanwhile are not meant: nobody has seen them.
+    /// Settles the matching dead letters, one page per unit of work. A dead letter stays in place
+    /// if `decide` returns `None`, or if it failed after this call began, since the operator has
+    /// not seen that failure.
     async fn settle_dead_letters(
         self,
         queue: &QueueName,
@@ -303,7 +308,7 @@ struct Selection {
 
 impl Selection {
     fn add(&mut self, id: MessageId, record: &DeadLetter, filter: &DeadLetterFilter) {
-        // Skipped messages do not count toward `max`, or they would hide all behind them.
+        // Skipped messages do not count toward `max`, or they could hide all later messages.
         if !filter.skips(record) {
             self.oldest.insert(id.sequence, (id, record.queue.clone()));
             if self.oldest.len() > filter.max() {
@@ -316,7 +321,8 @@ impl Selection {
     }
 }
 
-/// By origin, reason, outcome and process: at most one group for each message looked at.
+/// Dead letters grouped by source queue, reason, outcome, process and cause. There is at most one
+/// group per message read.
 #[derive(Default)]
 struct Groups(BTreeMap<GroupKey, DeadLetterGroup>);
 

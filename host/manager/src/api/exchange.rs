@@ -1,4 +1,5 @@
-//! The owner's end of the workers' protocol: joins, and which seat a request belongs to.
+//! The host's end of the worker protocol, which handles joins and routes each request to its worker
+//! session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::contract::worker::WorkerRights;
 use crate::queues::Phase;
 use crate::tasks::remote::{Connection, RemoteHost};
 
-/// The workers that have joined. Those that are lost are forgotten at the next join.
+/// The workers that have joined. Lost workers are removed at the next join.
 pub(super) struct Joined {
     timeout: Millis,
     by_seat: Mutex<BTreeMap<u64, Member>>,
@@ -44,19 +45,21 @@ impl Joined {
 }
 
 impl Workers<'_> {
-    /// Runs the owner's side of all tasks on workers, and notices silence. A manager that takes
-    /// exchanges needs one such future polled until it ends, which it does after the cut-off.
+    /// Runs the host's side of all tasks on workers, and detects unresponsive workers. A manager
+    /// that accepts workers must poll this future until it completes at shutdown.
     pub async fn serve(self) {
         let (shared, futures) = (Arc::clone(self.shared), &self.handle.joined.futures);
         futures.add(async move { shared.reached(Phase::Cancelling).await });
         futures.run().await;
     }
 
-    /// Answers a worker's request, after at most a fifth of the worker timeout. A request may come
-    /// twice or late, and the future may be dropped. Without an entrance, tasks get no secrets.
+    /// Handles a worker's request, and responds within a fifth of the worker timeout. Requests may
+    /// be repeated or late, and the future is safe to drop. If `entrance` is `None`, tasks get no
+    /// secrets.
     ///
     /// # Errors
-    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and as [`Self::register`].
+    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and those of
+    /// [`Self::register`].
     pub async fn exchange(
         self,
         entrance: Option<Arc<dyn Entrance>>,
@@ -65,7 +68,7 @@ impl Workers<'_> {
     ) -> Result<Bytes, ApiError> {
         self.handle.check_owner()?;
         if self.shared.is_lease_lapsed() {
-            // An answer would let the worker run on while another host takes over.
+            // A response would let the worker keep running while another host takes over.
             let fact = "the host has lost touch with the shared store; try again";
             return Err(ApiError::new(Code::StoreStopped, fact));
         }

@@ -1,5 +1,5 @@
-//! Failed units of work, to be run again at a desk: what the manager kept, made whole with what is
-//! still in its queues.
+//! Exports failed units of work so that they can be rerun locally. Truncated bodies are completed
+//! from messages that are still on a queue.
 
 use std::sync::Arc;
 
@@ -14,23 +14,24 @@ use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 use crate::observe::failed_units::{FailedUnit, KeptBody};
 
-/// Bytes of bodies that are read from queues for one answer, beside those kept in memory.
+/// The maximum number of body bytes that one export reads from queues, in addition to the bytes
+/// kept in memory.
 pub(super) const MAX_FOUND: u64 = 64 << 20;
 
-/// A failed unit, and what else is kept of its task.
+/// A failed unit of work, with references to the task's other failed units.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The unit, with whole bodies as far as its messages are still in a queue.
+    /// The failed unit. Bodies are complete for messages that are still on a queue.
     pub unit: FailedUnit,
-    /// Messages of the task's other kept units.
+    /// The message ids of the task's other retained failed units.
     pub others: Vec<MessageId>,
 }
 
 impl Tasks<'_> {
-    /// Returns a task's last failed unit, or the one that held `message`.
+    /// Returns a task's last failed unit of work, or the unit that included `message`.
     ///
     /// # Errors
-    /// `unknown-task`, or `no-case` with what became of the task.
+    /// `unknown-task`, or `no-case` with the reason why no unit is available.
     pub async fn failed_unit(
         self,
         id: TaskId,
@@ -70,8 +71,7 @@ impl Tasks<'_> {
         Ok(Failure { unit, others })
     }
 
-    /// The whole body of a message that is still somewhere: on its queue, or where the queue's
-    /// failures go.
+    /// Reads the full body of a message from its queue, its backout queue or the dead-letter queue.
     pub(super) fn whole_body(self, queue: &QueueName, id: MessageId) -> Option<KeptBody> {
         let mut places = vec![queue.clone()];
         places.extend(self.shared.backout_queue(queue));
@@ -88,7 +88,7 @@ impl Tasks<'_> {
     }
 }
 
-/// Why there is no unit of a task that is known.
+/// Returns the error that explains why no failed unit is available for a known task.
 fn nothing_kept(record: &TaskRecord) -> ApiError {
     let id = record.id;
     let text = match record.outcome {

@@ -24,20 +24,20 @@ use crate::queues::route::Route;
 use crate::queues::{ManagerState, Phase, QueueState};
 use crate::tasks::seats::Seats;
 
-/// A queue manager to talk to. Cheap to clone.
+/// A handle for calling a queue manager. It is cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) shared: Arc<ManagerState>,
     pub(super) plugins: mpsc::Sender<PluginCommand>,
     pub(crate) seats: Arc<Seats>,
     pub(super) joined: Arc<Joined>,
-    /// Whether a plugins directory answers those commands.
+    /// Whether a plugins directory exists to receive the commands sent on `plugins`.
     pub(super) has_directory: bool,
     pub(super) ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
     pub(super) lease_locks: Arc<LeaseLocks>,
-    /// The place in its own trace from which the caller asks.
+    /// The caller's trace context, to which spans are linked.
     pub(super) caller: Option<TraceContext>,
-    /// Closed when the client that waits for the answer has left.
+    /// A channel that closes when the waiting client disconnects.
     pub(super) client: Option<watch::Receiver<()>>,
 }
 
@@ -88,7 +88,7 @@ impl Handle {
         wait.await.map_err(|_| stopping())
     }
 
-    /// As [`Self::ask`], for what the loop may refuse.
+    /// Sends a command to the scheduler like [`Self::ask`], for commands that can fail.
     pub(super) async fn try_ask<T>(
         &self,
         make: impl FnOnce(Answer<Result<T, ApiError>>) -> Command,
@@ -103,7 +103,7 @@ impl Handle {
             .ok_or_else(|| self.refusal(self.shared.unknown_queue(queue)))
     }
 
-    /// The way of a put to that name.
+    /// Resolves the route for a put to `queue`.
     #[inline]
     pub(super) fn route(&self, queue: &QueueName) -> Result<Route, ApiError> {
         self.check_owner()?;
@@ -121,13 +121,13 @@ impl Handle {
         self.shared.in_flight.clear_suspects();
     }
 
-    /// Returns the wall clock, in which the handle reports all times.
+    /// Returns the current wall-clock time. The handle reports all times by this clock.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.wall()
     }
 
-    /// Returns the last step of the wall clock that this data directory has seen.
+    /// Returns the most recent jump of the wall clock recorded for this data directory.
     #[must_use]
     pub fn last_clock_step(&self) -> Option<crate::contract::time::ClockStep> {
         self.shared.to_wall(self.shared.time.last_step())
@@ -136,7 +136,7 @@ impl Handle {
     /// Returns the host's status.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn status(&self) -> Result<StatusView, ApiError> {
         self.ask(Command::Status).await
     }
@@ -144,7 +144,7 @@ impl Handle {
     /// Returns the capacity of all machines and its use.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn ledger(&self) -> Result<LedgerView, ApiError> {
         self.ask(Command::Ledger).await
     }
@@ -161,10 +161,11 @@ impl Handle {
         self.shared.store_status()
     }
 
-    /// Whether work can be taken on: recovered, writing, not stopping.
+    /// Checks that the manager can accept work, which means that it is not stopping and its store
+    /// accepts writes.
     ///
     /// # Errors
-    /// What is missing, in a sentence.
+    /// A description of why the manager is not ready.
     pub fn is_ready(&self) -> Result<(), String> {
         if self.shared.phase() >= Phase::Draining {
             return Err("the queue manager is stopping".to_owned());
@@ -185,15 +186,15 @@ impl Handle {
         self.until_idle().await;
     }
 
-    /// Starts no more tasks, and ends the waits of clients.
+    /// Stops starting tasks, and makes waiting gets return.
     pub fn drain(&self) {
         self.shared.enter(Phase::Draining);
         self.shared.inbox.wake_loop();
     }
 
-    /// Answered when no task runs.
+    /// Waits until no task is running.
     pub(crate) async fn until_idle(&self) {
-        // An ended manager runs no task.
+        // An error means that the manager has stopped, so no task is running.
         let _ = self.ask(Command::UntilIdle).await;
     }
 
@@ -213,11 +214,11 @@ impl Handle {
         }
     }
 
-    /// Returns what would change if the definitions got exactly these operator's layers.
-    /// Definitions that the set does not name are unaffected.
+    /// Returns the changes that applying a set of definitions would make, without applying them.
+    /// Objects that the set does not name are unaffected.
     ///
     /// # Errors
-    /// `invalid-definition` with the faults of all definitions.
+    /// `invalid-definition` with the validation errors of all definitions.
     pub async fn look_at_definitions(
         &self,
         set: DefinitionSet,
@@ -226,12 +227,12 @@ impl Handle {
             .await
     }
 
-    /// Gives the definitions exactly these layers, in one atomic write, provided that the changes
-    /// are the `agreed` ones.
+    /// Applies a set of definitions in one atomic write, provided that the resulting changes equal
+    /// `agreed`.
     ///
     /// # Errors
-    /// As [`Handle::look_at_definitions`]; `definitions-changed` when it would change something
-    /// else; a store that does not write.
+    /// Those of [`Handle::look_at_definitions`], `definitions-changed` if the changes differ, or a
+    /// failed write.
     pub async fn apply_definitions(
         &self,
         set: DefinitionSet,
@@ -244,7 +245,7 @@ impl Handle {
     /// Pauses or resumes all triggering.
     ///
     /// # Errors
-    /// A store that does not write.
+    /// A failed write.
     pub async fn pause_host(&self, paused: bool) -> Result<(), ApiError> {
         self.try_ask(|answer| Command::Pause(PauseTarget::Host, paused, answer))
             .await
@@ -302,7 +303,7 @@ macro_rules! resources {
 resources! {
     /// Reads, searches, removes and resends the messages on queues.
     messages: Messages,
-    /// Gets messages for outside consumers, and settles their leases.
+    /// Gets messages for external consumers, and settles their leases.
     leases: Leases,
     /// Summarises, redrives, discards and imports dead letters.
     dead_letters: DeadLetters,
@@ -310,11 +311,11 @@ resources! {
     queues: Queues,
     /// Defines, controls and inspects process definitions.
     processes: Processes,
-    /// Inspects plugins and chooses their serving versions.
+    /// Inspects plugins, and promotes or rolls back their versions.
     plugins: Plugins,
     /// Defines and controls channels, and receives other managers' batches.
     channels: Channels,
-    /// Reports where queues live, and moves them.
+    /// Reports which queue manager stores each queue, and moves queues between managers.
     homes: Homes,
     /// Backs up the running host.
     backups: Backups,

@@ -1,4 +1,4 @@
-//! Homes for operators and doors, and what other managers ask about them.
+//! Queries and moves queue homes, and handles other managers' requests about homes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::contract::home::{
 use crate::contract::put::MAX_TEXT;
 use crate::scheduler::homes::mover::call;
 
-/// How long a client's put waits for the switch of a move.
+/// The maximum time that a client's put waits while a moving queue switches to its new home.
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
 
 impl Homes<'_> {
@@ -72,7 +72,7 @@ impl Homes<'_> {
         homes
     }
 
-    /// Returns the name by which other managers know a queue that a client names here.
+    /// Translates a local queue name into the name that other managers use for that queue.
     #[must_use]
     pub fn remote_name(self, queue: &QueueName) -> QueueName {
         match ManagerName::new(&self.shared.name) {
@@ -81,8 +81,8 @@ impl Homes<'_> {
         }
     }
 
-    /// Checks that an operation which is not forwarded may work on the queue's messages here.
-    /// Strays may be worked on.
+    /// Checks that an operation which cannot be forwarded may run on this manager. It may if the
+    /// queue's home is here, or if messages of the queue are still stored here.
     ///
     /// # Errors
     /// `home-elsewhere`.
@@ -167,7 +167,7 @@ impl Homes<'_> {
         Ok(Agreement { turn, safeguards })
     }
 
-    /// Answers a manager whose name has been checked.
+    /// Handles a request about homes from another manager, whose name has already been verified.
     pub(super) async fn answer_home(
         self,
         rights: &SenderRights,
@@ -228,7 +228,8 @@ impl Homes<'_> {
         }
     }
 
-    /// No limit of the queue holds for these messages: they were accepted long ago.
+    /// Converts the payload of a queue move to a unit of work. The queue's limits do not apply,
+    /// because the old home already accepted these messages.
     fn unpack(
         self,
         arrivals: &Arrivals<'_>,

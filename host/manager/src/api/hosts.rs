@@ -1,5 +1,5 @@
-//! The handle on a shared store. `store-moved` promises that nothing was done, so whoever gets it
-//! may repeat the request at the next owner.
+//! The handle's behaviour on a shared store. The error `store-moved` guarantees that nothing was
+//! changed, so the request can be repeated at the next owner.
 
 use std::sync::Arc;
 
@@ -12,19 +12,20 @@ use crate::contract::error::ApiError;
 use crate::contract::hosts::HostsView;
 
 impl Handle {
-    /// This host among those of a shared store.
+    /// Returns this host's membership in a shared store, if the store is shared.
     #[must_use]
     pub fn member(&self) -> Option<&Arc<Member>> {
         self.shared.member()
     }
 
-    /// The hosts of the store, without asking the loop or the database.
+    /// Returns the hosts of the store, without querying the scheduler or the database.
     #[must_use]
     pub fn hosts(&self) -> HostsView {
         self.shared.hosts()
     }
 
-    /// Refuses to go by a copy that another owner may have changed.
+    /// Fails with `store-moved` if this host no longer owns the store, because its local copy may
+    /// be stale.
     #[inline]
     pub(super) fn check_owner(&self) -> Result<(), ApiError> {
         match self.shared.has_moved() {
@@ -33,14 +34,15 @@ impl Handle {
         }
     }
 
-    /// The error of a request that has changed nothing, unless it says `commit-unknown`.
+    /// Converts a request's error to `store-moved` if the request should be retried at the next
+    /// owner. The request must have changed nothing, unless the error is `commit-unknown`.
     #[cold]
     pub(super) fn refusal(&self, error: impl Into<ApiError>) -> ApiError {
         let error = error.into();
         let is_for_next_owner = match error.code {
             Code::CommitUnknown => false,
             Code::Draining => self.member().is_some(),
-            // Another owner may have made it.
+            // Another owner may have created the queue or the lease.
             Code::UnknownQueue | Code::UnknownLease if self.shared.is_lease_lapsed() => true,
             _ => self.shared.has_moved(),
         };

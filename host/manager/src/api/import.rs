@@ -1,7 +1,8 @@
-//! Exported dead letters, brought back with their records.
+//! Imports exported dead letters together with their failure records.
 //!
-//! Each gets a new id, since a store uses none twice. A durable idempotency key, made of the old id
-//! and the body, keeps a repeat from doubling one, even after it was redriven and handled.
+//! Each message gets a new id, because a store never reuses an id. A durable idempotency key,
+//! derived from the old id and the body, prevents a repeated import from duplicating a message,
+//! even after it was redriven and handled.
 
 use bytes::Bytes;
 use oncue_core::code::Code;
@@ -21,10 +22,10 @@ use crate::contract::status::VisibleQueues;
 /// The property that holds the id under which a dead letter was exported.
 pub(super) const IMPORTED_FROM: &str = "oncue-imported-from";
 
-/// How long an import is remembered: a year.
+/// How long an imported message's idempotency key is kept (one year), in milliseconds.
 const REMEMBERED: Millis = 366 * 24 * 3_600_000;
 
-/// A dead letter as an export has it. Its times are the wall clock's.
+/// A dead letter from an export file. Its timestamps are wall-clock times.
 #[derive(Clone, Debug)]
 pub struct ExportedLetter {
     pub id: MessageId,
@@ -36,13 +37,13 @@ pub struct ExportedLetter {
     pub record: DeadLetter,
 }
 
-/// What became of the dead letters of an import.
+/// The result of an import of dead letters, as counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Imported {
     pub imported: u64,
-    /// The original is still on this host.
+    /// The number skipped because the original message is still on this host.
     pub present: u64,
-    /// An earlier import had brought it.
+    /// The number skipped because an earlier import already added them.
     pub repeated: u64,
     pub expired: u64,
 }
@@ -56,12 +57,12 @@ impl ExportedLetter {
 }
 
 impl DeadLetters<'_> {
-    /// Puts exported dead letters on `queue`, as one unit of work. Imports under different labels
-    /// know nothing of each other. The counts depend only on bodies in `browsable` queues, so that
-    /// they cannot confirm a guess at another body.
+    /// Puts exported dead letters on `queue` in one unit of work. Duplicates are detected only
+    /// among imports with the same `label`. The counts depend only on bodies in `browsable` queues,
+    /// so that a caller cannot use them to confirm a guess at another body.
     ///
     /// # Errors
-    /// `invalid-parameter` if one of them does not belong on `queue`; otherwise as
+    /// `invalid-parameter` if a dead letter does not belong on `queue`, and those of
     /// [`crate::Handle::put`].
     pub async fn import(
         self,
@@ -109,7 +110,8 @@ impl DeadLetters<'_> {
         Ok(counts)
     }
 
-    /// On an unrelated queue, a dead letter would be taken for work by the wrong handler.
+    /// Checks that dead letters of `origin` belong on `queue`. On an unrelated queue, the wrong
+    /// handler would process them.
     fn check_holder(self, queue: &QueueName, origin: &QueueName) -> Result<(), ApiError> {
         if self.handle.messages().places_after(origin).contains(queue) {
             return Ok(());
@@ -122,7 +124,8 @@ impl DeadLetters<'_> {
         Err(ApiError::new(Code::InvalidParameter, text))
     }
 
-    /// Compares the body too: a copied data directory gives the same ids to other messages.
+    /// Returns whether the exported message is still on this host. The body is compared too,
+    /// because a copied data directory assigns the same ids to other messages.
     fn has_original(
         self,
         queue: &QueueName,
@@ -149,7 +152,7 @@ impl DeadLetters<'_> {
             && self.handle.messages().body(body)? == letter.body)
     }
 
-    /// Gives a put what no putter can say.
+    /// Restores the fields of an imported dead letter that a normal put cannot set.
     fn restore_letter(self, put: &mut Put, letter: ExportedLetter, label: &str) {
         let (now, skew) = (put.header.put_time, self.shared.time.skew());
         let past = |time| skew.to_steady(time).min(now);
@@ -168,7 +171,7 @@ impl DeadLetters<'_> {
         let is_from_here = letter.id.origin == header.id.origin;
         put.dead_letter = Some(Box::new(DeadLetter {
             time: past(letter.record.time),
-            // Another host's number would name an unrelated task here.
+            // A task id from another host would refer to an unrelated task here.
             task: letter.record.task.filter(|_| is_from_here),
             ..letter.record
         }));

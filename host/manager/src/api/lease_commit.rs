@@ -8,14 +8,16 @@ use oncue_store::{Commit, CommitError};
 use super::lease_locks::LeaseLock;
 use super::messages::ClaimedMessages;
 
-/// A commit under way. It keeps its messages and its lock to its end, even if its caller leaves.
+/// A lease commit in progress. It keeps its claimed messages and its lock until it completes, even
+/// if the caller is cancelled.
 pub(super) struct LeaseCommit<'a> {
-    /// `None` once it is answered.
+    /// The pending commit, or `None` once it has completed.
     pub(super) commit: Option<Commit>,
     pub(super) held: ClaimedMessages<'a>,
-    /// Dropped after `held`, so that the next in line finds the message free.
+    /// The lease's lock. It is dropped after `held`, so that the next waiter finds the message
+    /// released.
     pub(super) lock: Option<LeaseLock>,
-    /// The leases that it gives: released unless the caller learns of them.
+    /// The leases that the commit grants. They are released if the caller never receives them.
     pub(super) new_leases: Vec<LeaseToken>,
 }
 

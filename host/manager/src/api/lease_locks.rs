@@ -8,14 +8,15 @@ use oncue_core::unit_of_work::LeaseToken;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The tokens of the leases that are being changed: at most one for each commit under way.
+/// The tokens of the leases that are currently being changed, with at most one entry per pending
+/// commit.
 #[derive(Default)]
 pub(super) struct LeaseLocks {
     locked: Mutex<BTreeSet<u128>>,
     unlocked: Notify,
 }
 
-/// The sole right to change a lease, until it is dropped.
+/// A guard that grants exclusive access to one lease.
 pub(super) struct LeaseLock {
     locks: Arc<LeaseLocks>,
     token: LeaseToken,

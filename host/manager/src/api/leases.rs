@@ -1,4 +1,5 @@
-//! Gets by outside consumers: under a lease, settled by its token.
+//! Gets by external consumers, which receive messages under a lease and settle them by the lease's
+//! token.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,39 +29,40 @@ use crate::queues::lease_end::consumer_failed;
 use crate::queues::pending::settlement;
 use crate::queues::{ManagerState, Phase, QueueState, Settler};
 
-/// Most messages of one get.
+/// The maximum number of messages in one get.
 pub const MAX_GET: u32 = 1000;
 
-/// Most bytes that are kept of a nack's reason, as of a handler's.
+/// The maximum stored length of a nack's reason in bytes, the same as for a handler's error.
 const MAX_REASON: usize = 4 << 10;
 
-/// Shortest lease, in milliseconds.
+/// The minimum lease duration, in milliseconds.
 pub const MIN_LEASE: Millis = 100;
 
-/// Longest lease, in milliseconds: 12 hours.
+/// The maximum lease duration (12 hours), in milliseconds.
 pub const MAX_LEASE: Millis = 12 * 3_600_000;
 
-/// The lease when none is asked for, in milliseconds.
+/// The default lease duration, in milliseconds.
 pub const DEFAULT_LEASE: Millis = 30_000;
 
-/// What an outside consumer gets.
+/// The parameters of an external consumer's get.
 #[derive(Clone, Debug)]
 pub struct GetRequest {
-    /// From which queue.
+    /// The queue to get from.
     pub queue: QueueName,
     /// Milliseconds to wait for a first message; at most [`MAX_WAIT`].
     pub wait: Millis,
-    /// At most so many; at most [`MAX_GET`].
+    /// The maximum number of messages to return, up to [`MAX_GET`].
     pub max: u32,
-    /// Milliseconds of the lease; [`MIN_LEASE`] to [`MAX_LEASE`].
+    /// The lease duration in milliseconds, from [`MIN_LEASE`] to [`MAX_LEASE`].
     pub lease: Millis,
-    /// Only that message.
+    /// Selects only the message with this id.
     pub id: Option<MessageId>,
-    /// Only messages with this correlation id.
+    /// Selects only messages with this correlation id.
     pub correlation_id: Option<String>,
 }
 
-/// Holds a queue open for input while an unselective get waits.
+/// A guard that counts an external consumer as waiting on a queue, for a get that accepts any
+/// message.
 struct OpenInput<'a> {
     shared: &'a Arc<ManagerState>,
     queue_state: &'a Arc<QueueState>,
@@ -87,11 +89,11 @@ impl Drop for OpenInput<'_> {
 }
 
 impl<'a> Leases<'a> {
-    /// Gets messages under leases; an empty list when none came in time. Dropping the future before
-    /// it answers gives taken messages back.
+    /// Gets messages under leases, or returns an empty list if none arrives in time. Dropping the
+    /// future releases any messages that it took.
     ///
     /// # Errors
-    /// `unknown-queue`, `get-disabled`, `wait-too-long`, a bad lease, or a store that does not
+    /// `unknown-queue`, `get-disabled`, `wait-too-long`, an invalid lease duration, or a failed
     /// write.
     pub async fn get(self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
         self.get_within(request, u64::MAX).await
@@ -100,7 +102,7 @@ impl<'a> Leases<'a> {
     /// Gets messages whose bodies total at most `max_bytes`. A larger message is returned alone.
     ///
     /// # Errors
-    /// As [`Leases::get`].
+    /// Same as [`Leases::get`].
     pub async fn get_within(
         self,
         request: GetRequest,
@@ -268,20 +270,21 @@ impl<'a> Leases<'a> {
         Ok(self.shared.to_wall(leased))
     }
 
-    /// Settles a leased message for good.
+    /// Acknowledges a leased message, which removes it permanently.
     ///
     /// # Errors
-    /// `unknown-lease` when it was settled or its end has passed and it was taken back.
+    /// `unknown-lease` if the lease was already settled, or expired and was revoked.
     pub async fn ack(self, token: LeaseToken) -> Result<(), ApiError> {
         self.settle_lease(token, Some(ConsumerAction::Ack), |_, _| Disposition::Remove)
             .await
     }
 
-    /// Gives a leased message back: a failed attempt, charged, retried after `delay` milliseconds
-    /// or the queue's own retry delay, or moved to the backout queue at the threshold.
+    /// Returns a leased message to its queue and counts a failed attempt. The message is retried
+    /// after `delay` milliseconds or the queue's retry delay, or moves to the backout queue at the
+    /// backout threshold.
     ///
     /// # Errors
-    /// As [`Leases::ack`].
+    /// Same as [`Leases::ack`].
     pub async fn nack(
         self,
         token: LeaseToken,
@@ -395,7 +398,7 @@ impl<'a> Leases<'a> {
             return;
         }
         let handle = self.handle.clone();
-        // Outside a runtime nobody waits for the answer either: the leases then end by themselves.
+        // Without a runtime the leases cannot be released here, and simply expire.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 for token in tokens {
@@ -411,7 +414,7 @@ impl<'a> Leases<'a> {
     }
 }
 
-/// How many of the first messages fit into one get; at least one.
+/// Returns how many of the leading messages fit into one response. The result is at least 1.
 fn fitting(messages: &[Message], max_bytes: u64) -> usize {
     if messages.len() == 1 {
         return 1;
@@ -425,8 +428,8 @@ fn fitting(messages: &[Message], max_bytes: u64) -> usize {
     messages.iter().take_while(fits).count().max(1)
 }
 
-/// A token that cannot be guessed: 127 random bits. The lowest bit
-/// tells whether the get was selective, so that the lease is still so when it is prolonged.
+/// Creates an unguessable lease token with 127 random bits. The lowest bit records whether the get
+/// was selective, so that this is still known when the lease is extended.
 fn new_token(random: &Random, selective: bool) -> LeaseToken {
     LeaseToken(random.secret() & !1 | u128::from(selective))
 }

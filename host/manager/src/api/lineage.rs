@@ -1,4 +1,4 @@
-//! A message by its id alone: where it is, what led to it and what came of it.
+//! Finds a message by its id alone, and reports its ancestors and descendants.
 
 use oncue_core::code::Code;
 use oncue_core::lineage::{self, Event, EventKind};
@@ -13,17 +13,18 @@ use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
 use crate::observe::history::Entry;
 
-/// Characters of a dead letter's detail in a lineage.
+/// The maximum length of a dead letter's error text in a lineage, in characters.
 const DETAIL_LENGTH: usize = 400;
 
-/// A message with its ancestors and all that came of them.
+/// A message together with its ancestors and all their descendants.
 #[derive(Debug)]
 pub struct Lineage {
-    /// Parents before their children.
+    /// The messages of the tree, with parents before their children.
     pub messages: Vec<Relative>,
-    /// There are more than one lineage shows.
+    /// Whether messages were omitted because the tree is too large.
     pub truncated: bool,
-    /// A handler put the first one, for a message that is forgotten or not visible.
+    /// Whether the first message has a parent that is no longer in memory or that the caller may
+    /// not see.
     pub earlier_unknown: bool,
 }
 
@@ -31,24 +32,24 @@ pub struct Lineage {
 #[derive(Debug)]
 pub struct Relative {
     pub id: MessageId,
-    /// Messages above it in the tree.
+    /// The number of ancestors that the message has in the tree.
     pub depth: usize,
-    /// The queue that it was put to.
+    /// The queue that the message was put to.
     pub queue: QueueName,
     pub put_time: Timestamp,
-    /// Oldest first.
+    /// The events in the message's history, oldest first.
     pub events: Vec<Event>,
-    /// Where it is, if that is a visible queue.
+    /// The message's current queue and state, if it is on a queue that the caller may see.
     pub now: Option<(QueueName, MessageState)>,
-    /// Why it failed, while it is a dead letter.
+    /// The error text, if the message is currently a dead letter.
     pub detail: Option<String>,
 }
 
 type Located = Option<(QueueName, Browsed)>;
 
 impl Messages<'_> {
-    /// Finds a message on whichever visible queue it is. Blocks for at most one read for each queue
-    /// that has messages.
+    /// Finds a message on any queue that the caller may see. Blocks for at most one read per
+    /// non-empty queue.
     ///
     /// # Errors
     /// `unknown-message`, or a failed read.
@@ -133,12 +134,13 @@ impl Messages<'_> {
                 queues.push(queue.name.clone());
             }
         });
-        // Once more at the end, for a message that fails while it is looked for.
+        // Check the dead-letter queue again at the end, in case the message fails during the
+        // search.
         queues.push(QueueName::dead_letter());
         self.find_among(queues, id, visible)
     }
 
-    /// A queue, and those to which its failures go.
+    /// Returns a queue, its chain of backout queues and the dead-letter queue.
     pub(super) fn places_after(self, queue: &QueueName) -> Vec<QueueName> {
         const MAX_BACKOUT_QUEUES: usize = 8;
         let backout = |queue: &QueueName| self.shared.backout_queue(queue);
@@ -184,7 +186,8 @@ impl Messages<'_> {
     }
 }
 
-/// What a dead letter still tells when its history is forgotten.
+/// Builds a history event from a dead-letter record, for a message whose history is no longer in
+/// memory.
 fn event_of(record: &DeadLetter) -> Event {
     let task = record.task.as_ref().and_then(|task| task.parse().ok());
     let kind = EventKind::DeadLettered(record.reason);

@@ -1,5 +1,6 @@
-//! Waiting until the files in the plugins directory serve or are refused. A copy into the directory
-//! returns before that, and what follows it in a script would meet the version before.
+//! Waits until changed files in the plugins directory are loaded or rejected. Copying a file
+//! returns earlier than that, so the next command of a script would otherwise use the previous
+//! version.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,19 +16,20 @@ use crate::contract::error::ApiError;
 use crate::contract::plugin::{Handlers, LoadStage, Loading, PluginCommand};
 use crate::queues::Phase;
 
-/// Longest wait that a caller may ask for, in milliseconds.
+/// The maximum time that a caller may wait for plugins to load, in milliseconds.
 pub const MAX_LOAD_WAIT: Millis = 3_600_000;
 
-/// How long a rollback waits, in milliseconds: less than clients wait for an answer.
+/// How long a rollback waits for plugins to load, in milliseconds. It is shorter than the clients'
+/// request timeout.
 pub(super) const ROLLBACK_WAIT: Millis = 20_000;
 
-/// How long a redrive waits: as long as a compilation may take.
+/// How long a redrive waits for plugins to load, which equals the time limit of a compilation.
 const REDRIVE_WAIT: Duration = Duration::from_secs(300);
 
-/// How long one look at the directory may take; its mount may hang.
+/// The timeout for one scan of the plugins directory, whose mount may hang.
 const LOOK_WAIT: Duration = Duration::from_secs(20);
 
-/// Time between two looks for tasks of a replaced version.
+/// The interval between checks for tasks that still run a replaced version.
 const TASK_LOOK: Duration = Duration::from_millis(50);
 
 impl Plugins<'_> {
@@ -42,11 +44,11 @@ impl Plugins<'_> {
         )
     }
 
-    /// Waits up to `wait` milliseconds until the files of one plugin, or of all, serve or are
-    /// refused. This covers every file written before the call.
+    /// Waits up to `wait` milliseconds until the files of one plugin, or of all plugins, are loaded
+    /// or rejected. This covers every file written before the call.
     ///
     /// # Errors
-    /// `plugin-loading` when the time is over, or `draining`.
+    /// `plugin-loading` on timeout, or `draining`.
     pub async fn wait_until_loaded(
         self,
         plugin: Option<&PluginName>,
@@ -58,8 +60,8 @@ impl Plugins<'_> {
         self.until_loaded(&mut loading, is_meant, end).await
     }
 
-    /// Waits until messages put on some queues would go to what the plugins' files hold now, unless
-    /// that is refused. `queues` is awaited only while some plugin is being replaced.
+    /// Waits until the given queues are handled by the newest plugin files, or those files are
+    /// rejected. `queues` is awaited only if some plugin is being replaced.
     pub(super) async fn handlers_current(
         self,
         queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,

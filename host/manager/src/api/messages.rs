@@ -1,4 +1,4 @@
-//! Puts, looks and removals by applications.
+//! Puts, browses and removes messages on behalf of applications.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use crate::queues::pending::settlement;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
 
-/// Messages of one browse page.
+/// The maximum number of messages in one page of a browse.
 pub const MAX_PAGE: usize = 1000;
 
-/// Puts of one unit.
+/// The maximum number of puts in one request.
 pub const MAX_UNIT_PUTS: usize = 10_000;
 
 impl Handle {
-    /// Puts messages as one unit of work: all or none, durable when answered. A repeat under an
-    /// idempotency key answers with the first one's id.
+    /// Puts messages atomically, and returns once they are durable. A put that repeats an
+    /// idempotency key returns the id of the original message.
     ///
     /// # Errors
     /// `unknown-queue`, `put-disabled`, `queue-full`, `too-large`, `invalid-message` with all
-    /// faults, `duplicate-key`, or a store that does not write.
+    /// validation errors, `duplicate-key`, or a failed write.
     pub fn put(
         &self,
         puts: Vec<PutRequest>,
@@ -41,7 +41,7 @@ impl Handle {
         self.put_amended(puts, putter, |_, _| {})
     }
 
-    /// As [`Handle::put`]; `amend` sees each put that has passed the checks, and the unit.
+    /// Works like [`Handle::put`], but lets `amend` modify each validated put and the unit of work.
     pub(super) async fn put_amended(
         &self,
         puts: Vec<PutRequest>,
@@ -97,7 +97,7 @@ impl Handle {
             let size = request.body.len() as u64;
             check_takes(&route, attributes, size)?;
             if let Some(tracer) = &self.shared.tracer {
-                // Before the context is followed it must be one.
+                // Remove an invalid trace context before it is used as a parent.
                 crate::contract::trace_headers::clean(&mut request.options.properties);
                 let sending = tracer.sending(&mut request.options.properties);
                 traced.push((request.queue.clone(), size, sending));
@@ -125,8 +125,8 @@ impl Handle {
         answer
     }
 
-    /// Converts the store's refusal of a unit. For a batch, the store reports a depth that includes
-    /// the batch's own messages, and does not tell whether the batch could ever fit.
+    /// Converts a commit error to an API error. For a batch, the store's `queue-full` error counts
+    /// the batch's own messages in the depth and does not say whether the batch could ever fit.
     #[cold]
     fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
         let CommitError::QueueFull { queue, max, .. } = &error else {
@@ -156,8 +156,9 @@ impl Handle {
         ApiError::new(Code::QueueFull, detail)
     }
 
-    /// A repeat that the queue's attributes would refuse is let through to the store, which has the
-    /// first answer, with no room to become a message.
+    /// Returns relaxed attributes for a retried put, which must get its original result even if the
+    /// queue's limits were tightened since. With `max_depth` 0 the put can match its idempotency
+    /// key but never create a message.
     fn attributes_of_repeat(
         &self,
         request: &PutRequest,
@@ -180,7 +181,7 @@ impl Handle {
         Ok(None)
     }
 
-    /// Reports puts in their traces, those that are recorded.
+    /// Emits a send span for each sampled put.
     fn emit_put_spans(
         &self,
         puts: Vec<(QueueName, u64, Option<Sending>)>,
@@ -248,7 +249,7 @@ impl Messages<'_> {
     /// `unknown-queue` or `unknown-message`.
     pub fn peek(self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
         if queue.is_remote() {
-            // It can be seen here until it has been sent.
+            // A message for a remote queue is visible on the transmission queue until it is sent.
             let route = self.handle.route(queue)?;
             let found = self.shared.store.find(&route.queue.name, id)?;
             let is_meant =
@@ -269,10 +270,10 @@ impl Messages<'_> {
         Ok(self.shared.store.read_body(body, offset, length)?)
     }
 
-    /// Reads a whole body. Without a copy when it is in memory.
+    /// Reads a whole body, without copying it if it is in memory.
     ///
     /// # Errors
-    /// As [`Messages::read_body`].
+    /// Same as [`Messages::read_body`].
     pub fn body(self, body: &Body) -> Result<Bytes, ApiError> {
         match body {
             Body::Whole(bytes) => Ok(bytes.clone()),
@@ -280,18 +281,18 @@ impl Messages<'_> {
         }
     }
 
-    /// Removes one message for good.
+    /// Permanently removes one message.
     ///
     /// # Errors
-    /// `unknown-message`, or `message-in-use` while a task or consumer has it.
+    /// `unknown-message`, or `message-in-use` if the message is in flight.
     pub async fn remove(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
         self.settle_one(queue, id, |_| Disposition::Remove).await
     }
 
-    /// Frees a parked message, or one that waits: it may be taken at once.
+    /// Makes a parked or delayed message ready for delivery immediately.
     ///
     /// # Errors
-    /// `unknown-message`, or `message-in-use` while a task or consumer has it.
+    /// `unknown-message`, or `message-in-use` if the message is in flight.
     pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
         let requeue = |browsed: &Browsed| Disposition::Requeue(browsed.message.attempts);
         self.settle_one(queue, id, requeue).await
@@ -331,8 +332,8 @@ impl Messages<'_> {
     }
 }
 
-/// The queue states of a unit's puts, in their order. One put, the usual, takes no memory of its
-/// own.
+/// The queue state of each put in a request, in order. The common case of a single put needs no
+/// allocation.
 #[derive(Default)]
 struct QueueStates {
     first: Option<Arc<QueueState>>,
@@ -353,7 +354,7 @@ impl QueueStates {
         }
     }
 
-    /// Counts the puts that were made.
+    /// Adds the puts that created a message to their queues' counters.
     fn count_puts(&self, answers: &[PutAnswer]) {
         for (queue_state, answer) in self.first.iter().chain(&self.more).zip(answers) {
             if !answer.repeated {
@@ -363,7 +364,8 @@ impl QueueStates {
     }
 }
 
-/// Messages held by a request: given back when the request ends before they are settled.
+/// A guard for the messages that a request has claimed. Dropping it releases those that were not
+/// settled.
 pub(super) struct ClaimedMessages<'a> {
     pub(super) handle: &'a Handle,
     pub(super) owner: oncue_core::unit_of_work::OwnerId,
@@ -380,7 +382,7 @@ impl<'a> ClaimedMessages<'a> {
         }
     }
 
-    /// They are settled: nothing to give back.
+    /// Marks the messages as settled, so that they are not released.
     pub(super) fn settled(mut self) {
         self.places.clear();
     }
@@ -394,7 +396,7 @@ impl Drop for ClaimedMessages<'_> {
     }
 }
 
-/// Whether a queue takes a body of that size.
+/// Checks that the queue accepts puts and a body of this size.
 #[inline]
 pub(super) fn check_takes(
     route: &Route,

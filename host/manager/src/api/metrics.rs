@@ -12,10 +12,10 @@ use crate::observe::alarm_counts::AlarmCount;
 use crate::observe::snapshot::MetricsView;
 
 impl Metrics<'_> {
-    /// Returns the totals over all queues and the counters, without ages.
+    /// Returns the host-wide metrics, without the age of the oldest message.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn totals(self) -> Result<MetricsView, ApiError> {
         let state = self.ask(Command::Metrics).await?;
         let store = self.shared.store.status();
@@ -32,10 +32,10 @@ impl Metrics<'_> {
         view.oldest_age = oldest.map(|oldest| now.since(oldest));
     }
 
-    /// Returns the numbers of individual queues, without ages.
+    /// Returns per-queue metrics, without the ages of the oldest messages.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn by_queue(self, wanted: QueuesWanted) -> Result<QueuesView, ApiError> {
         self.ask(|answer| Command::QueueMetrics(wanted, answer))
             .await
@@ -58,7 +58,7 @@ impl Alarms<'_> {
     /// Returns the raised alarms, newest first.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn list(self) -> Result<AlarmsView, ApiError> {
         self.ask(Command::Alarms).await
     }
@@ -66,12 +66,12 @@ impl Alarms<'_> {
     /// Raises the alarm `tokens-unusable` with that reason, or clears it.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn report_tokens(self, fault: Option<String>) -> Result<(), ApiError> {
         self.ask(|answer| Command::TokensFault(fault, answer)).await
     }
 
-    /// Returns the counts of every alarm, without involving the loop.
+    /// Returns the counters of every kind of alarm, without a command to the scheduler.
     #[must_use]
     pub fn counts(self) -> Vec<AlarmCount> {
         self.shared.alarm_counts.all()

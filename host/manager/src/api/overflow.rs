@@ -12,13 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::queues::ManagerState;
 
-/// A queue that has had no overflow for this long gets its retries again, in milliseconds.
+/// The time without overflow after which a channel waits for a full queue again, in milliseconds.
 const REMEMBERED: Millis = 3_600_000;
 
-/// Queues that are remembered for one sender. Each further one costs a timeout per batch.
+/// The maximum number of overflowing queues tracked per sender. Each further queue costs one
+/// timeout per batch.
 const MAX_QUEUES: usize = 256;
 
-/// The queues, each with the time of its latest overflow. Durable.
+/// The full queues whose excess channel messages become dead letters immediately, each with the
+/// time of its latest overflow. The map is persisted.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Overflowing(BTreeMap<QueueName, Timestamp>);

@@ -33,7 +33,7 @@ impl Plugins<'_> {
     /// reported yet is missing. See [`awaits_plugins`](crate::ManagerConfig::awaits_plugins).
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn mark_read(self) -> Result<(), ApiError> {
         self.ask(Command::PluginsRead).await
     }
@@ -41,7 +41,7 @@ impl Plugins<'_> {
     /// Returns at most `max` plugins whose names come after `after`.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn list(
         self,
         after: Option<PluginName>,
@@ -98,15 +98,16 @@ impl Plugins<'_> {
         self.shared.plugin_pins.stored()
     }
 
-    /// Sets or clears a plugin's pin. [`Self::save_pins`] makes the change durable.
+    /// Sets or clears the record of a plugin's rollback or rollout. [`Self::save_pins`] makes the
+    /// change durable.
     pub fn set_pin(self, plugin: &PluginName, pin: Option<Bytes>) {
         self.shared.plugin_pins.set(plugin, pin);
     }
 
-    /// Commits the pins that have changed, if any.
+    /// Commits the changed records of rollbacks and rollouts, if any.
     ///
     /// # Errors
-    /// The store cannot write. The next call tries again.
+    /// The write failed. The next call tries again.
     pub async fn save_pins(self) -> Result<(), ApiError> {
         let records = self.shared.plugin_pins.unsaved();
         if !records.is_empty() {

@@ -12,7 +12,7 @@ impl Processes<'_> {
     /// Returns at most `max` process definitions whose names come after `after`.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn list(
         self,
         after: Option<ProcessName>,
@@ -33,7 +33,7 @@ impl Processes<'_> {
     /// Creates a process definition or alters an existing one. The flag is true if it was created.
     ///
     /// # Errors
-    /// `invalid-definition` with all faults, or a store that does not write.
+    /// `invalid-definition` with all errors, or a failed write.
     pub async fn define(
         self,
         name: ProcessName,

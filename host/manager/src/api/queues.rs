@@ -12,14 +12,15 @@ use crate::contract::command::{Command, PauseTarget};
 use crate::contract::error::ApiError;
 use crate::contract::status::{Explanation, QueueFilter, QueuePage, QueueView, VisibleQueues};
 
-/// How often a forced delete clears, each time what was put during the clear before.
+/// The maximum number of times that a forced delete clears a queue, since messages may be put
+/// during each clear.
 const CLEARS_OF_A_DELETE: usize = 8;
 
 impl Queues<'_> {
     /// Returns a page of the queues, and their total number.
     ///
     /// # Errors
-    /// Only when the manager has ended.
+    /// Fails only if the manager has stopped.
     pub async fn list(self, filter: QueueFilter) -> Result<QueuePage, ApiError> {
         self.ask(|answer| Command::Queues(filter, answer)).await
     }
@@ -64,7 +65,7 @@ impl Queues<'_> {
     /// Creates a queue or alters an existing one. The flag is true if it was created.
     ///
     /// # Errors
-    /// `invalid-definition` with all faults, `reserved-name`, or a store that does not write.
+    /// `invalid-definition` with all faults, `reserved-name`, or a failed write.
     pub async fn define(
         self,
         name: QueueName,
@@ -104,7 +105,7 @@ impl Queues<'_> {
         if !(force && not_empty) {
             return answer.map(|()| 0);
         }
-        // Only messages stand in the way. None is removed if the queue would stay all the same.
+        // Only the messages prevent the deletion. Remove none of them if it would fail anyway.
         let counts = self.get(name.clone()).await?.counts;
         let in_flight = counts.in_unit + counts.leased;
         if in_flight > 0 {
@@ -139,21 +140,21 @@ impl Queues<'_> {
     /// Turns a queue's trigger on or off.
     ///
     /// # Errors
-    /// `unknown-queue`, or a store that does not write.
+    /// `unknown-queue`, or a failed write.
     pub async fn set_trigger(self, name: QueueName, on: bool) -> Result<QueueView, ApiError> {
         self.try_ask(|answer| Command::Trigger(name, on, answer))
             .await
     }
 }
 
-/// What came to a queue, and what is there.
+/// A queue's put count, failure count and depth.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueFlow {
     pub queue: QueueName,
-    /// Messages that applications and handlers put since the host started.
+    /// The number of messages that applications and handlers have put since the host started.
     pub puts: u64,
-    /// Failed attempts since the host started.
+    /// The number of failed attempts since the host started.
     pub failed: u64,
-    /// Messages that are there.
+    /// The number of messages on the queue.
     pub depth: u64,
 }

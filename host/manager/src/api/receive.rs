@@ -1,7 +1,7 @@
-//! The receiving end of channels: a batch and its number are one unit of work.
+//! The receiving end of channels. A batch is committed together with its batch number.
 //!
-//! The unit has read the sender's row, so of two copies of a batch the store commits one. No lock
-//! is held, and the request may be dropped at any moment.
+//! The commit is conditional on the sender's row, so only one of two copies of a batch succeeds. No
+//! lock is held, and the request may be cancelled at any time.
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
@@ -24,19 +24,20 @@ use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
 use crate::queues::own_name;
 
-/// The namespace of state that has a [`Received`] for each sender.
+/// The state namespace that stores a [`Received`] record for each sender.
 const RECEIVED: &str = "oncue/received";
 
-/// The namespace of one row that is written only to prove that this host can.
+/// The state namespace of a row that is written only to prove that this host can still commit.
 const ASKED: &str = "oncue/asked";
 
-/// Senders' names that one identity may bind, so that it cannot shut others out.
+/// The maximum number of sender names that one identity may use, so that it cannot exhaust the
+/// limit for others.
 const NAMES_OF_ONE: usize = 100;
 
-/// Plans of one request, each after the store has changed under the one before.
+/// The maximum number of attempts to commit a batch when concurrent changes cause conflicts.
 const PLANS: usize = 8;
 
-/// All that is kept of a sender.
+/// The receiver's stored record of one sending manager.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct Received {
@@ -46,10 +47,10 @@ struct Received {
     at: Timestamp,
     messages: u64,
     dead_letters: u64,
-    /// The dead letters of the last batch, which each answer reports.
+    /// The number of dead letters in the last batch, which every response reports.
     last_dead_letters: u64,
     overflowing: Overflowing,
-    /// Where the next batch goes on with cleaning the rows of blocked groups.
+    /// The cursor at which the next batch continues the cleanup of blocked-group rows.
     cleaning_cursor: Option<String>,
 }
 
@@ -63,7 +64,7 @@ impl Received {
     }
 }
 
-/// A unit that commits only while the sender's row is as it was read.
+/// Returns an empty unit of work that commits only if the sender's row still has this revision.
 fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     let read = StateRead {
         namespace: RECEIVED.to_owned(),
@@ -81,8 +82,8 @@ fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     }
 }
 
-/// For when the memory for non-persistent messages is used up, which would hold back all that
-/// follows. False if there is none.
+/// Makes all messages of a batch persistent, and returns whether any changed. Used when the memory
+/// for non-persistent messages is full, which would otherwise block the channel.
 fn make_persistent(batch: &mut Batch) -> bool {
     let has_some = batch.messages.iter().any(|it| !it.persistent);
     for message in &mut batch.messages {
@@ -92,11 +93,11 @@ fn make_persistent(batch: &mut Batch) -> bool {
 }
 
 impl Channels<'_> {
-    /// Answers a request of another manager's channel. Repeating it is harmless.
+    /// Handles a request from another manager's channel. Requests are idempotent.
     ///
     /// # Errors
-    /// `invalid-message` for what no channel sends, `not-permitted` for a name that the token does
-    /// not allow, or a store that does not write.
+    /// `invalid-message` for a malformed request, `not-permitted` for a sender name that the token
+    /// does not allow, or a failed write.
     pub async fn receive(self, rights: SenderRights, request: Bytes) -> Result<Bytes, ApiError> {
         let invalid = |why| ApiError::new(Code::InvalidMessage, format!("the batch {why}"));
         let mut transfer: Transfer =
@@ -110,7 +111,7 @@ impl Channels<'_> {
             );
             return Err(ApiError::new(Code::NotPermitted, text));
         }
-        // It would be the next one again each time that it came.
+        // Such a batch would be accepted as new every time it was sent.
         if matches!(&transfer.batch, Some(batch) if batch.position == batch.after) {
             return Err(invalid(
                 "follows itself; give it the next number".to_owned(),
@@ -134,7 +135,8 @@ impl Channels<'_> {
         ))
     }
 
-    /// `None` when the store has changed under it.
+    /// Makes one attempt to handle a channel request. Returns `None` if a concurrent change
+    /// requires another attempt.
     async fn try_receive(
         self,
         rights: &SenderRights,
@@ -181,7 +183,8 @@ impl Channels<'_> {
             unit.writes.push(write_row(RECEIVED, from.as_str(), &row));
             unit.writes.extend(own_name::keep(shared));
         } else {
-            // A host that has lost a shared store would tell of the past, and stop the channel.
+            // Force a write, because a host that has lost a shared store would report a stale
+            // position and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));
         }
         match store.commit(unit).await {
@@ -201,7 +204,7 @@ impl Channels<'_> {
         })))
     }
 
-    /// A sender's row, or an empty one if there is room for another.
+    /// Returns a sender's stored record, or a new record if the limits on senders allow one.
     fn received_from(
         self,
         sender: &ManagerName,
@@ -225,10 +228,11 @@ impl Channels<'_> {
         Ok((Received::default(), None))
     }
 
-    /// Lets another identity send under a manager's name. Its numbers stay.
+    /// Unbinds a sender's name from its token, so that another identity can use the name. The batch
+    /// numbers are kept.
     ///
     /// # Errors
-    /// `unknown-channel`, or a store that does not write.
+    /// `unknown-channel`, or a failed write.
     pub async fn release_sender(self, name: &ManagerName) -> Result<SenderView, ApiError> {
         let store = self.shared.store.as_ref();
         let (mut row, revision) =

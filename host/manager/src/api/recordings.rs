@@ -1,4 +1,4 @@
-//! The recording of a failed task: from memory, else from the task's row in the store.
+//! Loads the recording of a failed task from memory or from the task's stored record.
 
 use oncue_core::code::Code;
 use oncue_core::message::{Body, MessageId};
@@ -45,7 +45,8 @@ impl Tasks<'_> {
         Ok(recording)
     }
 
-    /// Fills in the bodies that were left out, from the failed unit or from where they are now.
+    /// Fills in the bodies that a recording omitted, from the failed unit in memory or from the
+    /// messages' current queues.
     fn add_long_bodies(self, recording: &mut Recording, unit: Option<&FailedUnit>) {
         let (mut left, mut notes) = (MAX_FOUND, Vec::new());
         let has_secrets = !recording.process.grants.secrets.is_empty();

@@ -1,4 +1,4 @@
-//! Puts that another host forwards, and sends again when their answer is lost.
+//! Deduplicates puts that another host forwards and may resend after a lost response.
 
 use oncue_core::code::Code;
 use oncue_core::time::Millis;
@@ -10,25 +10,26 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put::is_valid_key;
 
-/// A key is not relied on so shortly before it is forgotten: two hosts' times differ a little.
+/// The time before an idempotency key's expiry in which it is no longer trusted, in milliseconds,
+/// because hosts' clocks differ slightly.
 const MARGIN: Millis = 2000;
 
-/// Names all tries of one request.
+/// Identifies a forwarded request across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Repeatable {
     pub id: u128,
-    /// How long the request is remembered.
+    /// How long retries of the request are recognized, in milliseconds.
     pub window: Millis,
-    /// The time since a try that may have made the puts.
+    /// The time since an earlier attempt that may have succeeded, if there was one.
     pub in_doubt_for: Option<Millis>,
 }
 
 impl Handle {
-    /// As [`Handle::put`], but once for all tries. A put without a key of its own, or for a queue
-    /// that remembers none, gets one that the client never notices.
+    /// Works like [`Handle::put`], but puts the messages only once across retries. A put without a
+    /// usable idempotency key gets an internal key that the client never sees.
     ///
     /// # Errors
-    /// As [`Handle::put`]; `commit-unknown` when the key of an earlier try may be forgotten.
+    /// Those of [`Handle::put`], and `commit-unknown` if an earlier attempt's key may have expired.
     pub async fn put_repeatable(
         &self,
         mut puts: Vec<PutRequest>,
@@ -65,7 +66,8 @@ impl Handle {
         Ok(answers)
     }
 
-    /// `None` when the put goes under its own key. `of_queue` is the queue's window.
+    /// Returns the internal idempotency key for a forwarded put, or `None` if the put's own key is
+    /// used. `of_queue` is the queue's idempotency window.
     fn hidden_key(
         &self,
         put: &PutRequest,

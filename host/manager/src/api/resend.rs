@@ -13,20 +13,20 @@ use super::messages::{ClaimedMessages, in_use, is_in_flight};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 
-/// The property in which a copy names its original.
+/// The property of a resent copy that holds the id of the original message.
 const RESENT_FROM: &str = "oncue-resent-from";
 
-/// How a copy differs from its original.
+/// The edits to apply when a message is resent.
 #[derive(Clone, Debug, Default)]
 pub struct Edit {
-    /// Another queue than [`resend_target`].
+    /// The destination queue, if it is not the default from [`resend_target`].
     pub to: Option<QueueName>,
     pub body: Option<Bytes>,
-    /// Fields and properties that replace those of the same name.
+    /// The headers and properties that replace those of the original.
     pub options: PutOptions,
-    /// Names of properties to leave out.
+    /// The names of the properties to remove.
     pub unset: Vec<String>,
-    /// Removes the original when the copy is put.
+    /// Whether to remove the original when the copy is put.
     pub remove: bool,
 }
 
@@ -41,14 +41,15 @@ pub enum OriginalAction {
     Remove,
 }
 
-/// Where a copy goes by default: a dead letter's to where it failed, any other's to its own queue.
+/// Returns the default destination of a resent copy, which is a dead letter's source queue or any
+/// other message's own queue.
 #[must_use]
 pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a QueueName {
     let record = message.dead_letter.as_ref();
     record.map_or(queue, |record| &record.queue)
 }
 
-/// The fields of a copy. Its life begins anew, so expiry and delay are not inherited.
+/// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
 fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions {
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
@@ -76,7 +77,7 @@ impl Messages<'_> {
     /// a body.
     ///
     /// # Errors
-    /// As [`Messages::body`].
+    /// Same as [`Messages::body`].
     pub fn copy_of(
         self,
         queue: &QueueName,
@@ -146,7 +147,8 @@ impl Messages<'_> {
         Ok(answer)
     }
 
-    /// Takes the original, so that no redrive or handler can while its copy is put.
+    /// Claims the original message, so that no redrive or handler can take it while its copy is
+    /// put.
     fn claim_original(
         self,
         held: &mut ClaimedMessages<'_>,
@@ -164,7 +166,7 @@ impl Messages<'_> {
     }
 }
 
-/// Returns the move that leaves a dead letter on `queue` with the mark.
+/// Returns the settlement that marks a dead letter as resent and leaves it on `queue`.
 fn marked_as_resent(queue: &QueueName, message: Message) -> Option<Disposition> {
     let mut record = message.dead_letter?;
     record.resent = true;

@@ -1,4 +1,4 @@
-//! Messages that wait for a retry: why they failed, and ending their delays.
+//! Reports why a message that waits for a retry failed, and ends retry delays early.
 
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
@@ -26,11 +26,11 @@ impl Messages<'_> {
         Some(error)
     }
 
-    /// Makes every message that waits for a retry ready, with its backout count; answers how many.
-    /// The queue is walked once, so one that fails again meanwhile waits as usual.
+    /// Ends the retry delay of every message on the queue, keeping its backout count, and returns
+    /// the number of messages. A message that fails again during the call waits as usual.
     ///
     /// # Errors
-    /// `unknown-queue`, `draining`, or a store that does not write.
+    /// `unknown-queue`, `draining`, or a failed write.
     pub async fn retry_now(self, queue: &QueueName) -> Result<u64, ApiError> {
         let mut retried = 0;
         match self.retry_pages(queue, &mut retried).await {

@@ -1,5 +1,5 @@
-//! A browse that reads bodies, to show a part of each or to find a text. One call does a bounded
-//! amount of work, and its cursor says where the next goes on.
+//! Browses messages with body previews and optional text search. Each call does a bounded amount of
+//! work and returns a cursor for the next call.
 
 use oncue_core::code::Code;
 use oncue_core::cursor;
@@ -14,46 +14,48 @@ use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
 
-/// Messages that one call looks at.
+/// The maximum number of messages that one search call examines.
 const MAX_SCANNED: usize = 10_000;
 
-/// Bytes of bodies and properties that one call reads, unless its only message has more.
+/// The maximum number of body and property bytes that one search call reads. A single larger
+/// message is still read.
 const MAX_BYTES: u64 = 32 << 20;
 
-/// Messages that are fetched at a time, under the store's lock.
+/// The number of messages that a search fetches at a time under the store's lock.
 const STEP: usize = 64;
 
-/// Bytes of a body that are searched at a time.
+/// The size of the chunks in which a body is searched, in bytes.
 const PART: u64 = 1 << 20;
 
-/// Bytes by which parts overlap, so that no match falls between two.
+/// The overlap between chunks of a body in bytes, so that a match across a boundary is found.
 const OVERLAP: u64 = 4 * MAX_SEARCH as u64;
 
-/// Queues that one search of all queues looks at.
+/// The maximum number of queues that one call of a search across all queues examines.
 const MAX_QUEUES: usize = 1_000;
 
-/// The list that the cursors of a search of all queues belong to.
+/// The scope that is included in the checksum of a cursor for a search across all queues.
 const ALL_QUEUES: [&str; 1] = ["messages of all queues"];
 
-/// What to look for.
+/// The parameters of a message search.
 #[derive(Clone, Debug)]
 pub struct Search {
-    /// Every message matches when there is none.
+    /// The text to search for. `None` matches every message.
     pub text: Option<SearchText>,
     pub cursor: Option<String>,
-    /// At most so many matches.
+    /// The maximum number of matches to return.
     pub max: usize,
     pub ready_only: bool,
 }
 
-/// What one call found.
+/// One page of search results.
 #[derive(Debug, Default)]
 pub struct SearchPage {
     /// The matches, each with a preview unless its body is binary.
     pub messages: Vec<(Browsed, Option<String>)>,
-    /// Messages looked at.
+    /// The number of messages examined.
     pub scanned: usize,
-    /// Where to go on, even if nothing was found; `None` at the end of the queue.
+    /// The cursor for the next call, or `None` at the end of the queue. It can be set even if
+    /// nothing matched.
     pub next: Option<String>,
 }
 
@@ -70,7 +72,7 @@ impl SearchPage {
 }
 
 impl Search {
-    /// The bytes that a look at a message reads.
+    /// Returns the number of bytes that the search reads for this message.
     fn cost(&self, Browsed { message, .. }: &Browsed) -> u64 {
         let most = if self.text.is_some() { u64::MAX } else { PART };
         message.body.len().min(most) + metadata_bytes(message)
@@ -82,7 +84,7 @@ impl Messages<'_> {
     /// reads.
     ///
     /// # Errors
-    /// As [`Messages::browse`].
+    /// Same as [`Messages::browse`].
     pub fn search(self, queue: &QueueName, search: &Search) -> Result<SearchPage, ApiError> {
         let mut found = SearchPage {
             next: search.cursor.clone(),
@@ -144,7 +146,7 @@ impl Messages<'_> {
         let max = search.max.clamp(1, MAX_PAGE);
         let mut step = STEP;
         while found.has_room(max) {
-            // A cursor can only stand at the end of a page, so all of a page must fit.
+            // A cursor can only point to the end of a page, so the whole page must fit the limits.
             let wanted = step
                 .min(max - found.messages.len())
                 .min(MAX_SCANNED - found.scanned);
@@ -172,7 +174,7 @@ impl Messages<'_> {
             if found.next.is_none() {
                 return Ok(true);
             }
-            // A short page has used up the store's own bound on work.
+            // A short page means that the store reached its own work limit.
             if count < wanted {
                 break;
             }

@@ -1,4 +1,4 @@
-//! Targets: a look at them, and an operator's word on a circuit.
+//! Lists targets and operates their circuit breakers.
 
 use oncue_core::names::TargetName;
 
@@ -8,7 +8,7 @@ use crate::contract::error::ApiError;
 use crate::contract::target::{CircuitAction, TargetView, TargetsView};
 
 impl Targets<'_> {
-    /// Returns the targets that queues name.
+    /// Returns all targets that are configured on a queue.
     ///
     /// # Errors
     /// The manager is stopping.

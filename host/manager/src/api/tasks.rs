@@ -1,4 +1,5 @@
-//! Task records: those that run, recent ones in memory, failed ones of earlier times in the store.
+//! Lists task records, combining running tasks, recent tasks in memory and older failed tasks in
+//! the store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -15,26 +16,26 @@ use crate::contract::status::VisibleQueues;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::{RunningTasks, TaskRecord};
 
-/// Task records of one answer.
+/// The maximum number of task records in one response.
 pub const MAX_TASKS: usize = 1000;
 
-/// Stored records of one read. How many the store keeps is bounded by their bytes and their age.
+/// The number of task records that are read from the store at a time.
 const ROWS: usize = 100;
 
-/// Which task records are wanted.
+/// Selects the task records to list.
 #[derive(Clone, Debug, Default)]
 pub struct TaskFilter {
-    /// Of these queues.
+    /// The queues whose tasks the caller is allowed to see.
     pub seen: VisibleQueues,
-    /// Of this queue.
+    /// Selects only tasks of this queue.
     pub queue: Option<QueueName>,
-    /// With this outcome.
+    /// Selects only tasks with this outcome.
     pub outcome: Option<Outcome>,
-    /// Only failures.
+    /// Selects only tasks that failed.
     pub failed: bool,
-    /// Older than this task.
+    /// Selects only tasks that started before this task.
     pub before: Option<TaskId>,
-    /// At most so many; 0 means [`MAX_TASKS`].
+    /// The maximum number of records to return. 0 means [`MAX_TASKS`].
     pub max: usize,
 }
 
@@ -68,9 +69,10 @@ impl Tasks<'_> {
         let running = self.running_tasks().await?;
         let recent = self.shared.records.newest_first();
         let known = running.records.into_iter().map(Arc::new).chain(recent);
-        // By their ids: tasks do not end in the order in which they were started.
+        // Sort by id, because tasks do not end in the order in which they started.
         let mut found = BTreeMap::new();
-        // A failure's own commit stores a first record, without what only the task's end tells.
+        // Prefer records in memory, because a stored record may be the partial one from the
+        // failure's commit.
         let mut in_memory = HashSet::new();
         for record in known {
             in_memory.insert(record.id);
@@ -79,7 +81,8 @@ impl Tasks<'_> {
             }
         }
         let mut before = filter.before.unwrap_or(running.next).min(running.next).0;
-        // What memory no longer has: only failures were kept. They may lie between others.
+        // Add the failed tasks that are only in the store. Their ids may lie between those in
+        // memory.
         loop {
             let floor = found.keys().nth(max - 1).map(|Reverse(id)| id.0);
             if floor.is_some_and(|floor| before <= floor) {
@@ -95,7 +98,7 @@ impl Tasks<'_> {
                     found.insert(Reverse(record.id), Arc::new(record));
                 }
             }
-            // There may be many that are not wanted: others have their turn between.
+            // Yield, because many rows may not match the filter.
             tokio::task::yield_now().await;
         }
         let found = found.into_values().take(max);
@@ -112,7 +115,8 @@ impl Tasks<'_> {
         Ok(self.shared.to_wall(record))
     }
 
-    /// Each task that was started before is among these, or has its record among the recent ones.
+    /// Returns the running tasks. Every other task that started before the call has been recorded
+    /// when this returns.
     async fn running_tasks(self) -> Result<RunningTasks, ApiError> {
         let running = self.ask(Command::Running).await?;
         if running.is_any_ending {

@@ -1,4 +1,4 @@
-//! Workers: their seats, what they may fetch, a look at them, and taking a machine out.
+//! Registers, lists and drains workers, and authorizes their component downloads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::contract::worker::{Offer, WorkerRights, WorkersView};
 use crate::tasks::{TaskHost, WorkerSeat};
 
 impl Workers<'_> {
-    /// Lets a worker join, without waiting for the loop. Its tasks are started on `task_host`,
-    /// which the loop keeps until the seat is closed and those tasks have ended.
+    /// Registers a worker without waiting for the scheduler. Its tasks are started on `task_host`,
+    /// which the scheduler keeps until the session is closed and those tasks have ended.
     ///
     /// # Errors
     /// `invalid-worker`, `worker-name-taken`, `too-many-workers`, `store-moved`.
@@ -58,11 +58,12 @@ impl Workers<'_> {
         self.handle.seats.drained.subscribe()
     }
 
-    /// Takes a machine out of service or back in: a worker, `host`, or a host of the shared store.
-    /// Waits until that is durable. Its tasks end at their next boundary.
+    /// Drains a machine or returns it to service, and waits until the change is durable. `name` is
+    /// a worker, `host`, or a host of the shared store. A drained machine's tasks end after their
+    /// current unit of work.
     ///
     /// # Errors
-    /// `unknown-machine`, `too-many-workers`, or the store's refusal.
+    /// `unknown-machine`, `too-many-workers`, or a failed write.
     pub async fn drain(self, name: String, on: bool) -> Result<WorkersView, ApiError> {
         self.try_ask(|answer| Command::Drain(name, on, answer))
             .await

@@ -1,4 +1,5 @@
-//! Runs a recording again: one task of a manager that has an empty store and whose loop never runs.
+//! Replays a recording as a single task, on a manager with an empty store whose scheduler never
+//! runs.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ use crate::queues::QueueState;
 use crate::scheduler::main_loop::Manager;
 use crate::tasks::{StartError, TaskHost, TaskSession};
 
-/// Bytes of that store, to which no message is ever committed.
+/// The capacity of the replay's store, in bytes. No message is ever committed to it.
 const STORE_BYTES: u64 = 1 << 20;
 
-/// Replays with the component and the process attributes that the recording names; change those
-/// first to try others. Blocks until the task has ended, which its deadline bounds.
+/// Replays a recording with the component and process attributes that it names. Edit the recording
+/// to try others. Blocks until the task ends or reaches its deadline.
 ///
 /// # Errors
 /// The task could not be run.
@@ -45,7 +46,7 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
     let shared = Arc::clone(&manager.shared);
     let (session, result) = TaskSession::replay(shared, queue_state, spec, recording);
     let ended = host.start(session).map(|()| pollster::block_on(result));
-    // Until then, store and manager keep each other alive.
+    // Closing the store breaks its reference cycle with the manager.
     manager.shared.store.close();
     ended?.map_err(|_lost| StartError("the sandbox lost the task".to_owned()))
 }

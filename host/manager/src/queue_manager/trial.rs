@@ -12,7 +12,7 @@ use crate::contract::error::ApiError;
 use crate::scheduler::main_loop::Manager;
 use crate::tasks::{StartError, TaskHost, TaskSession};
 
-/// Acknowledges every commit without applying it.
+/// A store wrapper that acknowledges every commit without applying it.
 struct Unchanged(Arc<dyn Store>);
 
 impl Wrapper for Unchanged {
