@@ -307,7 +307,7 @@ impl QueueManager {
             .name("oncue-manager".to_owned())
             .spawn(move || run(&mut manager))
             .map_err(|error| {
-                let text = format!("the manager's thread cannot be made: {error}");
+                let text = format!("cannot start the queue manager's thread: {error}");
                 ApiError::new(Code::Internal, text)
             })?;
         Ok(Self {
@@ -334,10 +334,13 @@ impl QueueManager {
         let shared = Arc::clone(&self.handle.shared);
         let drained = self.enter_and_wait(Phase::Draining, deadline).await;
         if !drained {
-            tracing::warn!("tasks still run at the shutdown deadline: they are cut off, uncharged");
+            tracing::warn!(
+                "terminating the tasks that are still running at the shutdown deadline; no \
+                 failed attempt is counted"
+            );
         }
         if !self.enter_and_wait(Phase::Cancelling, CUT_OFF).await {
-            tracing::error!("a task did not end when it was cut off");
+            tracing::error!("a task did not end after it was terminated");
         }
         shared.inbox.close();
         shared.inbox.wake_loop();
@@ -384,7 +387,7 @@ fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), A
     };
     InFlight::open(path).map_err(|error| {
         let path = path.display();
-        let text = format!("in-hand file \"{path}\" cannot be opened: {error}");
+        let text = format!("cannot open the in-flight file \"{path}\": {error}");
         ApiError::new(Code::StoreStopped, text)
     })
 }

@@ -267,7 +267,10 @@ impl<'a> Arrivals<'a> {
         self.check_group(put)?;
         check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
-            let why = format!("queue managers have passed it on too often, towards \"{target}\"");
+            let why = format!(
+                "the message was forwarded between queue managers too many times on its way to \
+                 \"{target}\""
+            );
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
         self.limit_reply(put, &route.attributes);

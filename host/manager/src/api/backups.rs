@@ -16,7 +16,8 @@ impl Backups<'_> {
     pub fn begin(self) -> Result<Summary, ApiError> {
         let shared = self.shared;
         let snapshot = shared.store.snapshot()?.ok_or_else(|| {
-            let message = "this host keeps nothing on disk to back up; start it without --volatile";
+            let message =
+                "a volatile host has no data on disk to back up; start the host without --volatile";
             ApiError::new(Code::NotSupported, message)
         })?;
         let backup = Backup::new(snapshot, shared.wall(), &shared.random);

@@ -52,7 +52,8 @@ impl Handle {
             Phase::Running | Phase::HandingOver => Ok(()),
             _ => Err(self.refusal(ApiError::new(
                 Code::Draining,
-                "the queue manager is stopping; ask again for the rest when it runs",
+                "the queue manager is stopping; repeat the request for the remaining messages \
+                 after it restarts",
             ))),
         }
     }
@@ -134,13 +135,14 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
         let changed = done.saturating_add(error.changed_messages.into());
         if error.code == Code::StoreMoved {
             // `store-moved` would make the client repeat the whole request.
-            let fact = "the store has moved to another host; ask again for the rest";
+            let fact = "the store has moved to another host; repeat the request for the remaining \
+                 messages";
             error = ApiError::new(Code::Draining, fact);
         }
         let done = number_of(done, "message");
         error.advice = None;
         error.changed_messages = u32::try_from(changed).unwrap_or(u32::MAX);
-        error.message = format!("the work on queue \"{queue}\" ended after {done}: {error}");
+        error.message = format!("the operation on queue \"{queue}\" stopped after {done}: {error}");
         tracing::warn!("{error}");
     }
     error

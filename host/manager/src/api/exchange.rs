@@ -69,7 +69,7 @@ impl Workers<'_> {
         self.handle.check_owner()?;
         if self.shared.is_lease_lapsed() {
             // A response would let the worker keep running while another host takes over.
-            let fact = "the host has lost touch with the shared store; try again";
+            let fact = "the host has lost contact with the shared store; try again";
             return Err(ApiError::new(Code::StoreStopped, fact));
         }
         if request.len() > MAX_EXCHANGE_BYTES {
@@ -112,7 +112,9 @@ impl Workers<'_> {
                 return Ok(joined(*seat));
             }
             if term <= earlier.term {
-                return Ok(Response::NoSeat("the join came late".to_owned()));
+                return Ok(Response::NoSeat(
+                    "the join request is out of date".to_owned(),
+                ));
             }
             if offer.is_leaving {
                 let why = "it was stopped";
@@ -121,7 +123,7 @@ impl Workers<'_> {
             }
             earlier
                 .connection
-                .release("it lost touch with the host and joined anew");
+                .release("it lost contact with the host and rejoined");
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());
@@ -159,11 +161,11 @@ impl Workers<'_> {
         let connection = match self.handle.joined.by_seat.lock().get(&poll.seat) {
             Some(member) if member.identity == rights.identity => Arc::clone(&member.connection),
             Some(_) => {
-                let fact = "the worker has joined with the token of another identity; join anew";
+                let fact = "the worker joined with another identity's token; join again";
                 return Err(ApiError::new(Code::NotPermitted, fact));
             }
             None => {
-                let why = "the host has restarted, or has given the worker up";
+                let why = "the host has restarted or has timed out the worker";
                 return Ok(Response::NoSeat(why.to_owned()));
             }
         };
@@ -187,7 +189,7 @@ fn count_workers(members: &BTreeMap<u64, Member>, identity: &str) -> (usize, usi
 fn check_protocol(protocol: u32) -> Result<(), ApiError> {
     if protocol != PROTOCOL {
         return Err(invalid(format!(
-            "it is of protocol {protocol} and this host speaks {PROTOCOL}; run the same \
+            "it uses protocol {protocol} but this host uses protocol {PROTOCOL}; run the same \
              version of oncue on both machines"
         )));
     }
@@ -195,6 +197,6 @@ fn check_protocol(protocol: u32) -> Result<(), ApiError> {
 }
 
 fn invalid(why: impl std::fmt::Display) -> ApiError {
-    let text = format!("the worker's request cannot be used: {why}");
+    let text = format!("the worker's request is invalid: {why}");
     ApiError::new(Code::InvalidWorker, text)
 }

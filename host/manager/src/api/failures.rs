@@ -46,7 +46,7 @@ impl Tasks<'_> {
             let had: Vec<_> = kept.iter().filter_map(|unit| unit.message()).collect();
             let had: Vec<_> = had.iter().map(ToString::to_string).collect();
             let text = format!(
-                "task \"{id}\" has no kept unit of that message; it has those of {}",
+                "task \"{id}\" has no saved failure for that message; it has failures for {}",
                 had.join(", ")
             );
             return Err(ApiError::new(Code::NoCase, text));
@@ -92,20 +92,20 @@ impl Tasks<'_> {
 fn nothing_kept(record: &TaskRecord) -> ApiError {
     let id = record.id;
     let text = match record.outcome {
-        None => format!("task \"{id}\" still runs, and no unit of it has failed; ask again later"),
+        None => format!("task \"{id}\" is still running and has not failed; try again later"),
         Some(Outcome::Committed) => format!(
-            "task \"{id}\" ended committed and has nothing to export; take one that failed: \
-             oncue tasks --failed"
+            "task \"{id}\" succeeded and has nothing to export; choose a failed task from: oncue \
+             tasks --failed"
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" ended {} and has no kept unit: the host keeps the last failures in \
-             memory, has made room for newer ones or was restarted; export the next failure, or \
-             try: oncue replay {id}",
+            "task \"{id}\" ended with outcome {} but its failure is no longer in memory, because \
+             newer failures replaced it or the host restarted; export the next failure, or try: \
+             oncue replay {id}",
             outcome.as_str()
         ),
         Some(outcome) => format!(
-            "task \"{id}\" ended {} by no fault of its handler and has nothing to export; take \
-             one whose handler failed",
+            "task \"{id}\" ended with outcome {}, which is not a handler failure, and has \
+             nothing to export; choose a task whose handler failed",
             outcome.as_str()
         ),
     };

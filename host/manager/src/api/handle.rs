@@ -173,7 +173,7 @@ impl Handle {
         match self.store_status().stopped {
             None => Ok(()),
             Some(why) => Err(format!(
-                "the store does not write: {}",
+                "the store is not accepting writes: {}",
                 crate::contract::status::store_word(Some(why))
             )),
         }

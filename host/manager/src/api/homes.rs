@@ -161,7 +161,7 @@ impl Homes<'_> {
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,
-            _ => return Err("the answer does not fit".to_owned()),
+            _ => return Err("the other queue manager sent an unexpected response".to_owned()),
         };
         let safeguards = precautions.safeguards;
         Ok(Agreement { turn, safeguards })
@@ -270,6 +270,6 @@ impl Homes<'_> {
 fn malformed() -> ApiError {
     ApiError::new(
         Code::InvalidMessage,
-        "the part is not one that a move sends",
+        "the request is not a valid batch of a queue move",
     )
 }

@@ -117,7 +117,7 @@ impl DeadLetters<'_> {
             return Ok(());
         }
         let text = format!(
-            "queue \"{queue}\" is not where dead letters of \"{origin}\" go; import them to \
+            "queue \"{queue}\" does not receive the dead letters of \"{origin}\"; import them to \
              \"{}\", then redrive them",
             QueueName::dead_letter()
         );

@@ -406,7 +406,7 @@ impl<'a> Leases<'a> {
                         |_: &QueueName, message: &Message| Disposition::Requeue(message.attempts);
                     let step = Some(ConsumerAction::Release);
                     if let Err(error) = handle.leases().settle_lease(token, step, give_back).await {
-                        tracing::debug!(%error, "a lease that nobody learned of ends by itself");
+                        tracing::debug!(%error, "cannot release a lease; it will expire");
                     }
                 }
             });
@@ -441,7 +441,7 @@ fn is_selective(token: LeaseToken) -> bool {
 fn check(request: &GetRequest) -> Result<(), ApiError> {
     if request.wait > MAX_WAIT {
         let text = format!(
-            "wait is {} ms, at most {MAX_WAIT} ms; get again instead",
+            "wait is {} ms but the maximum is {MAX_WAIT} ms; repeat the get to wait longer",
             request.wait
         );
         return Err(ApiError::new(Code::WaitTooLong, text));

@@ -169,8 +169,8 @@ impl Messages<'_> {
         let remembered = self.remembered(id, visible);
         let text = match remembered.and_then(|(entry, _)| Some((entry.queue, entry.end?))) {
             Some((queue, end)) => format!(
-                "message {id} of queue \"{queue}\" is gone ({}); \"oncue message lineage {id}\" \
-                 shows what came of it",
+                "message {id} is no longer on queue \"{queue}\" ({}); \"oncue message lineage \
+                 {id}\" shows what happened to it",
                 end.kind.as_str()
             ),
             _ if self.handle.homes().in_use() => format!(

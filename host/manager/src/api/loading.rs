@@ -80,7 +80,7 @@ impl Plugins<'_> {
         self.until_loaded(&mut loading, is_meant, end).await?;
         while let Some(task) = self.handlers(Some(queues.clone())).await?.outdated {
             if self.shared.clock.stopwatch() >= end {
-                let fact = format!("task {task} still runs the version before");
+                let fact = format!("task {task} is still running the previous version");
                 return Err(not_yet(&fact, "it has ended"));
             }
             tokio::select! {
@@ -108,7 +108,7 @@ impl Plugins<'_> {
             directory.send(PluginCommand::Look(answer)).await.ok()?;
             wait.await.ok()
         });
-        let hangs = || not_yet("the plugins directory does not answer", "it can be read");
+        let hangs = || not_yet("the plugins directory is not responding", "it can be read");
         let loading = looked.await.ok_or_else(hangs)?;
         loading.ok_or_else(|| self.refusal(stopping()))
     }

@@ -73,7 +73,7 @@ impl Handle {
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
             let text = format!(
-                "the unit has {} puts of {MAX_UNIT_PUTS}; split it",
+                "the request has {} puts but the maximum is {MAX_UNIT_PUTS}; split it",
                 puts.len()
             );
             return Err(ApiError::new(Code::UnitTooLarge, text));
@@ -412,8 +412,8 @@ pub(super) fn check_takes(
     }
     if size > attributes.max_message_length {
         let text = format!(
-            "the body has {size} bytes, queue \"{}\" takes {}; raise \
-                 max-message-length",
+            "the body has {size} bytes but queue \"{}\" accepts at most {}; raise \
+             max-message-length",
             route.limited_by(),
             attributes.max_message_length
         );
@@ -429,8 +429,9 @@ fn unknown_message(queue: &QueueName, id: MessageId) -> ApiError {
 }
 
 pub(super) fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
-    let text =
-        format!("message {id} of queue \"{queue}\" is in a task's or a consumer's hand; try later");
+    let text = format!(
+        "message {id} of queue \"{queue}\" is in use by a task or a consumer; try again later"
+    );
     ApiError::new(Code::MessageInUse, text)
 }
 

@@ -114,7 +114,7 @@ impl Channels<'_> {
         // Such a batch would be accepted as new every time it was sent.
         if matches!(&transfer.batch, Some(batch) if batch.position == batch.after) {
             return Err(invalid(
-                "follows itself; give it the next number".to_owned(),
+                "has the same number as the previous batch; give it the next number".to_owned(),
             ));
         }
         for _ in 0..PLANS {
@@ -218,11 +218,17 @@ impl Channels<'_> {
         let own = senders.iter().filter(|it| it.identity == rights.identity);
         let bound = own.count();
         if rights.identity.is_some() && bound >= NAMES_OF_ONE {
-            let text = format!("{bound} queue managers send with this token; make another");
+            let text = format!(
+                "{bound} queue managers already send with this token, which is the maximum; \
+                 create another token"
+            );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }
         if senders.len() >= MAX_CHANNELS {
-            let text = format!("{MAX_CHANNELS} queue managers have sent here; reuse a name");
+            let text = format!(
+                "{MAX_CHANNELS} queue managers have already sent to this one, which is the \
+                 maximum; reuse a name"
+            );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }
         Ok((Received::default(), None))

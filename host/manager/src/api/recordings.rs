@@ -65,8 +65,8 @@ impl Tasks<'_> {
             };
             let Some(body) = body else {
                 notes.push(format!(
-                    "the body of message {id} ({size} bytes) is left out: it has left its queue, \
-                     or is too long"
+                    "the body of message {id} ({size} bytes) is omitted because it is too large \
+                     or no longer on a queue"
                 ));
                 continue;
             };
@@ -75,7 +75,8 @@ impl Tasks<'_> {
             match unit {
                 Some(unit) => unit.secrets.mask_whole(&mut delivered.message),
                 None if has_secrets => notes.push(format!(
-                    "the body of message {id} is as it is in its queue, not searched for secrets"
+                    "the body of message {id} was read from its queue, and secrets in it are not \
+                     masked"
                 )),
                 None => {}
             }
@@ -89,17 +90,19 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
     let on = message.map_or(String::new(), |message| format!(" on message {message}"));
     let text = match record.outcome {
         None => {
-            format!("task \"{id}\" still runs and has no recorded failure{on}; ask again later")
+            format!(
+                "task \"{id}\" is still running and has no recorded failure{on}; try again later"
+            )
         }
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" has no recording of a failure{on}: beyond the host's last failures only \
-             {} KiB a task are kept, for persistent messages and recordings = \"stored\"; redrive \
-             the message and replay its next failure",
+            "task \"{id}\" has no recording of a failure{on}: older recordings are kept only up \
+             to {} KiB per task, for persistent messages and with recordings = \"stored\"; \
+             redrive the message and replay its next failure",
             MAX_BYTES >> 10
         ),
         Some(outcome) => format!(
-            "task \"{id}\" ended {} and has no recording, since only failures of handlers are \
-             recorded; take one of: oncue tasks --failed",
+            "task \"{id}\" ended with outcome {} and has no recording, because only handler \
+             failures are recorded; choose a task from: oncue tasks --failed",
             outcome.as_str()
         ),
     };

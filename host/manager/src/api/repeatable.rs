@@ -43,7 +43,7 @@ impl Handle {
             let window = hidden.as_ref().map_or(of_queue, |_| request.window);
             let age = request.in_doubt_for;
             if age.is_some_and(|age| age.saturating_add(MARGIN) >= window) {
-                let message = "an earlier try may have made the put, and its key is forgotten";
+                let message = "an earlier attempt may have put the message; its key has expired";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
             added.push(hidden.is_some());

@@ -137,8 +137,10 @@ impl Tasks<'_> {
         let mut rows = self.shared.store.tasks(Some(id.0.saturating_add(1)), 1)?;
         let row = rows.pop_if(|(found, _)| *found == id.0);
         row.and_then(|(_, row)| read(&row)).ok_or_else(|| {
-            let text =
-                format!("task {id} is not known; take one that is listed, the oldest are dropped");
+            let text = format!(
+                "task {id} is not known; old task records are deleted, so choose one from \
+                     \"oncue tasks\""
+            );
             ApiError::new(Code::UnknownTask, text)
         })
     }

@@ -167,9 +167,13 @@ fn takeover_view(takeover: Takeover) -> TakeoverView {
         detail: match reason {
             Some(Reason::First) => "the store had no owner yet",
             Some(Reason::Handover) => "the owner handed the store over",
-            Some(Reason::Released) => "the owner stopped in order",
-            Some(Reason::LeaseExpired) => "the owner died, froze or lost the database",
-            Some(Reason::Resumed) => "the owner had to give up, and came back first",
+            Some(Reason::Released) => "the owner shut down cleanly",
+            Some(Reason::LeaseExpired) => {
+                "the owner crashed, froze or lost its database connection"
+            }
+            Some(Reason::Resumed) => {
+                "the owner lost the store and reacquired it before another host did"
+            }
             None => "",
         },
     }

@@ -205,7 +205,7 @@ fn check_properties(options: &PutOptions, mut fault: impl FnMut(&str, String)) {
     match names.find(|name| ["", TARGET].contains(name)) {
         Some("") => fault(
             "properties",
-            "one has an empty name; give it one".to_owned(),
+            "a property has an empty name; give it a name".to_owned(),
         ),
         Some(_) => fault("properties", format!("{TARGET} is reserved; remove it")),
         None => {}

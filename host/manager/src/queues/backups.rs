@@ -37,9 +37,9 @@ impl Backups {
         if all.len() >= MAX_BACKUPS {
             let ids = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
             let message = format!(
-                "{MAX_BACKUPS} backups are under way ({ids}); let one finish, cancel one with \
-                 \"oncue backup --cancel ID\" or DELETE /v1/backups/ID, or wait until it was not \
-                 read for {IDLE_MINUTES} minutes"
+                "{MAX_BACKUPS} backups are in progress ({ids}); let one finish, cancel one with \
+                 \"oncue backup --cancel ID\" or DELETE /v1/backups/ID, or wait until one has \
+                 been idle for {IDLE_MINUTES} minutes"
             );
             return Err(ApiError::new(Code::TooManyBackups, message));
         }
@@ -79,7 +79,7 @@ impl Backups {
         self.0.lock().retain(|backup, held| {
             let is_idle = now.since(held.last_read) >= IDLE;
             if is_idle {
-                tracing::warn!(backup, "a backup that nobody reads is given up");
+                tracing::warn!(backup, "cancelled a backup that is no longer being read");
             }
             !is_idle
         });
@@ -88,8 +88,8 @@ impl Backups {
 
 fn unknown() -> ApiError {
     let message = format!(
-        "the backup is not known: it has ended, was not read for {IDLE_MINUTES} minutes, or the \
-         host was restarted; begin a new one"
+        "the backup is not known: it has ended, was idle for {IDLE_MINUTES} minutes, or the host \
+         was restarted; start a new backup"
     );
     ApiError::new(Code::UnknownBackup, message)
 }

@@ -246,8 +246,9 @@ impl Channel {
             .map(|stop| stop.since)
             .or(status.outage.as_ref().map(|it| it.since));
         let own = &shared.name;
-        let unused = (self.name.as_str() == own)
-            .then(|| format!("it is not used: this queue manager is \"{own}\" itself"));
+        let unused = (self.name.as_str() == own).then(|| {
+            format!("the channel is not used, because \"{own}\" is this queue manager's own name")
+        });
         let hold = facts.hold.map(|hold| hold.to_string());
         let is_held = (depth > 0 && !status.may_send)
             .then(|| format!("its queue is held; see \"oncue explain {}\"", self.queue));

@@ -71,7 +71,10 @@ pub(crate) fn moving(queue: &QueueName) -> ApiError {
 
 #[cold]
 pub(crate) fn elsewhere(queue: &QueueName, home: &ManagerName) -> ApiError {
-    let text = format!("queue \"{queue}\" has its home at queue manager \"{home}\"; do this there");
+    let text = format!(
+        "queue \"{queue}\" has its home at queue manager \"{home}\"; send the request to that \
+         queue manager"
+    );
     ApiError::new(Code::HomeElsewhere, text)
 }
 
@@ -190,8 +193,8 @@ impl ManagerState {
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
             (None, Some(other)) if queue.depth() > 0 => format!(
-                "its home is \"{home}\", but it has {} here, to be sent there once no lease holds \
-                 them and the disk has room; {}",
+                "its home is \"{home}\", but it has {} here, which will be forwarded once they \
+                 are not leased and the disk has room; {}",
                 number_of(queue.depth(), "message"),
                 self.describe_route(other)
             ),

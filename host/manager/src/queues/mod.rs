@@ -290,7 +290,10 @@ impl ManagerState {
     #[must_use]
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {
         if queue.is_remote() {
-            let text = format!("queue \"{queue}\" only takes puts here; ask its own queue manager");
+            let text = format!(
+                "queue \"{queue}\" is remote and only accepts puts here; send other requests to \
+                 its own queue manager"
+            );
             return ApiError::new(Code::UnknownQueue, text);
         }
         let queues = self.queues.read();
@@ -519,7 +522,9 @@ impl ChangeSink for ManagerState {
             Some(_) if canary("arrival-wakes-no-get") => {}
             // Notify outside `look_up`, because the woken code may look up queues too.
             Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
-            None => tracing::error!(queue = %queue, "a queue that is not defined changed"),
+            None => {
+                tracing::error!(queue = %queue, "the store reported a change to an undefined queue")
+            }
         }
     }
 

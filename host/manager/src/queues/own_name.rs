@@ -24,7 +24,7 @@ pub(crate) fn settle(store: &dyn Store, setting: &str) -> Result<String, StoreEr
     if kept != setting {
         tracing::warn!(
             "setting \"name\" is {setting:?}, but other queue managers know this store as \
-             {kept:?}, so that name holds; correct the setting"
+             {kept:?}, so that name is used; correct the setting"
         );
     }
     Ok(kept)

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::alarm::outbox::{Notice, Outbox};
-use oncue_core::alarm::{Alarm, Change, coarse};
+use oncue_core::alarm::{Alarm, Change};
 use oncue_core::names::QueueName;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, Unit};
 use oncue_store::Commit;
@@ -171,8 +172,10 @@ impl Receiver {
         }
         let lasted = self.blocked_since.map(|since| now.since(since));
         let text = lasted.filter(|it| *it >= DELIVERY_GRACE).map(|lasted| {
-            let (queue, lasted) = (&self.queue.name, coarse(lasted));
-            format!("queue \"{queue}\" receives alarms, and none could be put to it for {lasted}")
+            let (queue, lasted) = (&self.queue.name, format_duration(lasted));
+            format!(
+                "queue \"{queue}\" receives alarms, but no alarm could be put to it for {lasted}"
+            )
         });
         let was = std::mem::replace(&mut self.is_reported, text.is_some());
         Change::between(Alarm::AlarmsUndelivered, was, text)

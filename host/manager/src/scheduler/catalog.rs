@@ -184,7 +184,10 @@ impl Catalog {
     /// Returns a process's entry, or `unknown-process`.
     pub(super) fn process(&self, name: &ProcessName) -> Result<&ProcessEntry, ApiError> {
         self.processes.get(name).ok_or_else(|| {
-            let text = format!("process \"{name}\" is not defined; define it, or drop its plugin");
+            let text = format!(
+                "process \"{name}\" is not defined; define it, or copy its plugin into the \
+                 plugins directory"
+            );
             ApiError::new(Code::UnknownProcess, text)
         })
     }
@@ -213,8 +216,8 @@ pub(crate) fn find_cycle(
         if after == *name {
             // Only `first` is in this definition. The caller may not see the rest of the chain.
             let message = format!(
-                "leads back to \"{name}\" by way of \"{first}\", so poison would go round for \
-                 ever; name another, or \"\""
+                "leads back to \"{name}\" through \"{first}\", so a failing message would loop \
+                 forever; name another queue, or \"\""
             );
             return Some(Fault::new("backout-queue", message));
         }

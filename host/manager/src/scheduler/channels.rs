@@ -285,7 +285,7 @@ impl ChannelTable {
     /// that a channel uses.
     pub(super) fn usage_fault(&self, queue: &QueueName, wanted: &QueueDefinition) -> Option<Fault> {
         let name = &self.by_queue.get(queue)?.name;
-        let message = format!("must stay \"transmission\" while channel \"{name}\" has the queue");
+        let message = format!("must stay \"transmission\" while channel \"{name}\" uses the queue");
         (wanted.resolve().usage != Usage::Transmission).then(|| Fault::new("usage", message))
     }
 

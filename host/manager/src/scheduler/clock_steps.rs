@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use oncue_core::alarm::{Alarm, coarse};
+use oncue_core::alarm::Alarm;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::{Millis, Timestamp};
 
 use super::alarms::Subject;
@@ -16,7 +17,11 @@ impl fmt::Display for ClockStep {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let way = if self.by < 0 { "back" } else { "ahead" };
         let seconds = (self.by.unsigned_abs() + 500) / 1_000;
-        write!(formatter, "set {way} by {}", coarse(seconds * 1_000))
+        write!(
+            formatter,
+            "set {way} by {}",
+            format_duration(seconds * 1_000)
+        )
     }
 }
 
@@ -27,8 +32,8 @@ pub(super) fn check_clock_alarm(cx: &mut Context, now: Timestamp) {
     };
     let detail = (now.since(step.at) < ALARM_TIME).then(|| {
         format!(
-            "the clock was {step}; delays, leases and expiries keep their length, schedules \
-             go by the new time"
+            "the clock was {step}; delays, leases and expiries keep their length, and schedules \
+             follow the new time"
         )
     });
     cx.set_alarm(Subject::Host, Alarm::ClockStepped, detail, now);

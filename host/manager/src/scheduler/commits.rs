@@ -63,7 +63,7 @@ impl Commits {
                 Poll::Pending => return true,
                 Poll::Ready(Ok(_)) => shared.emit_spans(std::mem::take(&mut pending.spans)),
                 Poll::Ready(Err(error)) => {
-                    tracing::warn!(%error, "a unit of work that no task waits for was refused");
+                    tracing::warn!(%error, "a background commit failed");
                     shared.note_refusal(&error);
                     if let Some((owner, places)) = pending.held.take() {
                         shared.store.release(owner, &places);

@@ -49,8 +49,8 @@ impl Manager {
             None => Ok(at_once(plan.changes)),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
                 Code::DefinitionsChanged,
-                "definitions were changed by others meanwhile, and nothing was done; look at the \
-                 changes again",
+                "the definitions were changed by someone else, so nothing was applied; review \
+                 the changes again",
             )),
             Some(_) => Ok(self.stage_plan(plan, now)),
         }
@@ -148,7 +148,7 @@ fn check_plan(
     for (name, definition) in &plan.queues {
         let mut found = definition.check_for(name);
         if name.is_reserved() && cx.catalog.queues.get(name).is_none() {
-            let message = "is the queue manager's own; choose a name without \"oncue.\"";
+            let message = "is reserved for the queue manager; choose a name without \"oncue.\"";
             found.push(Fault {
                 path: Vec::new(),
                 message: message.to_owned(),

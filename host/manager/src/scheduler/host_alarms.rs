@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::alarm::{Alarm, coarse};
+use oncue_core::alarm::Alarm;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::StopReason;
 use oncue_store::cluster::{Condition, Member, UNFIT};
@@ -114,7 +115,7 @@ fn no_follower(view: &HostsView) -> Option<String> {
 fn lagging(view: &HostsView) -> Option<String> {
     listed(view.hosts.iter().filter_map(|host| {
         let why = host.trouble.as_ref().filter(|it| !it.starts_with(UNFIT))?;
-        let (name, lag) = (&host.name, coarse(host.lag?));
+        let (name, lag) = (&host.name, format_duration(host.lag?));
         Some(format!(
             "host \"{name}\" cannot take over: {why} (lag {lag})"
         ))
@@ -133,7 +134,7 @@ fn unshared(member: &Member) -> Option<String> {
 
 fn silent(view: &HostsView) -> Option<String> {
     listed(view.with_role(HostRole::Silent).map(|host| {
-        let (name, age) = (&host.name, coarse(host.heard_age));
+        let (name, age) = (&host.name, format_duration(host.heard_age));
         format!("host \"{name}\" has been silent for {age}")
     }))
 }

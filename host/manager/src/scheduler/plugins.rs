@@ -218,7 +218,8 @@ fn claimed_queues(
     for (queue, patch) in &definitions.queues {
         if queue.is_reserved() {
             return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is the queue manager's own; bind another [reserved-name]"
+                "queue \"{queue}\" is reserved for the queue manager; bind another queue \
+                 [reserved-name]"
             )));
         }
         let mut definition = QueueDefinition::from_manifest(bound(patch, process));
@@ -235,8 +236,8 @@ fn claimed_queues(
         });
         if let Some(holder) = holder {
             return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is claimed by {} and by {}; {} goes on with it, remove the \
-                 queue from one of the manifests",
+                "queue \"{queue}\" is claimed by {} and by {}; {} keeps it; remove the queue \
+                 from one of the manifests",
                 holder.file, update.file, holder.file
             )));
         }

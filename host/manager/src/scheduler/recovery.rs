@@ -107,7 +107,7 @@ impl Manager {
             if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
                 row.definition = own_definition(&queue);
             } else {
-                tracing::error!(%queue, "its definition is lost; define and resume the queue");
+                tracing::error!(%queue, "queue definition lost; define and resume the queue");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);

@@ -165,8 +165,8 @@ impl Schedules {
                 let first = entry.timetable.written(first);
                 tracing::warn!(
                     %queue,
-                    "the clock was set too far ahead to make up for scheduled puts since {first}; \
-                     put a message by hand if one is owed"
+                    "the clock was set too far ahead to catch up on the scheduled puts since \
+                     {first}; put a message manually if one is needed"
                 );
             }
             let position = entry.position.resumed(&entry.timetable, now, by);

@@ -52,23 +52,23 @@ impl StoreState {
         if is_lapse {
             tracing::warn!(
                 state,
-                "the lease of the store has lapsed: no handler is called"
+                "this host's lease on the store has expired; no handlers run until it is renewed"
             );
             for session in cx.tasks.sessions() {
                 session.met_lapse.store(true, Ordering::SeqCst);
             }
         } else if why.is_some() {
-            tracing::error!(state, "the store does not write");
+            tracing::error!(state, "the store is not accepting writes");
         } else {
-            tracing::info!("the store writes again");
+            tracing::info!("the store is accepting writes again");
             // This iteration skipped the timers that expired during the stop, so run another.
             if !canary("freed-disk-leaves-dues") {
                 cx.shared.inbox.wake_loop();
             }
         }
         cx.shared.emit(|| HostEvent::Store { state, time: now });
-        let detail =
-            (why.is_some() && !is_lapse).then(|| format!("the store does not write: {state}"));
+        let detail = (why.is_some() && !is_lapse)
+            .then(|| format!("the store is not accepting writes: {state}"));
         cx.set_alarm(Subject::Host, Alarm::StoreStopped, detail, now);
         self.host_alarms.check(cx, self.stopped, now);
         true
@@ -79,12 +79,12 @@ impl StoreState {
     pub(super) fn reason_text(&self, reason: &HoldReason) -> String {
         match (reason, self.stopped) {
             (HoldReason::StoreStopped, Some(StopReason::Unconfirmed)) => {
-                "the database has not confirmed that this host still owns the store; work goes on \
-                 when it answers, or on the host that takes over (oncue hosts)"
+                "the database has not confirmed that this host still owns the store; work \
+                 resumes when it responds, or on the host that takes over (oncue hosts)"
                     .to_owned()
             }
             (HoldReason::StoreStopped, Some(StopReason::Moved)) => {
-                "this host has lost the store; work goes on at its next owner (oncue hosts)"
+                "this host has lost the store; work continues on its next owner (oncue hosts)"
                     .to_owned()
             }
             _ => reason.to_string(),

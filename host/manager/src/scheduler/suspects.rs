@@ -154,7 +154,8 @@ impl Suspects {
         if !settles.is_empty() {
             tracing::warn!(
                 messages = settles.len(),
-                "the host ended uncleanly with messages in flight; they are suspects now"
+                "the host crashed with messages in flight; they are marked as suspects and will \
+                 run one at a time"
             );
         }
         shared.store.release(owner, &released);

@@ -159,7 +159,7 @@ impl Manager {
                 // The start is retried every second, so log only when the reason changes.
                 let known = self.cx.catalog.queues.get(queue).and_then(|it| it.reason);
                 if known != Some(reason.as_str()) {
-                    tracing::info!(%queue, %reason, "a start is held");
+                    tracing::info!(%queue, %reason, "a task cannot start yet");
                 }
                 (Some(reason.as_str()), Some(retry_at))
             }

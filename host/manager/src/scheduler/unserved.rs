@@ -29,7 +29,8 @@ pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<
     };
     let queue = &entry.name;
     let is_loading = matches!(reason, HoldReason::ComponentCompiling(_));
-    (!is_loading).then(|| format!("queue \"{queue}\" has {what} and nothing serves it: {reason}"))
+    (!is_loading)
+        .then(|| format!("queue \"{queue}\" has {what} but no handler can run for it: {reason}"))
 }
 
 /// Returns the `process-serves` line of `explain`. The line is informational and does not affect

@@ -41,8 +41,8 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     names.sort_unstable();
     if let [first, _, ..] = names[..] {
         tracing::warn!(
-            "plugins {} have the same bytes, and in 0.1.0 had one state; it stays with the \
-             first by name, \"{first}\", so give that name to the plugin that needs it",
+            "plugins {} are identical files and shared their state in 0.1.0; the state stays \
+             with the first by name, \"{first}\", so give that name to the plugin that needs it",
             names.join(", ")
         );
     }

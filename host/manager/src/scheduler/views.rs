@@ -230,8 +230,8 @@ impl Manager {
         sentence.push_str(&machines.describe_holders(&cx.tasks, name, reason, seen, now));
         if self.suspects.blocked.contains(name) {
             sentence.push_str(
-                " (its next message was interrupted by an unclean end of the host; those run one \
-                 at a time, and another runs now)",
+                " (its next message was in flight when the host crashed; such messages run one \
+                 at a time, and another is running now)",
             );
         } else if matches!(
             reason,
@@ -240,8 +240,8 @@ impl Manager {
             cause = self.append_last_failure(name, &mut sentence);
         }
         if let Some(until) = until {
-            let wait = oncue_core::quantity::format_millis(until.since(now));
-            sentence.push_str(&format!("; looked at again in {wait}"));
+            let wait = oncue_core::quantity::format_duration(until.since(now));
+            sentence.push_str(&format!("; next check in {wait}"));
         }
         (sentence, cause)
     }
@@ -256,7 +256,7 @@ impl Manager {
         let detail = record.detail.as_deref().unwrap_or_default();
         text.push_str(&format!(" (task {task} was the last to fail, {outcome}"));
         let offset = text.len();
-        text.push_str(&format!("; \"oncue task show {task}\" has the rest)"));
+        text.push_str(&format!("; see \"oncue task show {task}\" for details)"));
         Some((offset, oncue_core::cause::summary(detail)))
     }
 

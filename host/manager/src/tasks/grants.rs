@@ -43,7 +43,7 @@ impl Task {
         }
         queue_state.ok_or_else(|| {
             let fact = match queue.is_remote() {
-                true => "is another manager's, and takes only puts from here",
+                true => "belongs to another queue manager, and only accepts puts from here",
                 false => "is not defined; define it first",
             };
             PortError::UnknownQueue(format!("queue \"{queue}\" {fact} [unknown-queue]"))

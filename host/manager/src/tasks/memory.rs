@@ -62,8 +62,8 @@ impl MemoryAccount {
         let (output, limit) = (unit.output_bytes + more, self.byte_limit());
         if output > limit {
             return Err(PortError::OutputLimit(format!(
-                "the unit of work would hold {output} bytes of puts and state of {limit}; write \
-                 less for one message, or commit earlier [output-limit]"
+                "the unit of work would hold {output} bytes of puts and state, but the limit is \
+                 {limit}; write less per message, or commit earlier [output-limit]"
             )));
         }
         self.cover(shared, unit.bytes() + more)
@@ -87,9 +87,9 @@ impl MemoryAccount {
         let changed = reserve.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
         if changed.is_err() {
             return Err(PortError::Cancelled(format!(
-                "the task would hold {} with its puts and state, its memory is {}, and other \
-                 tasks use the host's reserve; it is tried again, uncharged; raise memory \
-                 [insufficient-resources]",
+                "the task needs {} including its puts and state, but its memory is {} and other \
+                 tasks use the host's reserve; it will be retried without counting a failed \
+                 attempt; raise memory [insufficient-resources]",
                 format_bytes(held),
                 format_bytes(grant)
             )));

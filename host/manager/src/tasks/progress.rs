@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{QueueName, WorkerName};
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
+use oncue_core::quantity::format_duration;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
 
@@ -223,7 +224,9 @@ pub(crate) fn detail(end: &CallEnd) -> String {
     match end {
         CallEnd::Ok => String::new(),
         CallEnd::Failed(Failure::Retry { reason, .. } | Failure::Reject(reason)) => reason.clone(),
-        CallEnd::Failed(Failure::Defer(after)) => format!("deferred for {after} ms"),
+        CallEnd::Failed(Failure::Defer(after)) => {
+            format!("deferred for {}", format_duration(*after))
+        }
         CallEnd::Stopped { detail, .. } => detail.clone(),
         CallEnd::HostFailed(why) => why.clone(),
     }

@@ -204,8 +204,8 @@ impl Task {
             digest: Some(self.spec.component.digest.clone()),
             attempts: 0,
             detail: format!(
-                "hop {} of {limit}: the message has passed through too many handlers; if that is \
-                 no loop, raise the queue's hop-limit (255 turns it off)",
+                "hop {} of {limit}: the message has passed through too many handlers; if this is \
+                 not a loop, raise the queue's hop-limit (255 turns it off)",
                 header.hop_count
             ),
             backtrace: None,
@@ -362,8 +362,8 @@ pub(crate) fn check_accepts(
     }
     if size > attributes.max_message_length {
         return Err(PortError::TooLarge(format!(
-            "the body has {size} bytes, queue \"{}\" takes {}; raise max-message-length \
-             [too-large]",
+            "the body has {size} bytes but queue \"{}\" accepts at most {}; raise \
+             max-message-length [too-large]",
             route.limited_by(),
             attributes.max_message_length
         )));

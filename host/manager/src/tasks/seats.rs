@@ -52,7 +52,7 @@ impl Seats {
         if let Some(holder) = list.open.iter().find(|session| session.name == name) {
             holder.contested.store(shared.now().0, Ordering::Relaxed);
             let fact =
-                format!("worker \"{name}\" is connected already; give this one another name");
+                format!("worker \"{name}\" is already connected; give this worker another name");
             return Err(ApiError::new(Code::WorkerNameTaken, fact));
         }
         if list.open.len().max(list.arrivals.len()) >= MAX_WORKERS {

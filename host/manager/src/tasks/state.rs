@@ -44,8 +44,8 @@ pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result
             .and_then(|text| text.trim().parse::<i64>().ok())
             .ok_or_else(|| {
                 PortError::Other(format!(
-                    "state key \"{key}\" holds no decimal number; set it to one first \
-                     [not-a-number]"
+                    "state key \"{key}\" does not contain a decimal number; set it to a number \
+                     first [not-a-number]"
                 ))
             })?,
     };
@@ -122,7 +122,8 @@ impl Task {
         let size = value.as_ref().map_or(0, Bytes::len);
         if size > MAX_VALUE {
             return Err(PortError::TooLarge(format!(
-                "the value of state key \"{key}\" has {size} bytes of {MAX_VALUE} [too-large]"
+                "the value of state key \"{key}\" has {size} bytes but the maximum is \
+                 {MAX_VALUE} [too-large]"
             )));
         }
         let key = self.state_key(bucket, key)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::Millis;
 use oncue_store::memory::MemoryStore;
 use tokio::sync::{Notify, watch};
@@ -162,7 +163,7 @@ impl Worker {
                     if self.offer.borrow().is_leaving {
                         break;
                     }
-                    tracing::warn!(%why, "the worker has lost its seat and stopped its tasks");
+                    tracing::warn!(%why, "the worker's session ended; its tasks were stopped");
                     self.join_state.send_replace(JoinState::Joining);
                     term += 1;
                     if self.shared.clock.ran() > sent + LONGEST_PAUSE {
@@ -212,7 +213,8 @@ impl Worker {
             .await
         else {
             return Err(LinkError::Unanswered(format!(
-                "no answer came within {limit} ms"
+                "no response within {}",
+                format_duration(limit)
             )));
         };
         link::decode(&reply?).map_err(|error| LinkError::Unanswered(error.to_string()))

@@ -192,7 +192,7 @@ impl<'a> Term<'a> {
                 self.uplink.renew(request.sent, self.timeout);
                 self.failures = 0;
                 self.receive(&segment)
-                    .map_err(|why| format!("the host is at fault: {why}"))?;
+                    .map_err(|why| format!("the host violated the protocol: {why}"))?;
                 if (1..request.max_bytes).contains(&segment.bytes.len()) {
                     LINGER
                 } else {
@@ -200,12 +200,14 @@ impl<'a> Term<'a> {
                 }
             }
             Ok(Response::NoSeat(why)) => return Err(why),
-            Ok(Response::Joined { .. }) => return Err("the host answered out of turn".to_owned()),
+            Ok(Response::Joined { .. }) => {
+                return Err("the host sent an unexpected response".to_owned());
+            }
             // The latest request carries the same bytes again.
             Err(_) if !is_latest => return Ok(()),
             Err(error) => {
                 if self.failures == 0 {
-                    tracing::warn!(%error, "an exchange with the host failed; it is tried again");
+                    tracing::warn!(%error, "a request to the host failed and will be retried");
                 }
                 self.failures += 1;
                 self.worker

@@ -63,7 +63,7 @@ fn a_failed_unit_is_kept_as_it_was_and_a_committed_one_is_not() {
         CallEnd::Ok
     });
     let error = failed(&mut rig, first, None).expect_err("it committed");
-    assert!(error.message.contains("ended committed"), "{error}");
+    assert!(error.message.contains("nothing to export"), "{error}");
     assert!(error.message.ends_with("[no-case]"), "{error}");
 
     let id = rig.put("in", "second");
@@ -186,14 +186,14 @@ fn what_is_not_kept_is_said() {
     check(&mut rig, TaskId(4711), "[unknown-task]");
     rig.put("in", "slow");
     let task = rig.next_task();
-    check(&mut rig, task.spec().id, "still runs");
+    check(&mut rig, task.spec().id, "still running");
     rig.run_session(&task, |_, _| {
         CallEnd::HostFailed("no instance was free".to_owned())
     });
-    check(&mut rig, task.spec().id, "by no fault of its handler");
+    check(&mut rig, task.spec().id, "not a handler failure");
     let id = retried(&mut rig);
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
-    check(&mut rig, id, "was restarted");
+    check(&mut rig, id, "host restarted");
 }
 
 /// A task that fails on the message that waits, once it may be taken.

@@ -59,7 +59,7 @@ fn a_held_start_is_logged_when_its_reason_is_new_and_not_each_time_it_is_tried()
         let lines = lines.0.lock().expect("no panic");
         let held = lines
             .iter()
-            .filter(|line| line.starts_with("a start is held"));
+            .filter(|line| line.starts_with("a task cannot start yet"));
         held.cloned().collect::<Vec<_>>()
     };
     // With one subscriber alone, a thread without one decides for every event it meets first that

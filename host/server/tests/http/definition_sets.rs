@@ -99,7 +99,7 @@ async fn one_that_is_refused_keeps_all_from_being_done() {
     let own = json!({ "queue": { "a": { "backout-queue": "a" } } });
     check(own, &["the queue itself"]).await;
     let reserved = json!({ "queue": { "oncue.mine": {} } });
-    check(reserved, &["the queue manager's own"]).await;
+    check(reserved, &["is reserved"]).await;
     let greedy = json!({ "process": { "greedy": { "memory": "900 GiB" } } });
     check(greedy, &["process.greedy"]).await;
     let both = json!({

@@ -122,7 +122,10 @@ impl Stream {
         decoder.set_max_depth(MAX_DEPTH);
         // The decoder's error is dropped because it may quote a message body.
         let frame = T::deserialize(&mut decoder).map_err(|_quoting| {
-            Violation("it sent a frame that is not understood; run one version on both machines")
+            Violation(
+                "it sent a frame that cannot be decoded; run the same version of oncue on both \
+                 machines",
+            )
         })?;
         consume(&mut self.incoming, size_of::<u32>() + length as usize);
         Ok(Some((frame, length.into())))

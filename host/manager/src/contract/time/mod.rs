@@ -111,7 +111,7 @@ impl TimeNote {
             let seconds = steady.since(self.steady) / 1_000;
             tracing::info!(
                 seconds,
-                "the time since the last run is taken from the clock"
+                "the downtime since the last run is estimated from the wall clock"
             );
         }
         steady

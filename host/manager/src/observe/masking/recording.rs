@@ -53,8 +53,8 @@ impl Secrets {
             return;
         }
         recording.notes.push(
-            "secrets are replaced by placeholders; a handler that parses one, or signs or checks \
-             with it, may end otherwise"
+            "secrets are replaced by placeholders; a handler that parses a secret, or signs or \
+             verifies with it, may behave differently"
                 .to_owned(),
         );
         self.mask_text(&mut recording.detail);

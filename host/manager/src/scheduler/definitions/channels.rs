@@ -39,7 +39,7 @@ impl Manager {
             }
             ChannelOrder::Delete(answer) => answering(self.delete_channel(name, now), answer),
             ChannelOrder::Operate(_, answer) if self.channels.actions.len() >= MAX_ACTIONS => {
-                let text = "too many orders for channels are waiting; try again";
+                let text = "too many channel commands are waiting; try again";
                 answering(Err(ApiError::new(Code::TooManyRequests, text)), answer)
             }
             ChannelOrder::Operate(action, answer) => match self.shared.channels.named(&name) {
@@ -80,20 +80,23 @@ impl Manager {
         let moves = self.shared.homes.moves.read().clone();
         if let Some((moving, _)) = moves.iter().find(|(_, it)| it.record.other == name) {
             let text = format!(
-                "the move of queue \"{moving}\" needs channel \"{name}\"; let it end, or end it \
-                 with --force"
+                "the move of queue \"{moving}\" needs channel \"{name}\"; wait for the move to \
+                 finish, or end it with --force"
             );
             return Err(ApiError::new(Code::QueueInUse, text));
         }
         let mut staged = match self.cx.catalog.queues.get(&queue) {
             Some(entry) if entry.gate.running() > 0 => {
-                let text = format!("channel \"{name}\" awaits an answer; stop it, then try again");
+                let text = format!(
+                    "channel \"{name}\" is waiting for a response; stop it, then try again"
+                );
                 return Err(ApiError::new(Code::QueueInUse, text));
             }
             Some(entry) if entry.counts.depth() > 0 => {
                 let text = format!(
                     "channel \"{name}\" has messages on queue \"{queue}\"; let it send them, or \
-                     stop it, clear the queue and have a reset set aside what is in doubt"
+                     stop it, clear the queue and reset the channel to set aside any batch in \
+                     doubt"
                 );
                 return Err(ApiError::new(Code::QueueNotEmpty, text));
             }
@@ -161,17 +164,17 @@ pub(crate) fn check_channels<'a>(
         let queue = definition.resolve().queue_for(name);
         let queue = queue.filter(|queue| !queue.is_remote() && !queue.is_reserved());
         let fault = match (queue, catalog.shared.channels.get(name)) {
-            (None, _) => Some("is not a name that a queue can have; name another".to_owned()),
+            (None, _) => Some("is not a valid queue name; choose another".to_owned()),
             (Some(queue), Some(known)) => (queue != known.queue)
                 .then(|| "cannot be changed; delete the channel and define it again".to_owned()),
             (Some(queue), None) if usage(&queue) != Some(Usage::Transmission) => Some(format!(
                 "is \"{queue}\", whose usage is normal; name another"
             )),
             (Some(_), None) if used.len() >= MAX_CHANNELS => Some(format!(
-                "cannot be made: there are {MAX_CHANNELS} channels; delete one"
+                "cannot be created: the maximum of {MAX_CHANNELS} channels is reached; delete one"
             )),
             (Some(queue), None) => (!used.insert(queue.clone()))
-                .then(|| format!("is \"{queue}\", which another channel has; name another")),
+                .then(|| format!("is \"{queue}\", which another channel uses; name another")),
         };
         found.extend(fault.map(|fault| Fault::new("transmission-queue", fault)));
         if let Err(error) = ManagerName::new(&catalog.shared.name) {

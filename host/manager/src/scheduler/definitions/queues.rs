@@ -188,13 +188,15 @@ impl Manager {
         }
         if let Some(channel) = self.channels.by_queue.get(name) {
             let channel = &channel.name;
-            let text = format!("queue \"{name}\" belongs to channel \"{channel}\"; delete that");
+            let text = format!(
+                "queue \"{name}\" belongs to channel \"{channel}\"; delete the channel instead"
+            );
             return Err(ApiError::new(Code::QueueInUse, text));
         }
         self.shared.check_no_move(name)?;
         if entry.gate.running() > 0 {
             let text = format!(
-                "queue \"{name}\" has {} in process; pause it and wait for the end",
+                "queue \"{name}\" has {} running; pause the queue and wait until none is running",
                 number_of(u64::from(entry.gate.running()), "task")
             );
             return Err(ApiError::new(Code::QueueInUse, text));
@@ -301,7 +303,8 @@ fn check_queue(
 }
 
 fn reserved(name: &QueueName) -> ApiError {
-    let text =
-        format!("queue \"{name}\" is the queue manager's own; choose a name without \"oncue.\"");
+    let text = format!(
+        "queue \"{name}\" is reserved for the queue manager; choose a name without \"oncue.\""
+    );
     ApiError::new(Code::ReservedName, text)
 }

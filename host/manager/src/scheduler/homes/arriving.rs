@@ -22,9 +22,9 @@ use crate::scheduler::targets::Targets;
 /// as happens after a restore from backup.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
-        "its home is \"{home}\" already, where the messages that \"{from}\" has may have been \
-         served; at \"{from}\" run \"oncue queue move {queue} --to {home} --force\", which sends \
-         them again unless you stop the channel first and remove them"
+        "its home is already \"{home}\", which may have handled the messages that \"{from}\" \
+         still has; at \"{from}\" run \"oncue queue move {queue} --to {home} --force\", which \
+         sends them again unless you stop the channel first and remove them"
     )
 }
 
@@ -45,10 +45,16 @@ impl HomeTable {
         let is_moving = row.current.is_some();
         let is_busy = catalog.shared.homes.moves.read().len() >= MAX_MOVES;
         for (lacks, cure) in [
-            (is_moving, "let its last move end, or end that with --force"),
-            (entry.counts.depth() > 0, "have the queue empty"),
-            (catalog.host.store_stopped, "get the store to write"),
-            (is_busy, "let other moves end"),
+            (
+                is_moving,
+                "wait for the queue's previous move to finish, or end it with --force",
+            ),
+            (entry.counts.depth() > 0, "empty the queue"),
+            (
+                catalog.host.store_stopped,
+                "make the store accept writes again",
+            ),
+            (is_busy, "wait for other moves to finish"),
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
@@ -108,8 +114,8 @@ impl Manager {
             return at_once(match step {
                 // Otherwise each manager would name the other as the home.
                 MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
-                    "the move was given up; run \"oncue queue move {queue} --to {0} \
-                         --force\" at \"{0}\"",
+                    "the move was abandoned; run \"oncue queue move {queue} --to {0} --force\" \
+                     at \"{0}\"",
                     theirs.other
                 )),
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
@@ -135,9 +141,9 @@ impl Manager {
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {
                 return at_once(HomeAnswer::Refused(format!(
-                    "{} messages have arrived and {} have left, so one store has gone back in \
-                     time and the difference is lost or doubled; end the move with \"oncue queue \
-                     move {queue} --to HOME --force\" at both",
+                    "{} messages have arrived but {} were sent, so one store was restored to an \
+                     earlier state and the difference is lost or duplicated; end the move with \
+                     \"oncue queue move {queue} --to HOME --force\" at both queue managers",
                     mine.messages, theirs.messages
                 )));
             }
@@ -176,7 +182,7 @@ impl Manager {
                 phase: MovePhase::Flushing,
                 ..mine
             });
-            let waits = HomeAnswer::Waits("the new home stops its puts".to_owned());
+            let waits = HomeAnswer::Waits("the new home is pausing its puts".to_owned());
             let staged = self.stage_move(&queue, row, None, now);
             return staged.then(|_, _| Ok(waits));
         }

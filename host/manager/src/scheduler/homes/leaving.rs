@@ -121,15 +121,15 @@ fn needs_of(
 ) -> Result<Needs, ApiError> {
     let (queue, handler) = (&entry.name, catalog.handler_of(entry));
     if catalog.shared.homes.moves.read().len() >= MAX_MOVES {
-        let why = format!("{MAX_MOVES} queues are moving; wait for one");
+        let why = format!("{MAX_MOVES} queues are already moving; wait for one to finish");
         return Err(refused(queue, why));
     }
     if !order.leave_state
         && let Some(plugin) = plugin_with_state(catalog, entry)?
     {
         let why = format!(
-            "plugin \"{plugin}\" has state here, which \"{}\" would not get; agree to that \
-             with --leave-state",
+            "plugin \"{plugin}\" has state here, which \"{}\" would not get; confirm with \
+             --leave-state",
             order.to
         );
         return Err(refused(queue, why));

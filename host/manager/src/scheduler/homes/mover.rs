@@ -154,7 +154,7 @@ impl Mover {
             HomeAnswer::Done => None,
             HomeAnswer::Waits(why) => return Err(MoveDelay::Wait(why)),
             _ => {
-                let why = "the answer does not fit the request";
+                let why = "the other queue manager sent an unexpected response";
                 return Err(MoveDelay::Fault(why.to_owned()));
             }
         };

@@ -190,14 +190,14 @@ pub(super) fn unmet_precautions(
         && serving.is_none_or(|it| it.digest != *digest)
     {
         unmet.push(format!(
-            "serve version {digest:.64} of its plugin, at which a rollout or a rollback keeps \
-             \"{from}\""
+            "activate version {digest:.64} of its plugin, which \"{from}\" runs because of a \
+             rollout or a rollback"
         ));
     }
     match plugin_with_state(catalog, entry) {
         Ok(Some(plugin)) if !wanted.reuses_state => unmet.push(format!(
-            "plugin \"{plugin}\" has state of its own, which may be outdated; agree to go on \
-             with it by --reuse-state"
+            "plugin \"{plugin}\" already has state there, which may be outdated; confirm with \
+             --reuse-state"
         )),
         Ok(_) => {}
         Err(error) => unmet.push(error.to_string()),

@@ -54,7 +54,7 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
         Ok(())
     };
     if let Err(error) = gather() {
-        tracing::warn!(%queue, %error, "a message cannot be sent to its home");
+        tracing::warn!(%queue, %error, "cannot forward a message to its queue's home");
     }
     if !held.is_empty() {
         let mut unit = removal(owner, &held);

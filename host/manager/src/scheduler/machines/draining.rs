@@ -62,8 +62,8 @@ pub(crate) fn drain_machine(
     };
     if on && drained.len() > MAX_DRAINED {
         let fact = format!(
-            "{MAX_DRAINED} machines are drained; forget those that are gone with \"oncue drain \
-             NAME --undo\""
+            "{MAX_DRAINED} machines are drained, which is the maximum; remove those that no \
+             longer exist with \"oncue drain NAME --undo\""
         );
         return Err(ApiError::new(Code::TooManyWorkers, fact));
     }

@@ -139,8 +139,10 @@ impl Machines {
 fn view_of(seat: &WorkerSession, now: Timestamp) -> WorkerView {
     let terms = seat.terms.load();
     let contested = Timestamp(seat.contested.load(Ordering::Relaxed));
-    let namesake = (contested.0 > 0 && now.since(contested) < CONTESTED)
-        .then_some("a second worker asks for this name; unless it replaces the first, rename it");
+    let namesake = (contested.0 > 0 && now.since(contested) < CONTESTED).then_some(
+        "a second worker is trying to join with this name; rename it unless it replaces the \
+             first",
+    );
     WorkerView {
         troubles: namesake.into_iter().map(str::to_owned).collect(),
         name: seat.name.to_string(),

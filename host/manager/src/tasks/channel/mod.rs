@@ -189,18 +189,18 @@ impl<'a> Sender<'a> {
         let (own, peer) = (&self.shared.name, &self.channel.name);
         match answer {
             TransferAnswer::Stands(_) | TransferAnswer::Home(_) => {
-                format!("\"{peer}\" has not taken the batch")
+                format!("\"{peer}\" did not accept the batch")
             }
             TransferAnswer::Full(queue) => format!("queue \"{queue}\" is full"),
             TransferAnswer::WrongManager(name) => format!(
-                "the queue manager at its URL is named \"{:.128}\", and has taken nothing; \
-                 correct the URL or that name, then start the channel",
+                "the queue manager at the channel's URL is named \"{:.128}\" and accepted \
+                 nothing; correct the URL or that name, then start the channel",
                 name.escape_debug().to_string()
             ),
             TransferAnswer::NameTaken => format!(
-                "\"{peer}\" knows the name \"{own}\" by another token, or has it itself; give each \
-                 queue manager its own name, or run \"oncue channel release {own}\" there, then \
-                 start the channel"
+                "\"{peer}\" has the name \"{own}\" bound to another token, or uses that name \
+                 itself; give each queue manager its own name, or run \"oncue channel release \
+                 {own}\" there, then start the channel"
             ),
         }
     }

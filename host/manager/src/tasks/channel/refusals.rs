@@ -131,7 +131,7 @@ impl Sender<'_> {
         if let Some(record) = message.dead_letter.clone() {
             return self.settle(message, move_to_dead_letters(message, record));
         }
-        let detail = "it stood on a transmission queue without a target; resend it";
+        let detail = "the message was on a transmission queue without a destination; resend it";
         self.dead_letter(message, detail.to_owned())
     }
 }

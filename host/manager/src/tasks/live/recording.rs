@@ -59,8 +59,8 @@ fn recording(task: &Task, unit: &FailedUnit, message: Option<&Arc<Delivered>>) -
     notes.extend(recorder.is_reused.then(|| REUSED.to_owned()));
     notes.extend(recorder.is_cut.then(|| {
         format!(
-            "the handler took in more than a recording holds ({} MiB of answers, some \
-             thousand clock readings and random numbers); a replay may differ from there on",
+            "the handler's inputs exceed the size of a recording ({} MiB of responses, and a few \
+             thousand clock readings and random numbers); a replay may differ from that point",
             MAX_BYTES >> 20
         )
     }));

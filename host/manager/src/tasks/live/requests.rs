@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
@@ -143,8 +144,8 @@ impl LiveSession {
             None => {
                 lent.reclaim().await?;
                 Err(PortError::NoReply(format!(
-                    "no reply to request {id} came within {wait} ms; raise the wait, or retry \
-                     [no-reply]"
+                    "no reply to request {id} came within {}; raise the wait, or retry [no-reply]",
+                    format_duration(wait)
                 )))
             }
         }
@@ -201,8 +202,8 @@ impl LiveSession {
         // Replies stay in the unit until it ends, so they count against its limit.
         if unit.input_bytes >= self.byte_limit() {
             return Err(PortError::OutputLimit(format!(
-                "the unit of work holds {} bytes of messages and answers; make fewer requests for \
-                 one message [output-limit]",
+                "the unit of work holds {} bytes of messages and replies; make fewer requests \
+                 per message [output-limit]",
                 unit.input_bytes
             )));
         }
@@ -295,8 +296,8 @@ impl LiveSession {
             };
             if self.is_request_cancelled() {
                 return Err(PortError::Cancelled(
-                    "the queue that should answer cannot start beside this task, which gives way \
-                     to it and is tried again [insufficient-resources]"
+                    "the queue that must reply cannot start a task while this task runs, so this \
+                     task is cancelled and will be retried [insufficient-resources]"
                         .to_owned(),
                 ));
             }

@@ -120,7 +120,8 @@ impl LiveSession {
         self.stop_at_boundary();
         Some(CallReport {
             end: CallEnd::HostFailed(format!(
-                "not charged, since the host lost touch with the shared store: {}",
+                "no failed attempt is counted, because the host lost contact with the shared \
+                 store: {}",
                 detail(&report.end)
             )),
             fuel: report.fuel,

@@ -29,7 +29,7 @@ fn not_awaited<T>(call: SessionCall<'_>) -> Result<T, PortError> {
 
 fn mismatch<T>() -> Result<T, PortError> {
     Err(PortError::Cancelled(
-        "the host's answer does not fit the question [internal]".to_owned(),
+        "the host sent an unexpected response [internal]".to_owned(),
     ))
 }
 

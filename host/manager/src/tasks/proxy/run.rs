@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Outcome};
-use oncue_core::quantity::format_millis;
+use oncue_core::quantity::format_duration;
 use oncue_core::rollout::Side;
 
 use super::speculation::Speculation;
@@ -92,9 +92,9 @@ impl ProxySession {
         // Only a silent link excuses the call. A slow link may be flooded by the handler itself.
         if is_late && delay > self.task.spec.attributes.task_deadline / 2 {
             report.end = CallEnd::HostFailed(format!(
-                "ran past task-deadline while a worker waited {} for the host; not charged; check \
-                 the network, or raise task-deadline",
-                format_millis(delay)
+                "ran past task-deadline while a worker waited {} for the host; no failed attempt \
+                 is counted; check the network, or raise task-deadline",
+                format_duration(delay)
             ));
         }
         let waited = self.round_trips.millis();
@@ -102,7 +102,7 @@ impl ProxySession {
             && is_late
             && waited > self.task.spec.attributes.task_deadline / 2
         {
-            let waited = format_millis(waited);
+            let waited = format_duration(waited);
             *detail += &format!(", or set runs-on = [\"host\"]: round trips took {waited}");
         }
         self.send_observed(has_failed);

@@ -80,8 +80,8 @@ impl ProxySession {
         let (bytes, limit) = (operation.bytes(), self.task.byte_limit());
         if bytes > limit + WINDOW_BYTES {
             return Err(PortError::OutputLimit(format!(
-                "one call would add {bytes} bytes to a unit of work that holds {limit}; write \
-                 less, or raise memory [output-limit]"
+                "one call would add {bytes} bytes to a unit of work whose limit is {limit}; \
+                 write less, or raise memory [output-limit]"
             )));
         }
         let operation = Box::new(operation);

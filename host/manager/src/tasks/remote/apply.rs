@@ -42,7 +42,7 @@ impl RemoteTask<'_> {
                     return pending().await;
                 }
                 _ if is_void => {}
-                _ if call > self.call => return self.evict("it made a call out of turn").await,
+                _ if call > self.call => return self.evict("it made a call out of order").await,
                 Step::Ask {
                     question,
                     operation,
@@ -116,7 +116,7 @@ impl RemoteTask<'_> {
             (Some(_), Operation::Read(_) | Operation::Write(..), _) => None,
             _ => {
                 return self
-                    .evict("it went on where it had to wait for an answer")
+                    .evict("it continued instead of waiting for the host's response")
                     .await;
             }
         };

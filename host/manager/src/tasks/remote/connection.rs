@@ -237,7 +237,7 @@ impl Connection {
             if acknowledged() != before {
                 (before, since) = (acknowledged(), self.now());
             } else if self.now() - since >= self.grace() {
-                self.evict(&Violation("it does not take what it is sent"));
+                self.evict(&Violation("it is not acknowledging the data sent to it"));
             }
         }
     }
@@ -379,7 +379,7 @@ impl TaskHost for RemoteHost {
             .filter(|_| !self.connection.is_closed())
         else {
             return Err(StartError(format!(
-                "worker \"{}\" has just gone; the start is tried again [start-failed]",
+                "worker \"{}\" has just disconnected; the start will be retried [start-failed]",
                 self.connection.name
             )));
         };

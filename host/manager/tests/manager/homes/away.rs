@@ -26,7 +26,7 @@ fn an_unchanged_handler_puts_to_the_home_with_the_queues_own_defaults() {
     assert_eq!(net.at[A].browse("q")[0].message.header.priority, 7);
     refused(
         net.at[B].put_all(vec![plain("q", "long")]),
-        "queue \"q\" takes 3",
+        "queue \"q\" accepts at most 3",
     );
     refused(net.get(B), "[home-elsewhere]");
 }

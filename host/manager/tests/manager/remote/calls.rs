@@ -390,7 +390,10 @@ fn a_refusal_counts_once_though_its_call_runs_twice() {
             drop(call.task.put_async(plain(queue, "")).await);
         }
         let remote = call.task.depth(&name("q@berlin")).await;
-        assert!(format!("{remote:?}").contains("only puts"), "{remote:?}");
+        assert!(
+            format!("{remote:?}").contains("only accepts puts"),
+            "{remote:?}"
+        );
         CallEnd::Ok
     });
     world.serve(

@@ -124,11 +124,11 @@ fn a_worker_that_breaks_the_protocol_loses_its_seat_and_no_message() {
         ),
         (
             result(1, Some((Operation::Commit, Value::Done))),
-            "had to wait",
+            "instead of waiting",
         ),
-        (result(2, None), "out of turn"),
+        (result(2, None), "out of order"),
         (raw(b"\xff\xff\xff\xff"), "too large"),
-        (raw(b"\0\0\0\x01x"), "not understood"),
+        (raw(b"\0\0\0\x01x"), "cannot be decoded"),
         (
             Segment {
                 offset: 9,
