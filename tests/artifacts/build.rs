@@ -1,10 +1,10 @@
-//! Builds the guests of `sample-plugins/` for `wasm32-wasip2` and writes the Rust file that names
-//! them. The index is the folders themselves: `polite/NAME`, `foreign/NAME`, `hostile/NAME`,
-//! `command/NAME` and `core/NAME`, each a package, or a folder that holds a ready made `NAME.wasm`.
-//! Those of `core` are built for `wasm32-wasip1` instead, which gives core modules.
+//! Builds the samples in `sample-plugins/` for `wasm32-wasip2`, and generates a Rust file that
+//! lists them. Each folder in `polite`, `foreign`, `hostile`, `command` and `core` is one sample,
+//! and contains either a package or a prebuilt `NAME.wasm`. The samples in `core` are built for
+//! `wasm32-wasip1` instead, which produces core modules.
 //!
-//! The nested cargo has a target directory of its own, since the outer one holds the lock of
-//! its own until this script has ended, and an environment without the outer build's settings.
+//! The nested cargo uses a separate target directory, because the outer cargo keeps its own locked
+//! until this script ends. The outer build's settings are removed from the environment.
 
 use std::env;
 use std::fmt::Write as _;
@@ -14,17 +14,17 @@ use std::process::Command;
 
 const TARGET: &str = "wasm32-wasip2";
 
-/// The target of the kind [`CORE`].
+/// The compilation target for the samples in the [`CORE`] folder.
 const CORE_TARGET: &str = "wasm32-wasip1";
 
-/// The kinds of samples, in the order in which they are listed.
+/// The folders that contain samples, in the order in which the generated list has them.
 const KINDS: &[&str] = &["polite", "foreign", "hostile", "command", CORE];
 
-/// The kind whose samples are core modules.
+/// The folder whose samples are core modules.
 const CORE: &str = "core";
 
-/// Settings of the outer build that would change the guests, or make them differ from what
-/// `cargo build` gives by hand. Registry and network settings pass.
+/// Prefixes of the environment variables that are hidden from the nested cargo, because they would
+/// make the samples differ from a manual `cargo build`. Registry and network settings are kept.
 const OUTER_SETTINGS: &[&str] = &[
     "CARGO_BUILD_",
     "CARGO_CFG_",
@@ -41,7 +41,7 @@ const OUTER_SETTINGS: &[&str] = &[
     "RUSTFLAGS",
 ];
 
-/// One sample: where its component and its manifest are.
+/// A sample's name and the paths of its component and manifest.
 struct Sample {
     name: String,
     kind: &'static str,
@@ -58,8 +58,8 @@ fn main() {
         .expect("this package lies two folders below the root");
     let guests = root.join("sample-plugins");
 
-    // The guests' true inputs; cargo looks through folders for itself. Not `sample-plugins` as a
-    // whole: a build by hand leaves a target folder there.
+    // Cargo scans these folders recursively. Watching all of `sample-plugins` would include the
+    // target folder that a manual build leaves there.
     let others = ["bindings", "Cargo.toml", "Cargo.lock"];
     for input in KINDS.iter().chain(&others) {
         println!("cargo::rerun-if-changed={}", guests.join(input).display());
@@ -82,7 +82,7 @@ fn main() {
     let mut samples = Vec::new();
     for &kind in KINDS {
         let built = if kind == CORE { &modules } else { &components };
-        // Emptied first: what a removed sample left would still look like a plugin.
+        // Empty the folder first, so that the files of a removed sample do not remain.
         let place = out.join(kind);
         let _ = fs::remove_dir_all(&place);
         fs::create_dir_all(&place).expect("make a folder in OUT_DIR");
@@ -94,12 +94,12 @@ fn main() {
     fs::write(out.join("samples.rs"), text).expect("write samples.rs to OUT_DIR");
 }
 
-/// Cargo sets these for every build script.
+/// Returns an environment variable that cargo sets for every build script.
 fn variable(name: &str) -> String {
     env::var(name).unwrap_or_else(|_| panic!("cargo sets {name} for a build script"))
 }
 
-/// Adds the guests' targets, for builds that `.cargo/rustc-wrapper` has not done it for.
+/// Installs the WebAssembly targets, in case `.cargo/rustc-wrapper` has not already done so.
 fn set_up(root: &Path) {
     let status = Command::new(root.join(".cargo/set-up"))
         .arg(variable("RUSTC"))
@@ -108,8 +108,8 @@ fn set_up(root: &Path) {
     assert!(status.success(), "this machine lacks what is named above");
 }
 
-/// Where the nested cargo builds: beside the outer profile's folder, so that all profiles share
-/// it; in `OUT_DIR` if that is not laid out as expected.
+/// Returns the nested cargo's target directory. It is next to the outer profile's folder, so that
+/// all profiles share it, or inside `OUT_DIR` if the layout is not the usual one.
 fn target_dir(out: &Path) -> PathBuf {
     // TARGET_DIR/PROFILE/build/PACKAGE-HASH/out
     let in_build = out
@@ -122,7 +122,7 @@ fn target_dir(out: &Path) -> PathBuf {
     }
 }
 
-/// Runs the nested cargo for the packages; answers the folder that holds what came of them.
+/// Builds the packages with a nested cargo, and returns the folder that contains the output.
 fn build_guests(
     guests: &Path,
     target_dir: &Path,
@@ -152,7 +152,7 @@ fn build_guests(
     target_dir.join(target).join("release")
 }
 
-/// The names of the samples in one folder, sorted so that the output is the same everywhere.
+/// Returns the names of the samples in a folder, sorted so that the output is reproducible.
 fn folders(parent: &Path) -> Vec<String> {
     let entries = fs::read_dir(parent)
         .unwrap_or_else(|error| panic!("read folder {}: {error}", parent.display()));
@@ -170,12 +170,12 @@ fn folders(parent: &Path) -> Vec<String> {
     names
 }
 
-/// Copies a sample's component, and its manifest, side by side into `OUT_DIR/KIND/`, under the
-/// sample's name: as they would lie in a plugins directory.
+/// Copies a sample's component and manifest into `OUT_DIR/KIND/`, and names both after the sample,
+/// as in a plugins directory.
 fn collect(kind: &'static str, name: String, guests: &Path, built: &Path, place: &Path) -> Sample {
     let folder = guests.join(kind).join(&name);
     let source = if folder.join("Cargo.toml").exists() {
-        // rustc's name for a package's library has no dashes; a program's has.
+        // rustc replaces dashes in a library's file name, but keeps them in a binary's.
         let program = folder.join("src/main.rs").exists();
         let file = if program {
             name.clone()
@@ -205,7 +205,8 @@ fn copy(from: &Path, to: &Path) -> PathBuf {
     to.to_path_buf()
 }
 
-/// The generated file: a constant for each sample, the list, and the macro.
+/// Generates the Rust source with a constant per sample, the list of samples and
+/// `for_each_sample!`.
 fn render(samples: &[Sample]) -> String {
     let mut text = String::new();
     let mut list = String::new();
@@ -257,7 +258,7 @@ fn render(samples: &[Sample]) -> String {
     text
 }
 
-/// A path as a Rust string literal.
+/// Formats a path as a Rust string literal.
 fn literal(path: &Path) -> String {
     format!(
         "{:?}",

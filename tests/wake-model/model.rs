@@ -1,4 +1,4 @@
-//! No wake-up is lost: the product's own `Wakeups` under a model checker.
+//! Runs the product's `Wakeups` type under the model checker loom, to show that no wake-up is lost.
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
@@ -11,9 +11,10 @@ use wake::{CountChange, WakeTarget, Wakeups};
 #[expect(dead_code, reason = "the counted waits take part in no hand-over")]
 mod wake;
 
-/// loom takes `SeqCst` loads and stores for weaker ones, and would report lost wake-ups that are
-/// none. Here each is a read-modify-write, which sees the latest value. One of a weaker order stays
-/// a plain load or store, so the model fails where an order is weakened that matters.
+/// Atomics that model `SeqCst` correctly. loom treats `SeqCst` loads and stores as weaker ones, and
+/// would report false lost wake-ups. Here they are read-modify-write operations, which always see
+/// the latest value. Weaker orderings remain plain loads and stores, so the model still fails if a
+/// necessary ordering is weakened.
 mod atomic {
     use std::sync::atomic::Ordering::{self, SeqCst};
 
@@ -61,7 +62,7 @@ mod atomic {
     );
 }
 
-/// A queue, and what its loop was told.
+/// A queue's wake-up flags, and the notifications that the manager's loop has received.
 struct Queue {
     flags: Wakeups,
     listed: std::sync::atomic::AtomicU32,
@@ -103,7 +104,7 @@ impl Queue {
         self.flags.changed(one, self);
     }
 
-    /// The last poll of a task, and its end as a poller. Answers how many messages it saw.
+    /// Simulates a task's last poll before it stops polling. Returns the number of messages seen.
     fn poll_and_stop(&self) -> i64 {
         let _ = self.flags.is_left() && self.flags.take_left();
         let seen = self.flags.ready();

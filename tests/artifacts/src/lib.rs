@@ -1,11 +1,10 @@
-//! The sample components, built from `sample-plugins/` by this crate's build script, and where
-//! they lie on disk.
+//! The paths of the sample components, which the build script compiles from `sample-plugins/`.
 //!
-//! It knows nothing of the host and runs nothing. Each component lies beside its manifest, under
-//! the sample's own name, in a folder for its kind; copy both to a plugins directory.
+//! This crate does not depend on the host. Each component is stored next to its manifest, under the
+//! sample's name. To deploy a sample, copy both files to a plugins directory.
 //!
-//! [`for_each_sample!`] makes a sample without a test a compile error. The macro that is given
-//! to it names a function for each sample, and a function that is missing does not compile:
+//! [`for_each_sample!`] calls a macro once per sample. If that macro refers to a function named
+//! after the sample, a sample without a test becomes a compile error:
 //!
 //! ```ignore
 //! macro_rules! sample_test {
@@ -19,20 +18,20 @@
 //! oncue_artifacts::for_each_sample!(sample_test);
 //! ```
 
-/// One sample plugin.
+/// The files of one built sample plugin.
 #[derive(Clone, Copy, Debug)]
 pub struct Artifact {
-    /// The sample's name: its folder's and its plugin's. It serves the queue of that name, but
-    /// for `route-orders` and `route-orders-command`, which serve `orders`.
+    /// The name of the sample's folder and plugin. The sample serves the queue of the same name,
+    /// except for `route-orders` and `route-orders-command`, which serve `orders`.
     pub name: &'static str,
-    /// True for those that show how it is done; false for those that a host must withstand, for
-    /// programs, and for those that are written against the interfaces of other hosts.
+    /// Whether the sample is a well-behaved example from the `polite` folder. This is false for
+    /// hostile samples, command-style programs and samples written for other runtimes.
     pub polite: bool,
-    /// True for a core module, which a host makes a component of.
+    /// Whether the sample is a core module, which the host converts to a component.
     pub core: bool,
     /// The component's path.
     pub component: &'static str,
-    /// The manifest's path, beside the component. None: the sample runs on defaults.
+    /// The path of the manifest, or `None` if the sample uses the default settings.
     pub manifest: Option<&'static str>,
 }
 

@@ -1,36 +1,36 @@
-//! The budget file: a table of costs, each with the value that was measured when it was last
-//! agreed upon, and how far a measurement may be above or below it.
+//! Reads and updates the budget file, which lists each cost's last accepted value and its
+//! tolerance.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-/// A cost may fall this far below its line, in percent, before the line must be lowered: a budget
-/// that is far too large guards nothing.
+/// How far a cost may fall below its budgeted value, in percent, before the budget must be lowered.
+/// A budget that is far too large would not catch regressions.
 const STALE_BELOW: f64 = 25.0;
 
-/// How far above a new line's value a measurement may be, in percent.
+/// The tolerance of a new budget entry: how far a measurement may exceed its value, in percent.
 const SLACK: f64 = 5.0;
 
-/// One line of the budget.
+/// The budget entry for one cost.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Line {
-    /// What was measured when the line was written.
+    /// The cost that was measured when the entry was written.
     pub value: f64,
-    /// How far above it a measurement may be, in percent.
+    /// How far a measurement may exceed `value`, in percent.
     pub slack: f64,
-    /// It is only a bound, because what is measured depends on how threads take turns.
+    /// Whether `value` is only an upper bound, because the cost depends on thread scheduling.
     pub bound_only: bool,
 }
 
 impl Line {
-    /// The largest measurement that passes.
+    /// Returns the largest measurement that is within the budget.
     #[must_use]
     pub fn bound(self) -> f64 {
         self.value * (1.0 + self.slack / 100.0)
     }
 
-    /// The smallest one for which the line need not be written anew.
+    /// Returns the threshold below which a measurement means that the budget entry must be lowered.
     #[must_use]
     pub fn stale_below(self) -> f64 {
         if self.bound_only {
@@ -40,39 +40,39 @@ impl Line {
     }
 }
 
-/// How a measurement compares with its line.
+/// The result of comparing a measurement with its budget entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Verdict {
     Within,
-    /// Above it: a regression, or a price that somebody decides to pay.
+    /// The measurement exceeds the budget. Either fix the regression or raise the budget.
     Above(Line),
-    /// So far below it that the line must be written anew.
+    /// The measurement is so far below the budget that the entry must be lowered.
     Stale(Line),
-    /// There is no line.
+    /// The budget has no entry for this cost.
     Absent,
 }
 
-/// The budget as a file.
+/// The parsed budget file, and the results of the comparisons made so far.
 pub struct Budget {
     table: toml::Table,
-    /// The file with the lines of what was measured, when it is to be written anew.
+    /// The file's text with the new measurements, if the budget is being rewritten.
     rewritten: Option<String>,
-    /// Measurements that do not fit, as sentences.
+    /// An error message for each measurement that does not match its budget entry.
     faults: Vec<String>,
 }
 
-/// Where the budget stands.
+/// Returns the path of `budget.toml`.
 #[must_use]
 pub fn file() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("budget.toml")
 }
 
 impl Budget {
-    /// Reads the budget file. When `rewrite`, nothing fails and [`Budget::finish`] writes what was
-    /// measured.
+    /// Reads the budget file. If `rewrite` is set, no comparison fails, and [`Budget::finish`]
+    /// writes the measurements to the file.
     ///
     /// # Errors
-    /// It is not there, or is not TOML.
+    /// Fails if the file is missing or is not valid TOML.
     pub fn read(rewrite: bool) -> anyhow::Result<Self> {
         let path = file();
         let text =
@@ -111,7 +111,7 @@ impl Budget {
         })
     }
 
-    /// Compares a measurement of `name` in `table` with its line.
+    /// Compares a measurement with the entry `name` in the budget's section `table`.
     #[must_use]
     pub fn judge(&self, table: &str, name: &str, measured: f64) -> Verdict {
         match self.line(table, name) {
@@ -122,12 +122,13 @@ impl Budget {
         }
     }
 
-    /// Compares, and keeps what is wrong for [`Budget::finish`]. Answers a line for people.
+    /// Compares a measurement with the budget, and records any mismatch for [`Budget::finish`].
+    /// Returns a line to print.
     pub fn check(&mut self, table: &str, name: &str, measured: f64, unit: &str) -> String {
         let shown = show(measured);
         let line = self.line(table, name);
         let slack = line.map_or(SLACK, |line| line.slack);
-        // A bound for every schedule is a person's to set.
+        // One run cannot give a bound for every thread schedule, so such bounds are set by hand.
         if self.rewritten.is_some() && line.is_some_and(|line| line.bound_only) {
             return format!("cost {name} {shown} {unit}");
         }
@@ -154,10 +155,10 @@ impl Budget {
         format!("cost {name} {shown} {unit} NOT WITHIN BUDGET")
     }
 
-    /// Ends the comparison, and writes the file anew if that was wanted.
+    /// Ends the comparison, and writes the budget file if a rewrite was requested.
     ///
     /// # Errors
-    /// All measurements that did not fit, each with the line to write if that is the decision.
+    /// Lists each measurement that did not match the budget, with the entry that would accept it.
     pub fn finish(self) -> anyhow::Result<()> {
         if let Some(text) = self.rewritten {
             return std::fs::write(file(), text).context("write the budget");
@@ -171,7 +172,8 @@ impl Budget {
     }
 }
 
-/// The text with `line` in its table, in the place of the old one of that name or at the end.
+/// Returns `text` with `line` replacing the entry of the same name in `table`, or appended to that
+/// table if the entry is new.
 fn replaced(text: &str, table: &str, line: &str) -> String {
     let name_of = |line: &str| line.split('=').next().map(|name| name.trim().to_owned());
     let mut lines: Vec<&str> = text.lines().collect();
@@ -194,7 +196,7 @@ fn replaced(text: &str, table: &str, line: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Whole when it is large, else with two digits behind the point.
+/// Formats a value with up to two decimal places, or none if it is 1000 or more.
 fn show(value: f64) -> String {
     let text = format!("{value:.2}");
     if value >= 1000.0 {

@@ -1,10 +1,10 @@
-//! The budget: how much work a message may cost, in numbers that no clock distorts.
+//! Limits the work that a message may cost, using counts that do not depend on timing.
 //!
-//! `budget.toml` holds a line for each cost. [`paths`] are named stretches of work of which the
-//! `oncue-budget` command counts the instructions; `tests/whole` counts syncs, allocations, copies
-//! and questions of the whole way of a message. Both compare with the file through [`budget`].
+//! `budget.toml` has an entry for each cost. The `oncue-budget` command counts the instructions of
+//! the code paths in [`paths`]. The test `tests/whole` counts the syncs, allocations, copies and
+//! trigger evaluations of a message from put to commit. Both use [`budget`] to check the results.
 //!
-//! Refuses to do: measure time. That is `tests/bench`.
+//! This crate does not measure time; `tests/bench` does.
 
 #![forbid(unsafe_code)]
 

@@ -1,9 +1,9 @@
-//! Counts the instructions of named paths, without a clock: `cargo budget`.
+//! `cargo budget`: counts the instructions of named code paths and compares them with the budget.
 //!
-//! Each path is run twice under callgrind, once with twice the operations of the other; the
-//! difference is their cost without start-up. The profile `counted` is a release build
-//! without link-time optimisation: a debug build would charge for every layer that the compiler
-//! removes.
+//! Each path runs twice under callgrind, the second time with twice as many operations. The
+//! difference is the cost of the operations without start-up. The profile `counted` is a release
+//! build without link-time optimisation, because a debug build would count the abstractions that
+//! the compiler normally removes.
 
 #![expect(clippy::print_stdout, reason = "costs are its output")]
 
@@ -62,7 +62,7 @@ fn compare(paths: impl Iterator<Item = &'static Path>, rewrite: bool) -> anyhow:
     budget.finish()
 }
 
-/// Instructions of one operation.
+/// Returns the number of instructions per operation of `path`, excluding start-up.
 fn cost(path: &Path) -> anyhow::Result<f64> {
     let once = instructions(path.name, path.count)?;
     let twice = instructions(path.name, path.count * 2)?;
@@ -71,7 +71,7 @@ fn cost(path: &Path) -> anyhow::Result<f64> {
     Ok(difference / f64::from(path.count))
 }
 
-/// Instructions of a whole run.
+/// Runs `count` operations of `path` under callgrind, and returns the total instruction count.
 fn instructions(path: &str, count: u32) -> anyhow::Result<u64> {
     let this = std::env::current_exe().context("find this program")?;
     let output = Command::new("valgrind")

@@ -1,4 +1,4 @@
-//! A manager stepped by hand: manual clock, memory store, tasks that wait to be run. No thread.
+//! A manager that is stepped manually on one thread, with a manual clock and the memory store.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 
 use crate::values::{NOW, body, name};
 
-/// Milliseconds between two sweeps.
+/// The interval between two sweeps of the queues, in milliseconds.
 pub const PERIOD: u64 = 1000;
 
-/// Turns within which the manager must have nothing more to do.
+/// The maximum number of loop iterations that the manager may need to become idle.
 const TURNS_MAX: usize = 100;
 
-/// Started tasks wait here until they are run.
+/// A task host that collects started tasks, so that the rig can run them later.
 #[derive(Default)]
 pub struct Started(Mutex<VecDeque<Arc<TaskSession>>>);
 
@@ -34,7 +34,7 @@ impl TaskHost for Started {
     }
 }
 
-/// A handler that puts what it got into another queue.
+/// A handler that puts each message that it receives to another queue.
 struct Echo {
     session: Arc<TaskSession>,
     to: QueueName,
@@ -63,7 +63,7 @@ fn request(queue: QueueName, body: Bytes) -> PutRequest {
     }
 }
 
-/// A plugin that serves `orders` into `done`, and so many more queues.
+/// Returns a plugin that moves messages from `orders` to `done`, and defines `idle` extra queues.
 #[must_use]
 pub fn plugin(idle: usize) -> PluginUpdate {
     let served = (name("orders"), QueuePatch::default());
@@ -92,10 +92,10 @@ pub fn plugin(idle: usize) -> PluginUpdate {
     }
 }
 
-/// The manager, and what stands around it.
+/// A manually stepped manager, together with its store, clock and task host.
 pub struct Rig {
     pub manager: Manager,
-    /// To talk to it.
+    /// The handle for sending requests to the manager.
     pub handle: Handle,
     pub clock: Arc<ManualClock>,
     tasks: Arc<Started>,
@@ -104,7 +104,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// A manager that serves `orders` into `done`, beside so many queues without messages.
+    /// Creates a manager that moves messages from `orders` to `done`, and has `idle` empty queues.
     #[must_use]
     pub fn new(idle: usize) -> Self {
         let store = Arc::new(MemoryStore::new(1, MEMORY_STORE_MAX_BYTES));
@@ -140,7 +140,7 @@ impl Rig {
             .expect("the plugin is taken");
     }
 
-    /// Runs a future while the manager turns beside it.
+    /// Runs `future` to completion while stepping the manager's loop.
     fn ask<T>(&mut self, future: impl Future<Output = T>) -> T {
         let Self {
             runtime, manager, ..
@@ -158,7 +158,7 @@ impl Rig {
         })
     }
 
-    /// Turns until nothing more happens at this moment.
+    /// Steps the manager's loop until it has no more work.
     pub fn turn(&mut self) {
         for _ in 0..TURNS_MAX {
             self.manager.turn();
@@ -169,14 +169,15 @@ impl Rig {
         unreachable!("the manager comes to rest");
     }
 
-    /// Puts a message.
+    /// Puts one message to `queue`.
     pub fn put(&mut self, queue: &str) {
         let put = request(name(queue), self.body.clone());
         let put = self.handle.put(vec![put], None);
         self.runtime.block_on(put).expect("the put is taken");
     }
 
-    /// Puts messages, then runs the tasks that they start, so often.
+    /// Runs `count` bursts. Each burst puts `messages` messages and runs the tasks that they
+    /// trigger.
     pub fn bursts(&mut self, count: u32, messages: usize) {
         for _ in 0..count {
             for _ in 0..messages {

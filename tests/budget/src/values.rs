@@ -1,4 +1,4 @@
-//! What the paths put and take.
+//! Fixed messages and units of work that the measured code paths share.
 
 use bytes::Bytes;
 use oncue_core::message::{Header, Message};
@@ -9,15 +9,15 @@ use oncue_store::embedded::EmbeddedStore;
 use oncue_store::memory::MemoryStore;
 use oncue_store::{Select, Store, Take};
 
-/// The present.
+/// The fixed time at which all measured operations run.
 pub(crate) const NOW: Timestamp = Timestamp(1_000_000);
 
-/// Bytes of a body.
+/// The length of a message body, in bytes.
 pub(crate) const LENGTH: usize = 1024;
 
-/// A store that works in the caller's thread.
+/// A store that does its work on the caller's thread.
 pub(crate) trait Driven: Store {
-    /// Writes what waits.
+    /// Writes any pending commits.
     fn step(&self) {}
 
     fn commit_now(&self, unit: Unit) {
@@ -43,7 +43,7 @@ pub(crate) fn body() -> Bytes {
     Bytes::from(vec![b'x'; LENGTH])
 }
 
-/// Makes a queue known to a bare store.
+/// Defines a queue directly in the store, without a manager.
 pub(crate) fn define(store: &impl Driven, queue: &QueueName) {
     let record = RecordChange {
         kind: RecordKind::Queue,
@@ -57,7 +57,7 @@ pub(crate) fn define(store: &impl Driven, queue: &QueueName) {
     store.commit_now(unit);
 }
 
-/// A plain message for a queue.
+/// Builds a put of `body` to `queue` with default options.
 pub(crate) fn put(store: &impl Driven, queue: &QueueName, body: &Bytes, persistent: bool) -> Put {
     Put {
         queue: queue.clone(),
@@ -85,7 +85,7 @@ pub(crate) fn put(store: &impl Driven, queue: &QueueName, body: &Bytes, persiste
     }
 }
 
-/// Commits puts alone.
+/// Commits a unit of work that contains only `puts`.
 pub(crate) fn commit_puts(store: &impl Driven, puts: Vec<Put>) {
     let unit = Unit {
         puts,
@@ -107,7 +107,7 @@ pub(crate) fn take(store: &impl Driven, owner: u64, queue: &QueueName, max: usiz
     store.take(&take).expect("the take is answered")
 }
 
-/// What a handler's unit of work is: the messages it got are gone, others are put.
+/// Builds a handler's typical unit of work, which removes `messages` from `queue` and adds `puts`.
 pub(crate) fn handled(owner: u64, queue: &QueueName, messages: &[Message], puts: Vec<Put>) -> Unit {
     let settle = |message: &Message| Settle {
         queue: queue.clone(),
@@ -122,7 +122,8 @@ pub(crate) fn handled(owner: u64, queue: &QueueName, messages: &[Message], puts:
     }
 }
 
-/// One message put, taken, handled into another queue, and taken from there for good.
+/// Runs a message's whole life cycle: put, get, forwarding to another queue, and removal from
+/// there.
 pub(crate) fn whole_message(
     store: &impl Driven,
     owner: u64,

@@ -1,7 +1,6 @@
-//! Reads the sources of the whole project for the checks in `tests/tidy.rs`, which run with `cargo
-//! test`.
+//! Reads the project's source files for the checks in `tests/tidy.rs`, which `cargo test` runs.
 //!
-//! Knows nothing of Rust's grammar: a check is a question that lines of text can answer.
+//! This crate does not parse Rust. Every check works on lines of text.
 
 pub mod pages;
 
@@ -11,27 +10,27 @@ use std::path::{Path, PathBuf};
 /// A text file of the project.
 #[derive(Debug)]
 pub struct Source {
-    /// Path from the project's root, with forward slashes.
+    /// The path relative to the repository root, with forward slashes.
     pub path: String,
-    /// What stands in it.
+    /// The file's content.
     pub text: String,
 }
 
 impl Source {
-    /// True below `folder`.
+    /// Returns whether the file is inside `folder`.
     #[must_use]
     pub fn is_in(&self, folder: &str) -> bool {
         self.path.starts_with(folder)
     }
 }
 
-/// The project's root.
+/// Returns the path of the repository root.
 #[must_use]
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// All files with one of these endings, build output and vendored interfaces left out.
+/// Reads all files whose names have one of `endings`, except build output and vendored interfaces.
 #[must_use]
 pub fn sources(endings: &[&str]) -> Vec<Source> {
     let root = root();
@@ -45,7 +44,7 @@ pub fn sources(endings: &[&str]) -> Vec<Source> {
                 .unwrap_or(&path)
                 .to_string_lossy()
                 .into_owned();
-            // What a link leads to is found where it lies.
+            // Skip symbolic links, because their targets are visited anyway.
             if path.is_symlink() {
                 continue;
             }
@@ -80,7 +79,7 @@ pub fn sources(endings: &[&str]) -> Vec<Source> {
     found
 }
 
-/// Functions of a formatted source that have more than `limit` lines: name and length.
+/// Returns the name and length of each function longer than `limit` lines in formatted Rust source.
 #[must_use]
 pub fn long_functions(text: &str, limit: usize) -> Vec<(String, usize)> {
     let lines: Vec<&str> = text.lines().collect();
@@ -122,7 +121,7 @@ pub fn long_functions(text: &str, limit: usize) -> Vec<(String, usize)> {
     found
 }
 
-/// Names of the test functions of a source.
+/// Returns the names of the test functions in Rust source.
 #[must_use]
 pub fn test_names(text: &str) -> Vec<String> {
     let mut names = Vec::new();

@@ -1,12 +1,12 @@
-//! Finds the links and repository paths in a Markdown page that lead nowhere.
+//! Finds broken links and repository paths in a Markdown page.
 
 use std::fs;
 use std::path::Path;
 
 use crate::{Source, root};
 
-/// A word that starts with one of these is a path from the root. `plugins/` is absent because
-/// pages name files that the reader puts there.
+/// The prefixes that mark a word as a path from the repository root. `plugins/` is not listed,
+/// because pages name files that the reader creates there.
 const FOLDERS: [&str; 6] = [
     "host/",
     "tests/",
@@ -16,7 +16,7 @@ const FOLDERS: [&str; 6] = [
     ".cargo/",
 ];
 
-/// The page's dead link targets, then the dead paths in its text and code.
+/// Returns the page's broken link targets, followed by the nonexistent paths in its text and code.
 #[must_use]
 pub fn dead_references(page: &Source) -> Vec<&str> {
     let mut folder = root().join(&page.path);
@@ -52,7 +52,7 @@ fn link_resolves(page: &Source, folder: &Path, target: &str) -> bool {
     }
 }
 
-/// Whether a heading has this anchor, as GitHub derives it.
+/// Returns whether a heading in `text` has this anchor, using GitHub's rules for anchors.
 fn has_heading(text: &str, anchor: &str) -> bool {
     let mut fenced = false;
     text.lines().any(|line| {

@@ -1,17 +1,17 @@
-//! Source checks: what review would otherwise have to look for each time.
+//! Automated checks of the rules for source files and documentation.
 
 use std::collections::BTreeSet;
 
 use oncue_tidy::pages::dead_references;
 use oncue_tidy::{Source, behaviours, long_functions, root, sources, test_names};
 
-/// Columns of a line of Rust.
+/// The maximum width of a line of Rust, in columns.
 const COLUMNS: usize = 100;
 
-/// Lines of a file.
+/// The maximum length of a source file, in lines.
 const FILE_LINES: usize = 800;
 
-/// Lines of a function.
+/// The maximum length of a function, in lines.
 const FUNCTION_LINES: usize = 70;
 
 fn rust() -> Vec<Source> {
@@ -112,7 +112,7 @@ fn access_and_service_know_no_protocol() {
     }
 }
 
-/// What each crate may depend on, of ours.
+/// Each crate, with the other workspace crates that it may depend on.
 const DIRECTION: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("api-types", &["core"]),
@@ -200,7 +200,7 @@ fn crates_depend_in_one_direction() {
     none("against the direction", found);
 }
 
-/// The parts of the manager, from the bottom up.
+/// The manager's top-level modules, lowest layer first. A module may import only earlier ones.
 const MANAGER_ORDER: [&str; 8] = [
     "contract",
     "observe",
@@ -227,7 +227,7 @@ fn the_folders_of_the_manager_import_in_one_direction() {
             continue;
         };
         let own = level(path).unwrap_or_else(|| panic!("{path} is in none of the folders"));
-        // So many of them lead to the root, as `crate::` does.
+        // This many `super::` prefixes reach the crate root, and are equivalent to `crate::`.
         let depth = path.trim_end_matches("/mod.rs").split('/').count();
         let product = source.text.split("#[cfg(test)]").next().unwrap_or_default();
         let code = product.replace(&"super::".repeat(depth), "crate::");

@@ -1,5 +1,5 @@
-//! The same over the embedded store: stepped and seeded, so that every run counts the same. Nothing
-//! is folded.
+//! Put, get and commit on the embedded store. The store is stepped manually and seeded, so that
+//! every run gives the same count. The memtable is never flushed.
 
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
@@ -8,7 +8,7 @@ use oncue_store::random::Random;
 use super::Path;
 use crate::values::{body, commit_puts, define, name, put, whole_message};
 
-/// Puts of one unit.
+/// The number of puts in one unit of work.
 const UNIT_PUTS: usize = 64;
 
 pub(super) const PUT: Path = Path {

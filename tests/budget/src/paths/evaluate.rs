@@ -1,4 +1,4 @@
-//! The trigger rule, and the steps from 10 to 68, as values.
+//! Evaluation of the trigger rule and of trigger steps 10 to 68, without a manager.
 
 use std::hint::black_box;
 

@@ -1,14 +1,14 @@
-//! The whole manager, stepped by hand over the memory store: a put through its handle, the turn
-//! that starts a task, the drain with a handler that answers each message, the end. The sandbox
-//! alone is missing.
+//! The whole manager, stepped manually on the memory store. These paths cover the put, the task's
+//! start, a handler that puts one message for each that it gets, and the task's end. Only the
+//! sandbox is left out.
 
 use super::Path;
 use crate::rig::{PERIOD, Rig};
 
-/// Messages of one burst.
+/// The number of messages in one burst.
 const BURST_MESSAGES: usize = 100;
 
-/// Queues that have nothing to do.
+/// The number of empty queues that exist alongside the busy queue.
 const IDLE_QUEUES: usize = 1000;
 
 pub(super) const PUT: Path = Path {

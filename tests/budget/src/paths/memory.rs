@@ -1,11 +1,11 @@
-//! Put, take and commit over the memory store: the model's own cost.
+//! Put, get and commit on the memory store, which measures the cost of the queue model itself.
 
 use oncue_store::memory::{MEMORY_STORE_MAX_BYTES, MemoryStore};
 
 use super::Path;
 use crate::values::{body, commit_puts, define, handled, name, put, take, whole_message};
 
-/// Messages of one unit.
+/// The number of messages in one unit of work.
 const BATCH_MESSAGES: usize = 64;
 
 pub(super) const PUT: Path = Path {

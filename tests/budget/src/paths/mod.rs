@@ -1,5 +1,5 @@
-//! The paths whose instructions are counted. Each does its work from fixed values: no clock, no
-//! chance, and one thread.
+//! The code paths whose instructions are counted. Each is deterministic: it runs on one thread,
+//! with fixed inputs and without a real clock or randomness.
 
 mod embedded;
 mod evaluate;
@@ -7,19 +7,19 @@ mod manager;
 mod memory;
 mod server;
 
-/// A named stretch of work.
+/// A code path whose instructions are counted.
 pub struct Path {
-    /// Its name in the budget.
+    /// The name of the path's entry in the budget file.
     pub name: &'static str,
-    /// What one operation of it is.
+    /// A description of one operation, printed as the unit of the cost.
     pub unit: &'static str,
-    /// Operations of the smaller of two runs; the larger has twice as many.
+    /// The number of operations in the first run. The second run has twice as many.
     pub count: u32,
-    /// Does the operations so often.
+    /// Performs the given number of operations.
     pub run: fn(u32),
 }
 
-/// All of them.
+/// Every code path that `cargo budget` measures.
 pub const PATHS: &[Path] = &[
     evaluate::RULE,
     evaluate::PROCESS,

@@ -1,5 +1,5 @@
-//! A put through the routes of HTTP: from a request's head and body to the answer's. The socket,
-//! and the reading of the head from it, are not counted.
+//! A put through the HTTP router, from a parsed request to the response. Socket I/O and the parsing
+//! of the request head are not counted.
 
 use axum::body::Body;
 use axum::extract::Request;

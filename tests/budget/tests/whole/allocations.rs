@@ -1,9 +1,9 @@
-//! The allocator of this test: the system's, with counts.
+//! A global allocator that counts allocations and delegates them to the system allocator.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Counts what goes through it, from all threads.
+/// An allocator that counts the allocations of all threads.
 struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -11,7 +11,7 @@ static BYTES: AtomicU64 = AtomicU64::new(0);
 static LARGE: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
 
-/// What counts as large, in bytes: so long that it must hold a whole body.
+/// The size in bytes from which an allocation is assumed to hold a copy of a message body.
 static LARGE_FROM: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 #[global_allocator]
@@ -29,49 +29,49 @@ fn count(size: usize) {
     unsafe_code,
     reason = "an allocator is unsafe by its trait; each call goes to the system's as it came"
 )]
-// SAFETY: every method passes its arguments unchanged to the system's allocator, whose answers meet
-// the trait's demands; counting touches atomics only.
+// SAFETY: Every method passes its arguments unchanged to the system allocator, which upholds the
+// trait's contract. Counting only touches atomics.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         FREED.fetch_add(layout.size() as u64, Ordering::Relaxed);
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
         FREED.fetch_add(layout.size() as u64, Ordering::Relaxed);
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }
 
-/// Held by each test of this process while it runs: the counts are of all threads.
+/// A lock that each test holds while it runs, because the counters include all threads.
 pub(crate) static ALONE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// Counts so far.
+/// A snapshot of the allocation counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counts {
-    /// Allocations, growth among them.
+    /// The number of allocations, including reallocations.
     pub(crate) allocations: u64,
     pub(crate) bytes: u64,
-    /// Those that can hold a whole body.
+    /// The number of allocations that are large enough to hold a message body.
     pub(crate) large: u64,
 }
 
-/// The counts since the start of the process.
+/// Returns the allocation counts since the start of the process.
 pub(crate) fn counts() -> Counts {
     Counts {
         allocations: ALLOCATIONS.load(Ordering::Relaxed),
@@ -80,13 +80,13 @@ pub(crate) fn counts() -> Counts {
     }
 }
 
-/// Bytes that are allocated now.
+/// Returns the number of bytes that are currently allocated.
 pub(crate) fn live() -> u64 {
     let freed = FREED.load(Ordering::Relaxed);
     BYTES.load(Ordering::Relaxed).saturating_sub(freed)
 }
 
-/// From which size on an allocation is large.
+/// Sets the size in bytes from which an allocation counts as large.
 pub(crate) fn large_from(bytes: usize) {
     LARGE_FROM.store(bytes, Ordering::Relaxed);
 }

@@ -1,4 +1,4 @@
-//! Messages alone and together, persistent and not, small and large, each counted and compared.
+//! Checks the cost of single and batched, persistent and non-persistent, small and large messages.
 
 use bytes::Bytes;
 use oncue_budget::budget::Budget;
@@ -6,31 +6,31 @@ use oncue_budget::budget::Budget;
 use crate::allocations::{ALONE, counts, large_from};
 use crate::host::Host;
 
-/// Bytes of a small body.
+/// The length of a small body, in bytes.
 const SMALL: usize = 1024;
 
-/// Bytes of a large one: far larger than anything else that is allocated on the way.
+/// The length of a large body, in bytes. It far exceeds any other allocation for a message.
 const LARGE: usize = 200 << 10;
 
-/// Messages that come first, so that what is made once is there.
+/// The number of messages handled before counting starts, to exclude one-time setup.
 const WARM_UP: usize = 50;
 
-/// Messages counted.
+/// The number of messages whose cost is counted.
 const COUNTED: usize = 200;
 
-/// `ONCUE_BUDGET=write` writes what is measured into the budget.
+/// The environment variable that, if set to `write`, saves the measurements to the budget file.
 const BUDGET: &str = "ONCUE_BUDGET";
 
 pub(crate) fn is_rewriting() -> bool {
     std::env::var(BUDGET).is_ok_and(|word| word == "write")
 }
 
-/// How messages come.
+/// A workload whose cost per message is counted.
 struct Case {
     name: String,
     length: usize,
     persistent: bool,
-    /// Messages of one unit of work; the next waits until their tasks have ended.
+    /// The number of messages put in one unit of work. The next unit waits until they are handled.
     together: usize,
 }
 
@@ -88,7 +88,7 @@ async fn check(case: &Case, budget: &mut Budget) {
     host.stop().await;
 }
 
-/// Puts messages and waits until they are handled; answers by how many tasks.
+/// Puts messages and waits until they are handled. Returns the number of tasks that ran.
 async fn run(host: &mut Host, case: &Case, body: &Bytes, messages: usize) -> u64 {
     let mut tasks = 0;
     for _ in 0..messages.div_ceil(case.together) {

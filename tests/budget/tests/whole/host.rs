@@ -1,5 +1,4 @@
-//! A queue manager over the embedded store, with the real sandbox and the echo sample, in this
-//! process.
+//! An in-process queue manager with the embedded store, the real sandbox and the echo sample.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +17,17 @@ use oncue_runtime::{Components, Sandbox, SandboxConfig, WasmTaskHost};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use tokio::sync::broadcast::Receiver;
 
-/// Stands for the component's digest: there is one component.
+/// A placeholder for the digest of the only component.
 const DIGEST: &str = "echo";
 
-/// Longer than any run, in milliseconds: a sweep asks every queue, whatever the messages did.
+/// A sweep interval, in milliseconds, that is longer than any run. A sweep evaluates every queue's
+/// trigger rule, which would distort the counts.
 const NEVER: u64 = 3_600_000;
 
-/// How long one wait may last before the test has failed.
+/// The timeout after which a wait fails the test.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// The queue manager and what it stands on.
+/// A running queue manager, together with its store.
 pub(crate) struct Host {
     pub(crate) handle: Handle,
     manager: QueueManager,
@@ -36,7 +36,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// One that serves `echo` into `echo.out`.
+    /// Starts a host whose handler copies messages from `echo` to `echo.out`.
     pub(crate) async fn start(persistent: bool) -> Self {
         let sandbox = Sandbox::new(SandboxConfig {
             slots: Some(16),
@@ -66,7 +66,7 @@ impl Host {
             ..ManagerConfig::default()
         };
         let clock = Arc::new(SystemClock);
-        // The start waits for the disk, which a runtime's own thread may not.
+        // Starting blocks on the disk, which is not allowed on an async runtime thread.
         let start = move || QueueManager::start(config, Arc::new(store), clock, Arc::new(tasks));
         let started = tokio::task::spawn_blocking(start).await;
         let manager = started.expect("no panic").expect("the manager starts");
@@ -119,7 +119,7 @@ impl Host {
         taken.expect("the plugin is taken");
     }
 
-    /// Puts so many messages as one unit of work.
+    /// Puts `count` messages in one unit of work.
     pub(crate) async fn put(&self, body: &Bytes, count: usize) {
         let put = || PutRequest {
             queue: name("echo"),
@@ -131,7 +131,7 @@ impl Host {
         put.expect("the puts are taken");
     }
 
-    /// Waits until tasks that together handled so many messages have ended; answers how many tasks.
+    /// Waits until finished tasks have handled `messages` messages. Returns the number of tasks.
     pub(crate) async fn wait(&mut self, messages: u64) -> u64 {
         let (mut handled, mut tasks) = (0, 0);
         while handled < messages {
@@ -149,7 +149,7 @@ impl Host {
         tasks
     }
 
-    /// Ends it.
+    /// Shuts the manager down, and asserts that all tasks have ended.
     pub(crate) async fn stop(self) {
         assert!(self.manager.shutdown(BOUND).await, "every task has ended");
     }

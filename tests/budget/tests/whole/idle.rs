@@ -1,16 +1,17 @@
-//! Work is done per event, never per queue: queues that have nothing to do cost nothing.
+//! Checks that idle queues add nothing to the work that a message causes.
 
 use oncue_budget::rig::Rig;
 
 use crate::allocations::ALONE;
 
-/// Queues that have nothing to do.
+/// The number of queues that receive no messages.
 const IDLE: usize = 10_000;
 
-/// Messages counted.
+/// The number of messages whose cost is counted.
 const MESSAGES: u32 = 20;
 
-/// Questions to the rule that so many messages need, each alone, beside so many idle queues.
+/// Returns how often the trigger rule is evaluated for [`MESSAGES`] separate puts, when `idle`
+/// other queues exist.
 fn asked_beside(idle: usize) -> u64 {
     let mut rig = Rig::new(idle);
     rig.bursts(1, 1);

@@ -1,5 +1,5 @@
-//! Bytes of heap for each idle queue of a restarted host. Resident memory is too coarse to guard
-//! them: it moves in pages of 2 MiB, and seconds late.
+//! Checks the heap that each idle queue uses after a restart. Resident memory is too coarse for
+//! this, because it changes in 2 MiB pages and with a delay of seconds.
 
 use std::path::Path;
 use std::pin::pin;
@@ -18,10 +18,10 @@ use oncue_store::{ChangeSink, StopReason, Store as _};
 use crate::allocations::{ALONE, counts, live};
 use crate::counts::is_rewriting;
 
-/// Their rows are worth a fold.
+/// The number of queues to define, which is enough for their rows to be worth a flush.
 const QUEUES: u32 = 3000;
 
-/// Steps of the disk guard after which a store counts as quiet.
+/// The number of disk guard steps after which the store is considered idle.
 const QUIET_STEPS: usize = 10;
 
 struct Nobody;
@@ -61,7 +61,7 @@ fn open(path: &Path) -> (Arc<EmbeddedStore>, Manager, Handle) {
     (store, manager, handle)
 }
 
-/// Defines so many queues in a store, and leaves it as a crash would.
+/// Defines `queues` queues in a new store, and abandons the store as a crash would.
 fn define(path: &Path, queues: u32) {
     let (store, mut manager, handle) = open(path);
     let defined = drive(handle.plugins().update(plugin(queues as usize)), || {
@@ -69,11 +69,12 @@ fn define(path: &Path, queues: u32) {
         store.step_committer()
     });
     defined.expect("the plugin is taken");
-    // Manager and store hold each other.
+    // Break the reference cycle between the manager and the store.
     store.attach(Arc::new(Nobody));
 }
 
-/// Bytes that a restart allocates, those that stay, and those that stay once the store is quiet.
+/// Restarts a host and returns three byte counts: the total allocated, the heap in use after the
+/// start, and the heap in use once the store is idle.
 fn restart(queues: u32) -> [u64; 3] {
     let directory = tempfile::tempdir().expect("a directory");
     define(directory.path(), queues);

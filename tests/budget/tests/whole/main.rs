@@ -1,8 +1,8 @@
-//! What one message costs on its whole way, in counts: put over the handle, trigger, task in the
-//! real sandbox, commit. Nothing is timed.
+//! Counts the work that one message causes from put to commit, including the trigger and a task in
+//! the real sandbox. No time is measured.
 //!
-//! Threads gather their work in batches that differ from run to run, so a count is an upper bound:
-//! it holds in every schedule. The bounds stand in `budget.toml`.
+//! Threads batch their work differently in each run, so the limits in `budget.toml` are upper
+//! bounds that hold for every thread schedule.
 
 #![deny(unsafe_op_in_unsafe_fn)]
 

@@ -1,5 +1,5 @@
-//! Input that is past a limit, or that promises more than it holds, is refused within a cap on
-//! memory. Mutants are too short to get there.
+//! Checks that parsers reject oversized input, or input that declares more data than it contains,
+//! within a memory limit. Mutated inputs are too short to reach these cases.
 
 use std::io;
 use std::sync::LazyLock;
@@ -21,10 +21,10 @@ use crate::targets::{backups, guest, log};
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// Longest refusal, in bytes: a hundred faults, each with its cure.
+/// The maximum length of an error message, in bytes. It allows a hundred errors with their hints.
 const REFUSAL_MAX: usize = 64 * KIB;
 
-/// Runs cases, and then fails for all that went wrong.
+/// Runs all cases, and then fails with a list of those that went wrong.
 fn check(cases: impl FnOnce(&mut Cases)) {
     let _turn = alone();
     let mut failed = Cases(Vec::new());
@@ -35,7 +35,7 @@ fn check(cases: impl FnOnce(&mut Cases)) {
 struct Cases(Vec<String>);
 
 impl Cases {
-    /// `parse` refuses with these words, and takes at most `cap` bytes of memory.
+    /// Checks that `parse` fails with a message containing `words`, and uses at most `cap` bytes.
     #[track_caller]
     fn refused<T, E: ToString>(
         &mut self,
@@ -57,7 +57,7 @@ impl Cases {
     }
 }
 
-/// The pattern so many times, with a count in place of `#`.
+/// Repeats `pattern` `times` times, replacing `#` with the index of each repetition.
 fn numbered(pattern: &str, times: usize) -> String {
     (0..times)
         .map(|number| pattern.replace('#', &number.to_string()))
@@ -226,7 +226,7 @@ fn requests_past_their_limits_are_refused() {
             ("400", format!("{form}{}--b--", numbered(part, 5000))),
             ("400", format!("{form}--b\r\n{}", "x".repeat(100 * KIB))),
         ] {
-            // The request itself is copied once on its way there.
+            // The limit allows for one copy of the request itself.
             cases.refused(words, request.len() + 4 * MIB, || {
                 server.send(request.as_bytes())
             });

@@ -1,4 +1,4 @@
-//! Seeded mutation of the inputs of the project's own parsers. `README.md` says how to run it.
+//! Fuzzes the project's own parsers with seeded mutations. See `README.md` for how to run it.
 
 mod harness;
 mod limits;

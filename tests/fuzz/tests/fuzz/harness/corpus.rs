@@ -1,4 +1,5 @@
-//! The inputs that mutation starts from: the seeds, and mutants that got an answer of a new kind.
+//! The corpus of inputs to mutate: the seeds, and mutated inputs that produced a new kind of
+//! result.
 
 use std::collections::HashSet;
 use std::fs;
@@ -8,21 +9,22 @@ use fastrand::Rng;
 
 use super::Answer;
 
-/// Mutants that are kept.
+/// The maximum number of mutated inputs in the corpus.
 const MUTANTS_MAX: usize = 512;
-/// Longest mutant that is kept, in bytes: long ones are slow and tell no more.
+/// The size limit for a mutated input in the corpus, in bytes. Longer inputs are slower without
+/// finding more bugs.
 const MUTANT_BYTES_MAX: usize = 8 << 10;
-/// Words by which refusals are told apart.
+/// The number of leading words that distinguish one kind of error message from another.
 const WORDS: usize = 12;
 
-/// A path below `seeds/`.
+/// Returns the path of `name` in the `seeds/` folder.
 pub(crate) fn seed_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("seeds")
         .join(name)
 }
 
-/// The input in a file. WebAssembly text stands for its binary.
+/// Reads an input file. A `.wat` file is converted to binary WebAssembly.
 pub(crate) fn read_input(path: &Path) -> Vec<u8> {
     match path.extension().is_some_and(|it| it == "wat") {
         true => wat::parse_file(path).expect("WebAssembly text"),
@@ -35,7 +37,7 @@ pub(super) struct Seed {
     pub(super) is_valid: bool,
 }
 
-/// The seeds of a target, in the order of their files' names.
+/// Returns a fuzz target's seeds, sorted by file name.
 pub(super) fn seeds(target: &str) -> Vec<Seed> {
     let entries = fs::read_dir(seed_path(target)).expect("a folder of seeds");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("a seed").path()).collect();
@@ -97,7 +99,8 @@ impl Corpus {
     }
 }
 
-/// The first words of a refusal, without the numbers and quotations that differ with each input.
+/// Returns the first words of an error message, without the numbers and quoted text that vary
+/// between inputs.
 fn kind_of(refusal: &str) -> String {
     let words = refusal
         .split(['"', '`'])

@@ -1,10 +1,10 @@
-//! An allocator that knows the most bytes that all threads have held at once.
+//! A global allocator that tracks the peak heap usage of all threads.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Past this many bytes the process aborts, which spares the machine.
+/// The heap size in bytes at which the process aborts, to protect the machine.
 const HELD_MAX: usize = 2 << 30;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -15,7 +15,8 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Counts an allocation that `allocate` makes, or refuses it.
+/// Counts an allocation of `size` bytes and calls `allocate`. Returns null if the heap limit would
+/// be exceeded.
 fn counted(size: usize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
     let held = HELD.fetch_add(size, Relaxed) + size;
     PEAK.fetch_max(held, Relaxed);
@@ -31,26 +32,26 @@ fn counted(size: usize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
 }
 
 #[expect(unsafe_code, reason = "an allocator cannot be written without it")]
-// SAFETY: every method answers null or passes its arguments unchanged to the system's allocator.
+// SAFETY: Every method returns null or passes its arguments unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         counted(layout.size(), || unsafe { System.alloc(layout) })
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         counted(layout.size(), || unsafe { System.alloc_zeroed(layout) })
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         HELD.fetch_sub(layout.size(), Relaxed);
-        // SAFETY: as the caller promised.
+        // SAFETY: The caller upholds this method's contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// The result of `work`, and the most bytes that it added to the heap.
+/// Runs `work`, and returns its result and the peak number of bytes that it added to the heap.
 pub(crate) fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.load(Relaxed);
     PEAK.store(before, Relaxed);

@@ -1,4 +1,4 @@
-//! Runs a target on its seeds and on mutants of them, and saves the inputs on which it fails.
+//! Runs a fuzz target on its seeds and their mutations, and saves the inputs that make it fail.
 
 mod corpus;
 mod memory;
@@ -22,21 +22,22 @@ pub(crate) use self::corpus::{read_input, seed_path};
 pub(crate) use self::memory::peak_of;
 pub(crate) use self::mutation::Format;
 
-/// Bytes of heap that any input may take.
+/// The heap that a parser may use for an input of any size, in bytes.
 const MEMORY_BASE: usize = 8 << 20;
-/// Further bytes for each of its own. A tree of TOML values takes hundreds.
+/// The additional heap allowed per byte of input. A parsed TOML tree needs hundreds of bytes.
 const MEMORY_PER_BYTE: usize = 512;
 
-/// What a parser has said to an input. A broken property is a panic.
+/// Whether a parser accepted an input, or its error message. A violated property panics instead.
 pub(crate) type Answer = Result<(), String>;
 
-/// Held by every test from its first line: memory and panics are counted for the whole process.
+/// Acquires the lock that serialises the tests, because memory and panics are tracked for the whole
+/// process. Every test must call this first.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock()
 }
 
-/// The text of a refusal, which must end with an error code.
+/// Returns an error's message, after asserting that it ends with an error code.
 #[track_caller]
 pub(crate) fn coded(refusal: impl ToString) -> String {
     let text = refusal.to_string();
@@ -50,24 +51,24 @@ pub(crate) fn coded(refusal: impl ToString) -> String {
     text
 }
 
-/// One run of one target.
+/// The settings and state of one run of a fuzz target.
 pub(crate) struct Fuzzer {
     name: &'static str,
     format: Format,
-    /// Mutants of a quick run.
+    /// The number of mutated inputs to try in a quick run.
     rounds: u64,
     memory_base: usize,
-    /// Makes an input of a seed.
+    /// Converts a seed to the form that is mutated.
     convert: fn(&[u8]) -> Vec<u8>,
-    /// Holds the input that is being tried, which so outlives an abort or a hang.
+    /// A file that holds the current input, so that the input survives an abort or a hang.
     current: File,
-    /// The first failure at each place in the code: its message, and the file with its input.
+    /// The first failure at each source location, with its message and the path of its saved input.
     failures: BTreeMap<String, (String, PathBuf)>,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Fuzzer {
-    /// `name` is that of the target's folder of seeds.
+    /// Creates a fuzzer for the seeds in the folder `seeds/NAME`.
     pub(crate) fn new(name: &'static str, format: Format, rounds: u64) -> Self {
         let _turn = alone();
         let mut options = File::options();
@@ -89,7 +90,7 @@ impl Fuzzer {
         }
     }
 
-    /// Replaces [`MEMORY_BASE`].
+    /// Sets the heap allowed for an input of any size, in place of [`MEMORY_BASE`].
     pub(crate) fn with_memory(self, memory_base: usize) -> Self {
         Self {
             memory_base,
@@ -97,7 +98,7 @@ impl Fuzzer {
         }
     }
 
-    /// For seeds that are written as text and mutated in another form.
+    /// Sets a conversion for seeds that are written as text but mutated in another form.
     pub(crate) fn with_seeds_as(self, convert: fn(&[u8]) -> Vec<u8>) -> Self {
         Self { convert, ..self }
     }
@@ -132,7 +133,7 @@ impl Fuzzer {
         assert!(accepted > 0, "no mutant got past the first checks");
     }
 
-    /// Answers how many mutants were tried, and how many of them accepted.
+    /// Runs `target` on mutated inputs. Returns how many were tried and how many were accepted.
     fn search(
         &mut self,
         target: &mut dyn FnMut(&[u8]) -> Answer,

@@ -1,25 +1,26 @@
-//! Small random changes of an input.
+//! Makes small random changes to an input.
 
 use std::ops::Range;
 
 use fastrand::Rng;
 
-/// Longest mutated input, in bytes.
+/// The maximum length of a mutated input, in bytes.
 const INPUT_MAX: usize = 64 << 10;
 
-/// What parsers of text tend to trip over.
+/// Strings that often expose bugs in text parsers.
 const ODD_TEXTS: &[&str] = &[
     "", " ", "\t", "\n", "\r\n", "\0", "\"", "'", "\\", "%", "%ff", "%0a", "-", "+", "*", "/", ".",
     ",", ";", ":", "=", "(", ")", "[", "]", "{", "}", "[]", "{}", "null", "true", "never", "1e999",
     "\\u0000", "\\ud800", "é", "İ", "€", "😀", "\u{85}", "\u{feff}", "\u{202e}", "\u{7f}",
 ];
 
-/// Which changes suit an input.
+/// The format of an input, which determines the mutations that are applied to it.
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
-    /// Mostly whole words, numbers and lines change, so that the syntax often survives.
+    /// Mutations mostly replace whole words, numbers and lines, so that the syntax often stays
+    /// valid.
     Text,
-    /// Mostly bytes change in place, so that lengths often stay true.
+    /// Mutations mostly overwrite bytes in place, so that length fields often stay correct.
     Binary,
 }
 
@@ -36,7 +37,7 @@ pub(super) fn mutate(rng: &mut Rng, format: Format, input: &mut Vec<u8>, donor: 
     }
 }
 
-/// A range, and what replaces it.
+/// A byte range of the input, and the bytes that replace it.
 type Edit = (Range<usize>, Vec<u8>);
 
 fn overwrite(rng: &mut Rng, input: &[u8], donor: &[u8]) -> Edit {
@@ -100,7 +101,7 @@ fn repeat(rng: &mut Rng, input: &[u8], range: Range<usize>) -> Edit {
     (range.clone(), input[range].repeat(times))
 }
 
-/// A small number, or one at the edge of an integer type or of a power of ten.
+/// Returns a small number, or a number near a power of ten or the limit of an integer type.
 fn boundary(rng: &mut Rng) -> u128 {
     let edge = match rng.u8(..4) {
         0 => rng.u128(1..64),
@@ -115,7 +116,7 @@ fn span(rng: &mut Rng, bytes: &[u8]) -> Range<usize> {
     start..bytes.len().min(start + rng.usize(1..=longest))
 }
 
-/// Some whole run of bytes of one class; empty if there is none.
+/// Picks a random maximal run of bytes that satisfy `class`. Returns an empty range if none do.
 fn run_of(rng: &mut Rng, bytes: &[u8], class: fn(&u8) -> bool) -> Range<usize> {
     let from = rng.usize(..=bytes.len());
     let inside = (from..bytes.len())

@@ -1,11 +1,11 @@
-//! Notices a panic on any thread, even one that the product catches.
+//! Detects panics on any thread, including panics that the product catches.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Most of a panic's message that is kept, in characters.
+/// The maximum number of characters that are kept of a panic message.
 const MESSAGE_MAX: usize = 2000;
 
 pub(super) struct Panic {
@@ -13,7 +13,7 @@ pub(super) struct Panic {
     pub(super) message: String,
 }
 
-/// The result of `work`, or the first panic while it ran.
+/// Runs `work` and returns its result, or the first panic that occurred on any thread meanwhile.
 pub(super) fn watch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     let first = Arc::new(Mutex::new(None));
     let (noted, usual_hook) = (Arc::clone(&first), panic::take_hook());

@@ -1,10 +1,11 @@
-//! The harness finds faults that are planted for it.
+//! Checks that the harness finds deliberately planted bugs.
 
 use std::hint::black_box;
 
 use super::{Format, Fuzzer, read_input};
 
-/// The message and the saved input of the failure of a parser that does `fault` for one number.
+/// Fuzzes a parser that calls `fault` for one particular number. Returns the failure's message and
+/// the saved input.
 fn failure_of(fault: fn()) -> (String, Vec<u8>) {
     let mut fuzzer = Fuzzer::new("quantities", Format::Text, 2000);
     let mut target = |input: &[u8]| {

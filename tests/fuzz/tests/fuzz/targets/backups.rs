@@ -15,7 +15,8 @@ use super::host::NoTasks;
 use super::rows::{read_all, small_store};
 use crate::harness::{Format, Fuzzer, read_input, seed_path};
 
-/// A file with a frame for each line: the record, and behind a tab its data.
+/// Builds a backup file with one checksummed frame per line. Each line has a record, a tab and the
+/// record's data.
 pub(crate) fn sealed(lines: &[u8]) -> Vec<u8> {
     let (mut file, mut checksum) = (b"oncue backup 1\n".to_vec(), 0);
     for line in lines
@@ -73,7 +74,7 @@ fn a_restored_backup_has_every_message_and_gives_no_id_twice() {
             .map(|(_, counts)| counts.depth())
             .sum();
         assert_eq!(counted as u64, contents.messages);
-        // No browse shows a message that expired at the beginning of time.
+        // A browse omits messages that have already expired.
         let expired = String::from_utf8_lossy(lines)
             .matches("\"expires\"")
             .count() as u64;

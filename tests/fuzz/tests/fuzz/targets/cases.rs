@@ -1,4 +1,4 @@
-//! Golden cases. The first line of an input is `input.json`, and the rest `expected.json`.
+//! Golden test cases. An input's first line is `input.json`, and the rest is `expected.json`.
 
 use oncue_authors::handler_tests::fuzzing::rewrite_cases;
 

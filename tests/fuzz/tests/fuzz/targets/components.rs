@@ -1,4 +1,4 @@
-//! WebAssembly files: the detection of their style, embedded manifests, and corrections.
+//! WebAssembly files: handler style detection, embedded manifests, and patches applied at load.
 
 use oncue_runtime::plugin::fuzzing::{detect_style, embedded_manifest, repair};
 use oncue_runtime::plugin::{componentize, pack};
@@ -6,7 +6,8 @@ use oncue_runtime::plugin::{componentize, pack};
 use crate::harness::{Format, Fuzzer, coded};
 
 const MANIFEST: &[u8] = b"[queue.packed]\n";
-/// wasmparser reserves room for the items that a section announces, up to a million.
+/// The heap allowed per input. wasmparser preallocates up to a million items that a section
+/// declares.
 const VALIDATOR_BYTES: usize = 256 << 20;
 
 #[test]

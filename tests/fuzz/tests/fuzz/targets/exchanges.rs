@@ -1,5 +1,6 @@
-//! What a worker sends while it has a task. An input is JSON values, which travel as MessagePack:
-//! frames of its stream, and whole requests. `SEAT`, `TASK` and `NEXT_ID` are filled in.
+//! The messages that a worker sends while it runs a task. An input is a sequence of JSON values,
+//! each a stream frame or a whole request, which are sent as MessagePack. The placeholders `SEAT`,
+//! `TASK` and `NEXT_ID` are replaced with real ids.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use super::guest::{NAME, check_bounds, furnish};
 use super::host::{Host, NoTasks};
 use crate::harness::{Answer, Format, Fuzzer, alone, coded, read_input, seed_path};
 
-/// What a worker has been told.
+/// The ids that the manager has assigned to the worker.
 struct Told {
     seat: u64,
     task: TaskId,
@@ -35,7 +36,7 @@ impl Told {
         }
     }
 
-    /// The requests of an input, and its frames.
+    /// Fills in an input's placeholders, and splits it into requests and stream frames.
     fn read(&self, input: &[u8]) -> Result<(Vec<Value>, Vec<Value>), String> {
         let text = String::from_utf8_lossy(input)
             .replace("SEAT", &self.seat.to_string())
@@ -50,7 +51,7 @@ impl Told {
     }
 }
 
-/// A worker that keeps to the protocol in all but the input.
+/// A worker that follows the protocol, except for sending the fuzzed input.
 struct Worker<'a> {
     owner: &'a Handle,
     seat: u64,
@@ -69,7 +70,7 @@ impl Worker<'_> {
         Ok(decode(&answer.map_err(coded)?).expect("the answer is readable"))
     }
 
-    /// Only in its first term has it loaded the plugin.
+    /// Opens a worker session. The worker reports the plugin as loaded only in its first term.
     async fn join(&mut self, term: u64) {
         let capacity = Resources {
             slots: 1,
@@ -91,7 +92,7 @@ impl Worker<'_> {
         }
     }
 
-    /// An error says why the seat is gone.
+    /// Polls the manager once. Returns an error with the reason if the worker session has ended.
     async fn poll(&mut self, may_wait: bool) -> Answer {
         self.number += 1;
         let (seat, number, segment) = (self.seat, self.number, self.stream.segment());
@@ -127,7 +128,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Sends an input, and says that the task has ended.
+    /// Sends the input to the manager, and then reports that the task has ended.
     async fn play(&mut self, told: &Told, input: &[u8]) -> Answer {
         let (requests, frames) = told.read(input)?;
         frames.iter().for_each(|frame| self.stream.write(frame));
@@ -152,7 +153,8 @@ impl Worker<'_> {
     }
 }
 
-/// Answers how the input was taken, and how many messages the task has committed.
+/// Runs one task with `input`. Returns whether the manager accepted the input, and how many
+/// messages the task committed.
 async fn run_task(owner: &Handle, input: &[u8]) -> (Answer, u64) {
     let (server, mut events) = (owner.clone(), owner.events());
     tokio::spawn(async move { server.workers().serve().await });
@@ -174,7 +176,7 @@ async fn run_task(owner: &Handle, input: &[u8]) -> (Answer, u64) {
             why = worker.until_expelled() => answer = why,
         }
     }
-    // The clock stands still, so only this gives up what the seat has.
+    // The clock is frozen, so only joining again releases the old session's tasks.
     worker.join(u64::MAX).await;
     if answer.is_err() {
         ended().await;
@@ -211,7 +213,7 @@ fn whatever_a_worker_sends_stays_within_grants_and_loses_no_message() {
         if committed == 0 {
             let kept = [NAME, "side", "oncue.dead-letter"].map(|name| host.headers(name).len());
             assert_eq!(kept.iter().sum::<usize>(), 2, "{kept:?}");
-            // A request is committed ahead of its unit.
+            // A request is committed before its unit of work.
             assert!(put.is_empty() || json!(frames).to_string().contains("Request"));
         }
         answer
@@ -236,7 +238,8 @@ fn a_stream_of_any_bytes_has_the_same_frames_however_it_is_cut() {
     });
 }
 
-/// Each segment repeats all before it, as when no answer arrives.
+/// Feeds `bytes` to a stream, `step` bytes at a time, and returns the lengths of the decoded
+/// frames. Each segment repeats all earlier bytes, as happens when responses are lost.
 fn frame_lengths(bytes: &[u8], step: usize) -> Result<Vec<u64>, String> {
     let (mut stream, mut lengths) = (Stream::default(), Vec::new());
     for end in (0..bytes.len()).step_by(step).chain([bytes.len()]) {

@@ -1,4 +1,4 @@
-//! Several files as one input, and a disk in memory for them.
+//! Packs several files into one fuzz input, and provides an in-memory disk for them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,9 +7,9 @@ use std::sync::Arc;
 use oncue_store::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
 
-/// Stands before the name of each file; a line feed and the content follow.
+/// The marker that starts each file in an input. The name, a line feed and the content follow.
 const MARKER: &[u8] = b"==> ";
-/// Longest name, in bytes.
+/// The maximum length of a file name, in bytes.
 const NAME_MAX: usize = 32;
 
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
@@ -21,7 +21,7 @@ pub(super) fn split_once<'a>(bytes: &'a [u8], marker: &[u8]) -> Option<(&'a [u8]
     Some((&bytes[..at], &bytes[at + marker.len()..]))
 }
 
-/// The files of an input. A name that could lead out of a folder loses its file.
+/// Splits an input into files, and drops any file whose name could escape the folder.
 pub(super) fn unpack(mut input: &[u8]) -> Files {
     let mut files = Files::new();
     while !input.is_empty() {
@@ -40,7 +40,7 @@ pub(super) fn unpack(mut input: &[u8]) -> Files {
     files
 }
 
-/// A disk that never fails.
+/// An in-memory disk whose operations never fail.
 #[derive(Debug)]
 pub(super) struct MemoryDisk(Mutex<BTreeMap<String, MemoryFile>>);
 

@@ -1,4 +1,4 @@
-//! Calls of a real guest to its host, with any arguments, addresses and handles.
+//! Host calls from a real guest, with arbitrary arguments, addresses and handles.
 
 use std::num::NonZeroUsize;
 use std::sync::{Arc, LazyLock};
@@ -22,10 +22,10 @@ use super::guest_script::{assemble, component};
 use super::host::Host;
 use crate::harness::{Format, Fuzzer, alone, read_input, seed_path};
 
-/// The name of the plugin and of its queue, and the digest of its component.
+/// The name of the plugin and of its queue, which also serves as the component's digest.
 pub(super) const NAME: &str = "fuzz";
 
-/// Runs the scripted guest.
+/// The task host that runs the scripted guest.
 pub(crate) static TASKS: LazyLock<Arc<WasmTaskHost>> = LazyLock::new(|| {
     let sandbox = Sandbox::new(SandboxConfig {
         slots: Some(16),
@@ -46,7 +46,7 @@ pub(super) fn queue(name: &str) -> QueueName {
     QueueName::new(name).expect("a name")
 }
 
-/// The plugin, with one more line under `[process]`.
+/// Returns the plugin's definition, with `line` added to the manifest's `[process]` section.
 fn plugin(line: &str) -> PluginUpdate {
     let manifest = format!(
         "[process]\nmemory = '4 MiB'\n{line}\nconfig.region = 'eu'\n\
@@ -69,7 +69,7 @@ fn plugin(line: &str) -> PluginUpdate {
     }
 }
 
-/// Gives a manager the plugin and its queues, and one message with this body for it.
+/// Defines the plugin and its queues in a manager, and puts one message with `body`.
 pub(super) async fn furnish(handle: &Handle, line: &str, body: Vec<u8>) {
     for name in ["out", "side", "closed"] {
         handle
@@ -96,7 +96,7 @@ pub(super) async fn furnish(handle: &Handle, line: &str, body: Vec<u8>) {
     handle.put(puts, None).await.expect("a put");
 }
 
-/// Runs a script on a new host. Answers the task's record and what it has put to `out`.
+/// Runs a script on a new host. Returns the task record and the headers of the puts to `out`.
 pub(crate) fn run(script: &[u8], deadline: &str) -> (TaskRecord, Vec<Header>) {
     let host = Host::start(TASKS.clone());
     let handle = &host.handle;
@@ -118,7 +118,7 @@ pub(crate) fn run(script: &[u8], deadline: &str) -> (TaskRecord, Vec<Header>) {
     (record, host.headers("out"))
 }
 
-/// Demands the bounds that hold for every message.
+/// Asserts that a message header is within the limits that apply to every message.
 pub(super) fn check_bounds(header: &Header) {
     assert!(header.priority <= MAX_PRIORITY && header.properties.len() <= MAX_PROPERTIES);
     let texts = [&header.group, &header.correlation_id, &header.content_type];
@@ -146,7 +146,7 @@ fn any_calls_of_a_guest_stay_within_its_grants_and_its_unit_of_work() {
     LazyLock::force(&TASKS);
     fuzzer.run(|script| {
         let text = String::from_utf8_lossy(script);
-        // A request is committed ahead of its unit.
+        // A request is committed before its unit of work.
         let has_request = text.contains("request");
         let may_wait = has_request || text.contains("get");
         let (record, put) = run(script, if may_wait { "50ms" } else { "1m" });
@@ -159,7 +159,8 @@ fn any_calls_of_a_guest_stay_within_its_grants_and_its_unit_of_work() {
             Outcome::Committed | Outcome::PastDeadline => Ok(()),
             Outcome::Deferred => Err("deferred".to_owned()),
             outcome => {
-                // Else the host would take the blame, and try the message for ever.
+                // Otherwise the failure would count as the host's, and the message be retried
+                // forever.
                 assert!(record.failed > 0, "the message is not charged: {record:?}");
                 Err(format!(
                     "{} {}",

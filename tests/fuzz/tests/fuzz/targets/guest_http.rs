@@ -1,5 +1,5 @@
-//! A guest's calls of `wasi:http`, with any arguments and handles. They are made in a replay, which
-//! checks grants as a host does and then answers from its recording: no mutant opens a connection.
+//! A guest's calls to `wasi:http`, with arbitrary arguments and handles. The calls run in a replay,
+//! which checks grants like a host but responds from a recording, so no connection is ever opened.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +14,7 @@ use super::guest::TASKS;
 use super::guest_script::assemble;
 use crate::harness::{Format, Fuzzer, alone, read_input, seed_path};
 
-/// The one origin that is granted.
+/// The only origin to which the guest is granted requests.
 const ORIGIN: &str = "https://api.invalid:443";
 
 fn run(script: &[u8], deadline: &str) -> Replayed {
@@ -61,7 +61,7 @@ fn any_request_of_a_guest_goes_to_a_granted_origin_or_nowhere() {
             ..
         } => Ok(()),
         ReplayEnd::Ended { detail, .. } => Err(detail),
-        // The reason names a request that was let through and is not the recorded one.
+        // The reason names a request that passed the grant check but differs from the recording.
         ReplayEnd::Diverged(reason) => {
             if let Some(url) = reason.split(' ').find(|word| word.contains("://")) {
                 let url = url.to_ascii_lowercase();

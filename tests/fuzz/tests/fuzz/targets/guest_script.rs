@@ -1,9 +1,9 @@
-//! A guest that makes the calls that its message lists, with arguments as the canonical ABI has
-//! them: no bindings stand between it and the host.
+//! A guest that makes the host calls listed in its message. It passes raw canonical ABI arguments,
+//! without generated bindings.
 //!
-//! A script has a call on each line. A number is one argument, any other word is the address and
-//! the length of that text, and `[ ... ]` is the address of such values as words of 32 bits.
-//! Missing arguments are zero, which is also a good address for a result.
+//! A script has one call per line. A number is one argument. Any other word becomes two arguments,
+//! the address and length of that text. `[ ... ]` is the address of an array of such values, as
+//! 32-bit words. Missing arguments are zero, which is also a valid address for a result.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -20,8 +20,9 @@ const STREAMS: &str = "wasi:io/streams@0.2.12";
 const WORLD: &str = "package oncue:handler@0.1.0;
     world scripted { include owned-message-handler; import wasi:http/outgoing-handler@0.2.12; }";
 
-/// The word in a script, the import, and the width of each parameter in bytes. `>` stands for a
-/// result, which is dropped: handles count from 1, and the last one freed is given next.
+/// The available calls: the name in a script, the imported interface and function, and each
+/// parameter's width in bytes. `>` marks a result, which is dropped. Scripts can predict handles,
+/// because they count from 1 and the most recently freed handle is reused first.
 const CALLS: &[(&str, &str, &str, &str)] = &[
     ("body", TYPES, "[method]message.body", "44"),
     ("metadata", TYPES, "[method]message.metadata", "44"),
@@ -127,11 +128,11 @@ const CALLS: &[(&str, &str, &str, &str)] = &[
     ("written", STREAMS, "[resource-drop]output-stream", "4"),
 ];
 
-/// Where the guest's first allocation is: the body of its message.
+/// The address of the guest's first allocation, which is the message body.
 const BODY_ADDRESS: usize = 4096;
-/// Where zeros stand, which as a result mean success.
+/// The address of zeroed memory, which encodes a successful result.
 const SUCCESS_ADDRESS: u64 = 2048;
-/// Numbers of 64 bits in a step: which call it is, and its arguments.
+/// The number of 64-bit words in one step of a script: the call's index and its arguments.
 const STEP_NUMBERS: usize = 13;
 
 pub(super) fn component() -> Vec<u8> {
@@ -184,8 +185,8 @@ pub(super) fn component() -> Vec<u8> {
         .bytes
 }
 
-/// The body for a script: the address of its steps, its data, its steps. A line that names no
-/// call returns its first argument.
+/// Compiles a script into a message body, which contains the address of the steps, the data and the
+/// steps. A line that names no known call makes the guest return its first argument.
 pub(super) fn assemble(script: &[u8]) -> Vec<u8> {
     let (mut body, mut steps) = (vec![0; 8], Vec::new());
     for line in script.split(|byte| *byte == b'\n') {
@@ -224,7 +225,7 @@ fn arguments<'a>(words: impl Iterator<Item = &'a [u8]>, body: &mut Vec<u8>) -> V
     values
 }
 
-/// Appends bytes, and answers the address that they will have.
+/// Appends `bytes` to `body`, and returns the address that they will have in the guest's memory.
 fn place(body: &mut Vec<u8>, bytes: impl Iterator<Item = u8>) -> u64 {
     body.resize(body.len().next_multiple_of(8), 0);
     let address = BODY_ADDRESS + body.len();

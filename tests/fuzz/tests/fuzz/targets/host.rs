@@ -10,10 +10,10 @@ use oncue_manager::{Handle, ManagerConfig, ManualClock, QueueManager};
 use oncue_store::memory::MemoryStore;
 use tokio::runtime::{Builder, Runtime};
 
-/// Longer than any machine takes: what waits so long hangs.
+/// The timeout after which an operation is considered hung, even on a slow machine.
 const BOUND: Duration = Duration::from_secs(120);
 
-/// For a manager without plugins.
+/// A task host that refuses to start tasks, for a manager without plugins.
 pub(super) struct NoTasks;
 
 impl TaskHost for NoTasks {
@@ -22,7 +22,7 @@ impl TaskHost for NoTasks {
     }
 }
 
-/// A manager with an empty store in memory and a clock that stands still.
+/// A manager with an empty in-memory store and a frozen clock.
 pub(super) struct Host {
     runtime: Runtime,
     pub(super) handle: Handle,

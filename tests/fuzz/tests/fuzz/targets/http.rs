@@ -1,5 +1,5 @@
-//! Requests, given to the router without a socket. An input is `METHOD PATH`, a header on each
-//! line, an empty line and the body. `@csrf` in the body stands for the console's token.
+//! HTTP requests, passed to the router without a socket. An input has `METHOD PATH`, one header per
+//! line, an empty line and the body. `@csrf` in the body is replaced by the console's CSRF token.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::files::split_once;
 use super::host::{Host, NoTasks};
 use crate::harness::{Answer, Format, Fuzzer, coded};
 
-/// A server with the empty queue `q`.
+/// An HTTP API whose manager has one empty queue, `q`.
 pub(crate) struct Server {
     router: Api,
     csrf: Vec<u8>,
@@ -41,7 +41,7 @@ impl Server {
         server
     }
 
-    /// `None` for what the HTTP library refuses before the router sees it.
+    /// Parses an input as a request. Returns `None` if the HTTP library would reject it.
     fn request(&self, input: &[u8]) -> Option<Request<Body>> {
         let (head, body) = split_once(input, b"\n\n").unwrap_or((input.trim_ascii_end(), &[]));
         let mut lines = head.split(|byte| *byte == b'\n');
@@ -59,7 +59,7 @@ impl Server {
         request.body(body.into()).ok()
     }
 
-    /// The response, or the refusal. No request is the server's fault.
+    /// Sends a request and returns the response or the error. No request may cause a server error.
     pub(crate) fn send(&self, input: &[u8]) -> Result<Response<Bytes>, String> {
         let request = self.request(input).ok_or("no request")?;
         let is_api = request.uri().path().starts_with("/v1/") && request.method() != Method::HEAD;
@@ -96,7 +96,8 @@ impl Server {
         page["messages"].as_array().expect("messages").clone()
     }
 
-    /// A refused put leaves nothing, and what was put can be fetched in every form.
+    /// Sends a put. Checks that a refused put stores nothing, and that an accepted message can be
+    /// fetched in every format.
     fn put(&self, input: &[u8]) -> Answer {
         let answer = self.send(input).map(drop);
         let messages = self.messages();
@@ -114,7 +115,7 @@ impl Server {
             self.expect(&format!("GET /{path}"));
             for form in ["application/json", "application/cloudevents+json"] {
                 let response = self.expect(&format!("GET /v1/{path}\naccept: {form}"));
-                // A message that is no event comes as it is.
+                // A message that is not a CloudEvent is returned unchanged.
                 if response.body() != plain.body() {
                     serde_json::from_slice::<&RawValue>(response.body()).expect("JSON");
                 }
@@ -128,7 +129,7 @@ fn fuzz_puts(name: &'static str) {
     let fuzzer = Fuzzer::new(name, Format::Text, 500);
     let (server, mut is_used) = (Server::start(), false);
     fuzzer.run(|input| {
-        // It stays set after a panic.
+        // The flag stays set after a panic, so the queue is reset then too.
         if std::mem::replace(&mut is_used, true) {
             server.expect("DELETE /v1/queues/q?force=true");
             server.expect("PUT /v1/queues/q");

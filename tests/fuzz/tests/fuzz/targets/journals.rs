@@ -1,4 +1,4 @@
-//! The journals of formats 1 and 2.
+//! The journal files of store formats 1 and 2.
 
 use oncue_store::embedded::fuzzing::{cut_journals, reseal_row};
 use oncue_store::tables::Space;
@@ -11,7 +11,7 @@ const START_BYTES: usize = 13;
 const ITEM_BYTES: usize = 21;
 const END_BYTES: usize = 13;
 
-/// Makes the checksums of the first batch right, and answers what follows it.
+/// Recomputes the checksums of the first batch in `bytes`, and returns the remaining bytes.
 fn reseal(bytes: &mut [u8]) -> Option<&mut [u8]> {
     let mut at = START_BYTES;
     for _ in 0..u32::from_le_bytes(*bytes.get(1..)?.first_chunk()?) {
@@ -19,7 +19,7 @@ fn reseal(bytes: &mut [u8]) -> Option<&mut [u8]> {
         let key_length = u16::from_le_bytes(*head[11..].first_chunk()?);
         let (key, rest) = rest.split_at_mut_checked(key_length.into())?;
         let row = rest.get_mut(..u32::from_le_bytes(*head[13..].first_chunk()?) as usize)?;
-        // Only the rows of this keyspace are looked into.
+        // Only rows of the `meta` keyspace are parsed.
         reseal_row(Space::Meta, key, row);
         at += ITEM_BYTES + key.len() + row.len();
     }

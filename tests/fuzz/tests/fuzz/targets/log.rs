@@ -1,4 +1,4 @@
-//! The files of the log: their names, their frames, and the high-water mark.
+//! The write-ahead log's files: their names, their frames and the high-water mark.
 
 use crc32c::{crc32c, crc32c_append};
 use oncue_store::log::{Appended, FileLog, Findings, Frame, Log, Position};
@@ -6,7 +6,7 @@ use oncue_store::log::{Appended, FileLog, Findings, Frame, Log, Position};
 use super::files::{Files, MemoryDisk, unpack};
 use crate::harness::{Answer, Format, Fuzzer, read_input, seed_path};
 
-/// That of the seeds.
+/// The checksum salt with which the seed files were written.
 const SALT: u32 = 66;
 const FILE_BYTES: u64 = 4096;
 const HIGH_WATER: &str = "high-water";
@@ -25,7 +25,7 @@ fn open(files: Files) -> FileLog {
     FileLog::new(MemoryDisk::with(files), SALT, FILE_BYTES)
 }
 
-/// Makes every checksum right for what stands there.
+/// Recomputes every checksum in the files to match the mutated content.
 fn reseal(files: &mut Files) {
     let seal = |bytes: &mut [u8]| {
         let (covered, checksum) = bytes.split_at_mut(bytes.len() - 4);
@@ -51,7 +51,7 @@ fn reseal(files: &mut Files) {
     }
 }
 
-/// Whatever a log with right checksums holds, a batch that it acknowledges can be read again.
+/// Opens a mutated log with valid checksums, and checks that an appended batch can be read back.
 pub(crate) fn append_to_resealed(input: &[u8]) -> Answer {
     let mut files = unpack(input);
     reseal(&mut files);

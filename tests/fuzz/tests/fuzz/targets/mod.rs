@@ -1,4 +1,5 @@
-//! A file for each family of parsers. Every test states what holds for any input.
+//! The fuzz targets, with one file per family of parsers. Each test's name states a property that
+//! must hold for any input.
 
 pub(crate) mod backups;
 mod cases;

@@ -1,4 +1,4 @@
-//! Scripts of MQSC.
+//! IBM MQ MQSC scripts.
 
 use oncue_cli::fuzzing::rewrite_mqsc;
 
@@ -10,7 +10,7 @@ fn a_command_means_the_same_when_it_is_spelled_out_or_has_other_line_ends() {
         let script = String::from_utf8_lossy(input);
         let commands = rewrite_mqsc(&script);
         assert_eq!(rewrite_mqsc(&script.replace('\n', "\r\n")), commands);
-        // Spelling out could take a long command past the limit.
+        // Writing a long command out in full could take it past the length limit.
         for command in commands
             .iter()
             .flatten()

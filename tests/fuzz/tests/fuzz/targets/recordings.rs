@@ -10,7 +10,8 @@ use super::guest::TASKS;
 use super::guest_script::assemble;
 use crate::harness::{Format, Fuzzer, alone, peak_of};
 
-/// A recorded call that was never answered waits until the deadline, in milliseconds.
+/// The maximum deadline of a replay, in milliseconds. A recorded call without a result blocks until
+/// the deadline.
 const DEADLINE_MAX: u64 = 200;
 
 #[test]

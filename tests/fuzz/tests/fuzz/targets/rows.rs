@@ -1,4 +1,4 @@
-//! Batches, and the keys and rows in them.
+//! The store's encoded batches, and the keys and rows in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use oncue_store::{Browse, Store, StoreError};
 use super::files::{Files, MemoryDisk};
 use crate::harness::{Format, Fuzzer, coded};
 
-/// Options of a store that lives for one input.
+/// Returns the options for a small store that is used for a single input.
 pub(super) fn small_store() -> EmbeddedOptions {
     EmbeddedOptions {
         ballast_bytes: 0,
@@ -21,7 +21,7 @@ pub(super) fn small_store() -> EmbeddedOptions {
     }
 }
 
-/// Reads all messages and task records, and answers the number of messages.
+/// Reads all messages and task records, and returns the number of messages.
 pub(super) fn read_all(store: &dyn Store) -> Result<u64, StoreError> {
     let mut messages = 0;
     for (queue, _) in store.recovered().counts {
@@ -46,7 +46,7 @@ pub(super) fn read_all(store: &dyn Store) -> Result<u64, StoreError> {
         .map_or(Ok(messages), |what| Err(StoreError::Corrupt(what)))
 }
 
-/// The rows of a batch, with checksums that are right.
+/// Decodes a batch and returns its rows, with their checksums recomputed.
 fn resealed(batch: &[u8]) -> Result<BTreeMap<(Space, Slice), Slice>, String> {
     let changes = decode_batch(batch).map_err(|error| error.to_string())?;
     assert!(encode_batch(&changes) == batch, "a batch has one form");
@@ -60,7 +60,7 @@ fn resealed(batch: &[u8]) -> Result<BTreeMap<(Space, Slice), Slice>, String> {
 
 #[test]
 fn a_row_that_is_read_can_be_written_and_read_again() {
-    // The mutant is the payload alone, so its length is free.
+    // Only the payload is mutated, so its length can change freely.
     Fuzzer::new("rows", Format::Binary, 5000).run(|payload| {
         let mut kinds = 0;
         for (kind, written) in rewrite_row(payload).into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What another queue manager's channel sends. Seeds are JSON, and travel as MessagePack.
+//! Transfers from another queue manager's channel. Seeds are JSON, and are sent as MessagePack.
 
 use std::sync::Arc;
 
@@ -14,17 +14,17 @@ use super::guest::{check_bounds, queue};
 use super::host::{Host, NoTasks};
 use crate::harness::{Answer, Format, Fuzzer, coded};
 
-/// Of each queue.
+/// The maximum depth of each receiving queue.
 const MAX_DEPTH: u64 = 2;
 
-/// MessagePack without its checksum.
+/// Converts JSON to a MessagePack request without its trailing checksum.
 fn packed(json: &[u8]) -> Result<Vec<u8>, String> {
     let value: Value = serde_json::from_slice(json).map_err(|_| "not JSON")?;
     let request = encode(&value).expect("it is encoded");
     Ok(request[..request.len() - size_of::<u32>()].to_vec())
 }
 
-/// Brings a request to a new manager, twice.
+/// Delivers the same transfer twice to a new manager.
 fn receive(content: &[u8]) -> Answer {
     let host = Host::start(Arc::new(NoTasks));
     for name in ["orders", "closed", "moving"] {

@@ -34,8 +34,8 @@ fn a_quantity_is_written_as_it_is_read() {
     });
 }
 
-/// Moments of 2027 in Europe: just before clocks go forward, and in both of the hours that share
-/// their times when they go back.
+/// Times around the European daylight saving changes of 2027: just before the clocks go forward,
+/// and in both occurrences of the repeated hour when they go back.
 const MOMENTS: [u64; 3] = [1_806_195_599_500, 1_824_943_500_000, 1_824_945_300_000];
 
 #[test]
@@ -57,7 +57,8 @@ fn a_schedule_that_is_accepted_has_a_next_time_in_the_future() {
     });
 }
 
-/// Whether the text is such a value. If it is, so is what the value writes.
+/// Returns whether `text` parses. If so, asserts that formatting and parsing the value again gives
+/// the same value.
 fn round_trip<T: Debug + Display + PartialEq>(text: &str, parse: fn(&str) -> Option<T>) -> bool {
     let value = parse(text);
     assert_eq!(
