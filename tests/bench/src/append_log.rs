@@ -1,5 +1,5 @@
-//! A raw append log with group commit: what the disk itself allows for durable puts. One thread
-//! takes all records that wait, writes them at once, syncs once, and answers.
+//! A raw append-only log with group commit, which shows the disk's limit for durable puts. One
+//! thread writes all pending records together, syncs once and then acknowledges them.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
@@ -11,10 +11,10 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-/// Records that wait for the thread.
+/// The maximum number of records that may wait for the writer thread.
 const WAITING: usize = 4096;
 
-/// Most bytes of one write.
+/// The maximum size of one write, in bytes.
 const MAX_WRITE: usize = 16 << 20;
 
 struct Record {
@@ -22,7 +22,7 @@ struct Record {
     answer: oneshot::Sender<()>,
 }
 
-/// An open log. Cloned senders append; the thread ends with the last of them.
+/// An open log. Its writer thread exits when the log and all its appenders have been dropped.
 pub(crate) struct AppendLog {
     sender: mpsc::SyncSender<Record>,
     thread: JoinHandle<anyhow::Result<()>>,
@@ -40,7 +40,7 @@ impl AppendLog {
         Appender(self.sender.clone())
     }
 
-    /// Waits for the thread; every appender must be gone.
+    /// Closes the log and joins the writer thread. All appenders must have been dropped first.
     pub(crate) fn close(self) -> anyhow::Result<()> {
         drop(self.sender);
         self.thread
@@ -49,7 +49,7 @@ impl AppendLog {
     }
 }
 
-/// One that appends.
+/// A handle that appends records to an [`AppendLog`].
 #[derive(Clone)]
 pub(crate) struct Appender(mpsc::SyncSender<Record>);
 
@@ -57,7 +57,7 @@ impl Appender {
     /// Appends a record and waits until it is durable.
     pub(crate) async fn append(&self, body: Bytes) -> anyhow::Result<()> {
         let (answer, answered) = oneshot::channel();
-        // There is room for more records than any scenario has appenders.
+        // The channel has more capacity than any scenario has appenders.
         let sent = self.0.try_send(Record { body, answer });
         sent.map_err(|_full| anyhow::anyhow!("too many records wait"))?;
         answered.await.context("the log has stopped")

@@ -1,27 +1,28 @@
-//! Bodies of 1 KiB. Where a store compresses, one repeated letter would flatter it.
+//! Generates 1 KiB message bodies. Varied bodies matter for a store that compresses, because a
+//! repeated character would make it look faster than it is.
 
 use bytes::Bytes;
 use fastrand::Rng;
 
 pub(crate) const LENGTH: usize = 1024;
 
-/// Together more than a compressor looks back.
+/// The number of distinct bodies. Their total size exceeds a compressor's window.
 const KINDS: usize = 256;
 
 pub(crate) struct Bodies(Vec<Bytes>);
 
 impl Bodies {
-    /// One for all.
+    /// Returns a single body that consists of one repeated character.
     pub(crate) fn constant() -> Self {
         Self(vec![Bytes::from_static(&[b'x'; LENGTH])])
     }
 
-    /// As encrypted ones are.
+    /// Returns bodies of random bytes, which are as incompressible as encrypted data.
     pub(crate) fn random() -> Self {
         Self::drawn(|random| (0..LENGTH).map(|_| random.u8(..)).collect())
     }
 
-    /// Lines of an order, with random values.
+    /// Returns JSON orders with random values.
     pub(crate) fn json() -> Self {
         Self::drawn(|random| {
             let mut text = format!(r#"{{"order":"{:032x}","lines":["#, random.u128(..));

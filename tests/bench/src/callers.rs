@@ -1,51 +1,51 @@
-//! Load: callers that call again and again, each waiting for its answer, and what they saw.
+//! A closed-loop load generator. Each caller waits for a response before it makes its next call.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::http::{self, Client};
 
-/// How long a caller waits that was refused for want of room.
+/// The delay before a caller retries a call that was refused for lack of capacity.
 const AGAIN: Duration = Duration::from_millis(2);
 
-/// How one call ended.
+/// The result of one call by a load generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Called {
-    /// It did what it should.
+    /// The call succeeded.
     Done,
-    /// The other side had no room; it is tried again.
+    /// The server had no capacity, so the call will be retried.
     Refused,
-    /// There is nothing more to do.
+    /// The caller has no more work.
     Over,
 }
 
-/// Does one thing at a time.
+/// A client that makes one call at a time.
 pub(crate) trait Caller: Send + 'static {
-    /// Does it once.
+    /// Makes one call and waits for its result.
     fn call(&mut self) -> impl Future<Output = anyhow::Result<Called>> + Send;
 }
 
-/// What callers did.
+/// The combined results of all callers in one measurement.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
-    /// Calls that were done.
+    /// The number of successful calls.
     pub(crate) done: u64,
-    /// Calls that met no room.
+    /// The number of calls that were refused for lack of capacity.
     pub(crate) refused: u64,
-    /// From the first call to the last answer.
+    /// The time from the first call to the last response, in seconds.
     pub(crate) seconds: f64,
-    /// Microseconds of each call done.
+    /// The latency of each successful call, in microseconds.
     latencies: Vec<u32>,
 }
 
 impl Load {
-    /// Calls done a second.
+    /// Returns the number of successful calls per second.
     #[expect(clippy::cast_precision_loss, reason = "counts of millions at most")]
     pub(crate) fn rate(&self) -> f64 {
         self.done as f64 / self.seconds
     }
 
-    /// Milliseconds that this part of the calls did not exceed.
+    /// Returns the latency at quantile `part` (0 to 1), in milliseconds.
     pub(crate) fn quantile(&mut self, part: f64) -> f64 {
         self.latencies.sort_unstable();
         quantile(&self.latencies, part)
@@ -58,7 +58,7 @@ impl Load {
     }
 }
 
-/// Milliseconds below which this part of sorted microseconds lies.
+/// Returns the quantile `part` (0 to 1) of sorted microsecond latencies, in milliseconds.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
@@ -73,12 +73,12 @@ pub(crate) fn quantile(sorted: &[u32], part: f64) -> f64 {
         .map_or(f64::NAN, |micros| f64::from(*micros) / 1e3)
 }
 
-/// Microseconds of a duration, as the lists of latencies keep them.
+/// Converts a duration to microseconds, saturating at `u32::MAX`.
 pub(crate) fn micros(time: Duration) -> u32 {
     u32::try_from(time.as_micros()).unwrap_or(u32::MAX)
 }
 
-/// All callers at once for `time`: each calls until it is over, and then finishes its call.
+/// Runs all callers concurrently for `time`, and then waits for the calls still in flight.
 pub(crate) async fn closed<C: Caller>(callers: Vec<C>, time: Duration) -> anyhow::Result<Load> {
     let start = Instant::now();
     let end = start + time;
@@ -116,7 +116,7 @@ async fn one<C: Caller>(mut caller: C, end: Instant) -> anyhow::Result<Load> {
     Ok(load)
 }
 
-/// Puts one message over HTTP.
+/// A caller that puts one message per call over HTTP.
 pub(crate) struct HttpPut {
     client: Client,
     request: Vec<u8>,

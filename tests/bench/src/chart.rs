@@ -1,7 +1,7 @@
-//! A run's figures as a picture: bars with their spread, one panel for each unit of a scenario.
+//! Draws a run's figures as an SVG bar chart, with one panel per scenario and unit.
 //!
-//! Written as SVG by hand: bars and texts need no crate. A panel whose figures differ by more than
-//! [`LOG_FROM`] has a logarithmic axis, and says so.
+//! The SVG is written directly, because bars and labels are too simple to need a crate. A panel
+//! whose figures differ by more than a factor of [`LOG_FROM`] gets a labelled logarithmic axis.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 
 use crate::figures::{Figure, Figures, Verdict};
 
-/// Sizes in points.
+/// The chart's width. This and the following sizes are in points.
 const WIDTH: f64 = 960.0;
 const LABEL: f64 = 300.0;
 const NUMBER: f64 = 150.0;
@@ -18,10 +18,10 @@ const BAR: f64 = 16.0;
 const LINE: f64 = 22.0;
 const HEAD: f64 = 44.0;
 
-/// From this ratio between the greatest and the least figure on, the axis is logarithmic.
+/// The ratio between a panel's largest and smallest figure at which its axis becomes logarithmic.
 const LOG_FROM: f64 = 50.0;
 
-/// Draws the figures of a run.
+/// Draws a run's figures and writes the SVG to `file`.
 pub(crate) fn draw(figures: &Figures, file: &Path) -> anyhow::Result<()> {
     let mut body = String::new();
     let mut top = 10.0;
@@ -40,7 +40,7 @@ pub(crate) fn draw(figures: &Figures, file: &Path) -> anyhow::Result<()> {
     std::fs::write(file, text).with_context(|| format!("write {}", file.display()))
 }
 
-/// Figures of one scenario and one unit.
+/// A section of the chart, with the figures of one scenario that share a unit.
 struct Panel<'a> {
     title: String,
     figures: Vec<&'a Figure>,
@@ -66,7 +66,7 @@ fn split(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or(("", name))
 }
 
-/// Where a value lies between nothing and the panel's greatest, from 0 to 1.
+/// A linear or logarithmic scale that maps a panel's values to positions from 0 to 1.
 struct Axis {
     low: f64,
     high: f64,
@@ -84,7 +84,7 @@ impl Axis {
             .filter(finite)
             .fold(0.0, f64::max);
         let log = least.is_finite() && high / least > LOG_FROM;
-        // A logarithmic axis begins at a power of ten below the least.
+        // A logarithmic axis starts at the power of ten below the smallest value.
         let low = if log {
             10_f64.powf(least.log10().floor())
         } else {
@@ -174,7 +174,7 @@ fn heading(body: &mut String, text: &str, top: f64) {
     );
 }
 
-/// A number with about three digits that matter.
+/// Formats a number with about three significant digits.
 fn number(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),

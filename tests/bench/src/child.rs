@@ -1,5 +1,5 @@
-//! A host in a process of its own, with nothing else in it: for memory, starts and kills. And a
-//! blocking client to it, as small as an honest one can be.
+//! Runs a host in a separate process, to measure its memory, start-up time and crash recovery. Also
+//! provides a minimal blocking HTTP client for that host.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -11,30 +11,30 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde_json::Value;
 
-/// How long an answer, and what is waited for, may take.
+/// The timeout for a response, and for a polled condition.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// How often something that is waited for is looked at.
+/// The interval at which a condition is polled.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// Kernel ticks a second in `/proc`, by the kernel's interface.
+/// The number of clock ticks per second in `/proc`, which the kernel's ABI fixes.
 const TICKS: f64 = 100.0;
 
-/// Before the address in the ready line.
+/// The text that precedes the address in the host's ready line.
 const READY: &str = "oncue: ready on http://";
 
-/// A running host. Killed when it is dropped.
+/// A running host process, which is killed on drop.
 pub(crate) struct Host {
     process: Child,
     pub(crate) address: String,
-    /// From the start of the process until it was ready.
+    /// The time from the start of the process until the host was ready.
     pub(crate) ready: Duration,
     /// When the process was started.
     pub(crate) begun: Instant,
 }
 
 impl Host {
-    /// Starts a host over `home`, and waits until it is ready.
+    /// Starts a host in the directory `home`, and waits until it is ready.
     pub(crate) fn start(home: &Path) -> anyhow::Result<Self> {
         Self::start_with(home, &[])
     }
@@ -76,19 +76,19 @@ impl Host {
         })
     }
 
-    /// A connection to it.
+    /// Opens a connection to the host.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Client::connect(&self.address)
     }
 
-    /// Ends it as a crash would.
+    /// Kills the host with `SIGKILL` to simulate a crash.
     pub(crate) fn kill(mut self) -> anyhow::Result<()> {
         self.process.kill()?;
         self.process.wait()?;
         Ok(())
     }
 
-    /// Ends it as an operator would.
+    /// Stops the host gracefully with `SIGTERM`, and waits for it to exit.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
         let id = self.process.id().to_string();
         Command::new("kill").args(["-TERM", &id]).status()?;
@@ -96,7 +96,7 @@ impl Host {
         Ok(())
     }
 
-    /// Resident memory, in bytes.
+    /// Returns the host's resident memory, in bytes.
     pub(crate) fn resident(&self) -> anyhow::Result<f64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -104,10 +104,10 @@ impl Host {
         Ok(number.context("no VmRSS")?.parse::<f64>()? * 1024.0)
     }
 
-    /// Processor time so far, in seconds.
+    /// Returns the CPU time that the host has used, in seconds.
     pub(crate) fn spent(&self) -> anyhow::Result<f64> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.id()))?;
-        // The name, in parentheses, may hold anything.
+        // Skip the process name, which is in parentheses and may contain any character.
         let fields = stat.rsplit(')').next().unwrap_or_default();
         let ticks = fields.split_whitespace().skip(11).take(2);
         Ok(ticks.filter_map(|t| t.parse::<f64>().ok()).sum::<f64>() / TICKS)
@@ -116,13 +116,13 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// A connection that is kept alive.
+/// A blocking HTTP client with one keep-alive connection.
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
 }
@@ -137,7 +137,7 @@ impl Client {
         })
     }
 
-    /// One request that must succeed; its answer.
+    /// Sends a request and returns the response body. Fails if the status is not a success.
     pub(crate) fn send(
         &mut self,
         method: &str,
@@ -177,7 +177,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// The same with JSON both ways.
+    /// Sends a JSON request and parses the JSON response. Fails if the status is not a success.
     pub(crate) fn json(&mut self, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
         let body = match body {
             Value::Null => Vec::new(),
@@ -187,14 +187,14 @@ impl Client {
         Ok(serde_json::from_slice(&answer).unwrap_or(Value::Null))
     }
 
-    /// A number in an answer.
+    /// Fetches `path` and returns the numeric `field` of the JSON response.
     pub(crate) fn number(&mut self, path: &str, field: &str) -> anyhow::Result<u64> {
         let answer = self.json("GET", path, &Value::Null)?;
         let number = answer.get(field).and_then(Value::as_u64);
         number.with_context(|| format!("{path} has no number {field}"))
     }
 
-    /// Waits until something holds.
+    /// Polls until `holds` returns true.
     pub(crate) fn until(
         &mut self,
         mut holds: impl FnMut(&mut Self) -> anyhow::Result<bool>,
@@ -210,7 +210,7 @@ impl Client {
         Ok(())
     }
 
-    /// Waits until a plugin serves.
+    /// Waits until the host is serving `plugin`.
     pub(crate) fn serves(&mut self, plugin: &str) -> anyhow::Result<()> {
         self.until(|client| {
             let plugins = client.json("GET", "/v1/plugins", &Value::Null)?;
@@ -220,8 +220,8 @@ impl Client {
     }
 }
 
-/// Puts the echo sample into a host's plugins directory, whole at once. Each `version` is another
-/// file to the host: a section that nobody reads says which.
+/// Atomically copies the echo sample into a host's plugins directory. `version` is stored in a
+/// custom section, so that the host sees each version as a different component.
 pub(crate) fn drop_echo(home: &Path, version: u32) -> anyhow::Result<()> {
     let plugins = home.join("plugins");
     std::fs::create_dir_all(&plugins)?;
@@ -241,7 +241,7 @@ pub(crate) fn drop_echo(home: &Path, version: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes it away again, and waits until the host has seen it.
+/// Removes the echo sample from the plugins directory, and waits until the host has noticed.
 pub(crate) fn remove_echo(home: &Path, client: &mut Client) -> anyhow::Result<()> {
     for file in ["echo.wasm", "echo.toml"] {
         std::fs::remove_file(home.join("plugins").join(file))?;
@@ -252,7 +252,7 @@ pub(crate) fn remove_echo(home: &Path, client: &mut Client) -> anyhow::Result<()
     })
 }
 
-/// Does something for each of the numbers below `count`, on several connections at once.
+/// Runs an operation for each number below `count`, spread over several connections.
 pub(crate) fn in_parallel(
     host: &Host,
     connections: usize,

@@ -1,5 +1,5 @@
-//! What sockets and callers alone allow on this machine: a server that reads a request of known
-//! length and answers a constant. It parses nothing, and does in between only what it is given.
+//! A server that measures the cost of sockets and callers alone. It reads requests of a known
+//! length without parsing them, runs an optional operation, and returns a fixed response.
 
 use std::net::SocketAddr;
 
@@ -9,27 +9,27 @@ use tokio::runtime::Runtime;
 
 use crate::callers::{Called, Caller};
 
-/// As long as a host's.
+/// A fixed response with the same length as a real host's response to a put.
 const ANSWER: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-type: application/json\r\n\
     location: /v1/queues/constant/messages/000000000000000000000000\r\n\
     oncue-id: 000000000000000000000000\r\noncue-request-id: 00000000-00000\r\n\
     content-length: 33\r\ndate: Thu, 01 Jan 1970 00:00:00 GMT\r\n\r\n\
     {\"id\":\"000000000000000000000000\"}";
 
-/// Has threads of its own, as a host has.
+/// A server that returns a fixed response. Like a host, it runs on its own threads.
 pub(crate) struct ConstantServer {
     pub(crate) address: SocketAddr,
     runtime: Option<Runtime>,
 }
 
 impl ConstantServer {
-    /// Each connection has a copy of `work`, which is called before each answer.
+    /// Starts the server. Each connection calls its own clone of `work` before every response.
     pub(crate) fn start(request_bytes: usize, work: impl Caller + Clone) -> anyhow::Result<Self> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = Runtime::new()?;
-        // Its failure closes the socket, which the callers report.
+        // If accepting fails, the socket closes and the callers report the error.
         runtime.spawn(accept(listener, request_bytes, work));
         Ok(Self {
             address,
@@ -46,7 +46,7 @@ impl Drop for ConstantServer {
     }
 }
 
-/// The work of a server that only answers.
+/// An operation that does nothing, for a server that only responds.
 #[derive(Clone)]
 pub(crate) struct NoWork;
 
@@ -74,7 +74,7 @@ async fn answer(
     mut work: impl Caller,
 ) -> anyhow::Result<()> {
     stream.set_nodelay(true)?;
-    // With a byte to spare: after a read that fills its buffer, the runtime tries another.
+    // Allow one spare byte, because the runtime reads again after a read that fills the buffer.
     let mut request = Vec::with_capacity(request_bytes + 1);
     while stream.read_buf(&mut request).await? > 0 {
         if request.len() >= request_bytes {

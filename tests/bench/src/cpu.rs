@@ -1,25 +1,25 @@
-//! What the threads of this process have spent on the processors, by what they are for.
+//! Measures the CPU time of this process's threads, grouped by thread name.
 //!
-//! Wall time on a shared machine is noise; time on the processors is less so, and it tells who
-//! spent it: the system or the load on it. Threads that began or ended between two looks are
-//! counted for what they spent while both looks saw them.
+//! On a shared machine, CPU time is less noisy than wall time. It also separates the system under
+//! test from the load generator. The time of a thread that exits between two snapshots is not
+//! counted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// The thread that makes the load.
+/// The name of the load generator's threads.
 pub(crate) const LOAD: &str = "bench-load";
 
-/// Nanoseconds of each thread, by its number, with its name.
+/// A snapshot of each thread's name and CPU time in nanoseconds, by thread id.
 #[derive(Clone, Default)]
 pub(crate) struct Cpu(BTreeMap<u64, (String, u64)>);
 
-/// What was spent between two looks.
+/// The CPU time used between two snapshots, in nanoseconds per kind of thread.
 #[derive(Clone, Default)]
 pub(crate) struct Spent(BTreeMap<String, u64>);
 
 impl Cpu {
-    /// Looks now. Empty where the system does not tell.
+    /// Takes a snapshot. The snapshot is empty if `/proc` is not available.
     pub(crate) fn now() -> Self {
         let mut threads = BTreeMap::new();
         let Ok(folder) = std::fs::read_dir("/proc/self/task") else {
@@ -41,7 +41,7 @@ impl Cpu {
         Self(threads)
     }
 
-    /// What was spent since an earlier look.
+    /// Returns the CPU time used since the snapshot `earlier`.
     pub(crate) fn since(&self, earlier: &Self) -> Spent {
         let mut spent = BTreeMap::new();
         for (number, (name, now)) in &self.0 {
@@ -53,20 +53,20 @@ impl Cpu {
 }
 
 impl Spent {
-    /// Microseconds of all threads but the load's.
+    /// Returns the CPU time of all threads except the load generator's, in microseconds.
     #[expect(clippy::cast_precision_loss, reason = "figures are not exact")]
     pub(crate) fn system_us(&self) -> f64 {
         let all = self.0.iter().filter(|(name, _)| *name != LOAD);
         all.map(|(_, nanos)| *nanos).sum::<u64>() as f64 / 1e3
     }
 
-    /// Microseconds of the load itself.
+    /// Returns the load generator's CPU time, in microseconds.
     #[expect(clippy::cast_precision_loss, reason = "figures are not exact")]
     pub(crate) fn load_us(&self) -> f64 {
         self.0.get(LOAD).copied().unwrap_or_default() as f64 / 1e3
     }
 
-    /// Microseconds a message of each kind of thread that spent any, the most first.
+    /// Formats the CPU microseconds per message for each kind of thread, largest first.
     #[expect(clippy::cast_precision_loss, reason = "figures are not exact")]
     pub(crate) fn by_thread(&self, messages: f64) -> String {
         let mut kinds: Vec<_> = self.0.iter().collect();
@@ -83,7 +83,7 @@ impl Spent {
     }
 }
 
-/// A thread's name without its number: workers are one kind.
+/// Removes the trailing number from a thread's name, so that all worker threads form one group.
 fn kind(name: &str) -> String {
     name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '-')
         .to_owned()

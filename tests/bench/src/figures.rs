@@ -1,5 +1,4 @@
-//! Figures as they are measured: a line each for people, JSON for scripts. The chart is drawn in
-//! [`crate::chart`].
+//! Collects a run's results, prints them and writes them as JSON. [`crate::chart`] draws them.
 
 use std::path::Path;
 
@@ -8,30 +7,30 @@ use serde_json::{Map, Value, json};
 
 use crate::machine;
 
-/// A figure: the median of its samples.
+/// One benchmark result, with its samples from all rounds.
 pub(crate) struct Figure {
-    /// `<scenario>.<name>`.
+    /// The figure's full name, in the form `<scenario>.<name>`.
     pub(crate) name: String,
-    /// The median.
+    /// The median of the samples.
     pub(crate) value: f64,
     pub(crate) unit: &'static str,
-    /// The least sample.
+    /// The smallest sample.
     pub(crate) low: f64,
-    /// The greatest.
+    /// The largest sample.
     pub(crate) high: f64,
-    /// All of them, in the order of the rounds.
+    /// The samples, in the order of the rounds.
     pub(crate) samples: Vec<f64>,
 }
 
-/// A figure held against a promise.
+/// The result of comparing a figure with its target.
 pub(crate) struct Verdict {
-    /// `<scenario>.<name>`.
+    /// The verdict's full name, in the form `<scenario>.<name>`.
     pub(crate) name: String,
-    /// The figure that was looked at.
+    /// The name of the figure that was compared with the target.
     pub(crate) figure: String,
-    /// Its median.
+    /// The figure's median.
     pub(crate) value: f64,
-    /// `<=2`, `>=0.5`.
+    /// The target, such as `<=2` or `>=0.5`.
     pub(crate) bound: String,
     pub(crate) ok: bool,
 }
@@ -41,7 +40,7 @@ pub(crate) struct Figures {
     pub(crate) figures: Vec<Figure>,
     pub(crate) verdicts: Vec<Verdict>,
     notes: Map<String, Value>,
-    /// The machine's load before the first scenario.
+    /// The machine's load average before the first scenario.
     load_before: String,
 }
 
@@ -57,7 +56,7 @@ impl Default for Figures {
 }
 
 impl Figures {
-    /// Prints and keeps a figure.
+    /// Prints and records a figure.
     pub(crate) fn add(&mut self, figure: Figure) {
         let Figure {
             name,
@@ -72,7 +71,7 @@ impl Figures {
         self.figures.push(figure);
     }
 
-    /// Prints and keeps a verdict.
+    /// Prints and records a verdict.
     pub(crate) fn judge(&mut self, verdict: Verdict) {
         let Verdict {
             name, value, bound, ..
@@ -82,12 +81,12 @@ impl Figures {
         self.verdicts.push(verdict);
     }
 
-    /// Keeps the settings of a contender.
+    /// Records a description of a contender's settings.
     pub(crate) fn note(&mut self, name: &str, text: &str) {
         self.notes.insert(name.to_owned(), json!(text));
     }
 
-    /// Writes them down, with what must be known of the machine to judge them later.
+    /// Writes the results to `file` as JSON, with a description of the machine.
     pub(crate) fn write(&self, file: &Path) -> anyhow::Result<()> {
         let figures: Map<String, Value> = self.figures.iter().map(figure).collect();
         let verdicts: Map<String, Value> = self.verdicts.iter().map(verdict).collect();
@@ -122,7 +121,7 @@ fn verdict(verdict: &Verdict) -> (String, Value) {
     (verdict.name.clone(), value)
 }
 
-/// The middle one of several measurements; between the two middle ones of an even number.
+/// Returns the median of `values`.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -136,7 +135,7 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// The least and the greatest of several measurements.
+/// Returns the minimum and maximum of `values`.
 pub(crate) fn spread(values: &[f64]) -> (f64, f64) {
     let least = values.iter().copied().fold(f64::NAN, f64::min);
     let greatest = values.iter().copied().fold(f64::NAN, f64::max);

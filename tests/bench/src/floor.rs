@@ -1,4 +1,4 @@
-//! What the machine itself allows: bare instances, and a file with group commit.
+//! Baselines without a queue manager: bare WebAssembly instances, and a file with group commit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,10 +14,10 @@ use crate::cpu::Cpu;
 use crate::host;
 use crate::raw_log::RawLog;
 
-/// How long a contender runs before it is measured.
+/// The warm-up time before a contender is measured.
 pub(crate) const WARM: Duration = Duration::from_millis(100);
 
-/// A message as a task would have it in flight.
+/// Builds a delivered message with a body of `length` bytes, as a task would receive it.
 pub(crate) fn message(length: usize) -> Arc<Delivered> {
     let header = Header {
         id: MessageId {
@@ -52,17 +52,17 @@ pub(crate) fn message(length: usize) -> Arc<Delivered> {
     })
 }
 
-/// What a message costs, in microseconds.
+/// The cost of one message, in microseconds.
 #[derive(Clone, Copy)]
 pub(crate) struct Cost {
-    /// Wall time, by the messages of all threads.
+    /// The wall time divided by the number of messages on all threads.
     pub(crate) us: f64,
-    /// Time on the processors.
+    /// The CPU time per message.
     pub(crate) cpu: f64,
 }
 
-/// What a message costs when instances are made, called and dropped on so many threads at once,
-/// each for `times` messages.
+/// Measures the cost per message of creating, calling and dropping instances on several threads.
+/// Each instance handles `times` messages.
 pub(crate) fn instances(
     bare: &Bare,
     message: &Arc<Delivered>,
@@ -109,8 +109,7 @@ pub(crate) fn instances(
     })
 }
 
-/// Records a second that a file takes when so many writers share a sync: as many records to a
-/// group, none of them late.
+/// Measures the records per second that a file accepts when `writers` records share each sync.
 pub(crate) fn append(log: &mut RawLog, writers: usize, measure: Duration) -> anyhow::Result<f64> {
     log.append(writers)?;
     let (begun, mut records) = (Instant::now(), 0_usize);

@@ -1,7 +1,7 @@
-//! A queue manager with the real sandbox in this process.
+//! Runs a queue manager with the real sandbox inside the benchmark's process.
 //!
-//! [`start`] serves the echo sample as most scenarios want it; [`Setup`] is for those that want
-//! other samples, other settings, or another count of workers.
+//! [`start`] serves the echo sample with the settings that most scenarios use. Use [`Setup`] for
+//! other samples, other settings or another number of worker threads.
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -25,13 +25,13 @@ use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::memory::MemoryStore;
 
-/// How long a manager may take to end.
+/// The timeout for a manager's shutdown.
 pub(crate) const END: Duration = Duration::from_secs(5);
 
-/// Bytes that a memory store of the benches may hold: never what bounds a run.
+/// The memory store's capacity in bytes, which is large enough never to limit a run.
 const MEMORY: u64 = 4 << 30;
 
-/// A pair of an attribute's name and its value.
+/// An attribute's name and value.
 pub(crate) type Flag = (&'static str, &'static str);
 
 /// A plugin and the queue of the same name that it serves.
@@ -45,22 +45,22 @@ pub(crate) struct Serving {
     pub(crate) queue: Vec<Flag>,
 }
 
-/// What to start.
+/// The configuration of an in-process queue manager.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) persistent: bool,
-    /// Worker threads; one for each core when not said.
+    /// The number of worker threads. The default is one per core.
     pub(crate) workers: Option<NonZeroUsize>,
     pub(crate) serving: Vec<Serving>,
-    /// Queues that nothing serves.
+    /// The output queues, which have no handler.
     pub(crate) outputs: Vec<&'static str>,
     pub(crate) probe: Option<Arc<dyn Probe>>,
-    /// Bytes of task records that are kept; as on a host when not said.
+    /// The size limit for retained task records, in bytes. `None` uses the host's default.
     pub(crate) records: Option<u64>,
 }
 
 impl Setup {
-    /// The echo sample on the queue `echo`, putting to `echo.out`.
+    /// Returns a setup in which the echo sample serves `echo` and puts to `echo.out`.
     pub(crate) fn echo(echo: &Arc<Loaded>, persistent: bool) -> Self {
         let serving = Serving {
             name: "echo",
@@ -79,7 +79,7 @@ impl Setup {
     }
 }
 
-/// A sandbox for so many instances, with pools as a host has them.
+/// Creates a sandbox for `slots` instances, with the same pool layout as a host.
 pub(crate) fn sandbox(slots: u32) -> anyhow::Result<Sandbox> {
     Ok(Sandbox::new(SandboxConfig {
         slots: Some(slots),
@@ -87,12 +87,12 @@ pub(crate) fn sandbox(slots: u32) -> anyhow::Result<Sandbox> {
     })?)
 }
 
-/// The echo sample, compiled and loaded.
+/// Compiles and loads the echo sample.
 pub(crate) fn load_echo(sandbox: &Sandbox) -> anyhow::Result<Arc<Loaded>> {
     load(sandbox, oncue_artifacts::ECHO)
 }
 
-/// A sample, compiled and loaded.
+/// Compiles and loads the component at the path `sample`.
 pub(crate) fn load(sandbox: &Sandbox, sample: &str) -> anyhow::Result<Arc<Loaded>> {
     let component = std::fs::read(sample).with_context(|| format!("read sample {sample}"))?;
     let file = tempfile::NamedTempFile::new()?;
@@ -100,8 +100,8 @@ pub(crate) fn load(sandbox: &Sandbox, sample: &str) -> anyhow::Result<Arc<Loaded
     Ok(Arc::new(sandbox.load(file.path())?))
 }
 
-/// A folder on the disk that is measured: the build's own target folder, or what
-/// `ONCUE_BENCH_DIR` names. Removed with what is in it when the answer is dropped.
+/// Creates a temporary directory on the disk under test, inside `ONCUE_BENCH_DIR` or else the
+/// build's target folder.
 pub(crate) fn directory() -> anyhow::Result<tempfile::TempDir> {
     let place = match std::env::var_os("ONCUE_BENCH_DIR") {
         Some(named) => PathBuf::from(named),
@@ -114,18 +114,18 @@ pub(crate) fn directory() -> anyhow::Result<tempfile::TempDir> {
     folder.with_context(|| format!("make a folder in {}", place.display()))
 }
 
-/// A new memory store.
+/// Creates an empty in-memory store.
 pub(crate) fn memory() -> Arc<dyn Store> {
     Arc::new(MemoryStore::new(1, MEMORY))
 }
 
-/// A new embedded store in a folder of its own.
+/// Creates an embedded store in the subdirectory `name` of `directory`.
 pub(crate) fn embedded(directory: &Path, name: &str) -> anyhow::Result<Arc<dyn Store>> {
     let store = EmbeddedStore::open(&directory.join(name), EmbeddedOptions::default())?;
     Ok(Arc::new(store))
 }
 
-/// A manager over `store` that serves the queue `echo` into `echo.out`.
+/// Starts a manager on `store` that copies messages from `echo` to `echo.out`.
 pub(crate) async fn start(
     store: Arc<dyn Store>,
     sandbox: &Sandbox,
@@ -135,7 +135,7 @@ pub(crate) async fn start(
     start_with(store, sandbox, &Setup::echo(echo, persistent)).await
 }
 
-/// A manager over `store` as it was set up.
+/// Starts a manager on `store` with the given setup.
 pub(crate) async fn start_with(
     store: Arc<dyn Store>,
     sandbox: &Sandbox,
@@ -143,7 +143,7 @@ pub(crate) async fn start_with(
 ) -> anyhow::Result<QueueManager> {
     let components = Components::default();
     for serving in &setup.serving {
-        // Stands for the component's digest: names differ as digests would.
+        // The plugin's name is unique, so it can serve as the component's digest.
         components.insert(serving.name.to_owned(), Arc::clone(&serving.loaded));
     }
     let tasks = WasmTaskHost::new(sandbox.clone(), components, setup.workers)?;
@@ -161,7 +161,7 @@ pub(crate) async fn start_with(
         },
         ..ManagerConfig::default()
     };
-    // The start waits for the disk, which a runtime's own thread may not.
+    // Starting blocks on the disk, which is not allowed on an async runtime thread.
     let begin = move || QueueManager::start(config, store, clock, Arc::new(tasks));
     let manager = tokio::task::spawn_blocking(begin).await??;
     let handle = manager.handle();
@@ -176,7 +176,7 @@ pub(crate) async fn start_with(
     Ok(manager)
 }
 
-/// A queue of that setup, with more attributes.
+/// Returns the queue attributes for `setup`, extended by `more`.
 pub(crate) fn queue_patch(setup: &Setup, more: &[Flag]) -> anyhow::Result<QueuePatch> {
     let persistence = if setup.persistent {
         "persistent"
@@ -218,7 +218,8 @@ fn update(setup: &Setup, serving: &Serving) -> anyhow::Result<PluginUpdate> {
     })
 }
 
-/// Puts `count` messages of `length` bytes from `producers` at once; each waits for its answer.
+/// Puts `count` messages of `length` bytes from `producers` concurrent producers, each of which
+/// waits for every put to complete.
 pub(crate) async fn put_all(
     handle: &Handle,
     queue: &str,
@@ -258,15 +259,15 @@ pub(crate) async fn wait_for(handle: &Handle, queue: &str, depth: u64) -> anyhow
     Ok(())
 }
 
-/// Fails unless every message that was put has had its one effect and nothing else happened: the
-/// queue empty, the output full, no dead letter.
+/// Checks that each message had exactly one effect: the input queue is empty, the output queue has
+/// one message per put, and there are no dead letters.
 pub(crate) async fn check_done(
     handle: &Handle,
     queue: &str,
     output: &str,
     put: u64,
 ) -> anyhow::Result<()> {
-    // The last task commits before it ends: its queue is looked at as it stands.
+    // The last task commits before it ends, so the depths are already final.
     let left = handle.queues().get(name(queue)).await?.depth;
     let out = handle.queues().get(name(output)).await?.depth;
     let dead = handle.status().await?.dead_letters;

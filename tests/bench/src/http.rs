@@ -1,6 +1,5 @@
-//! A lean HTTP/1.1 client over one connection kept alive: whole requests are sent as they were
-//! prepared, of an answer only what the benchmarks need is read. It must not be the bottleneck of
-//! what it measures, which is why it is no general client.
+//! A minimal HTTP/1.1 client with one keep-alive connection. It sends pre-encoded requests and
+//! parses only what the benchmarks need, because a general client could become the bottleneck.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,16 +9,16 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Longest head of an answer, in bytes.
+/// The maximum size of a response head, in bytes.
 const MAX_HEAD: usize = 16 << 10;
 
-/// Longest body of an answer, in bytes.
+/// The maximum size of a response body, in bytes.
 const MAX_BODY: usize = 32 << 20;
 
-/// A connection that was silent for longer is made anew: a host closes such.
+/// The idle time after which the client reconnects, because a host closes idle connections.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
-/// A whole request, prepared once and sent as often as wanted.
+/// Encodes a complete request, which can then be sent any number of times.
 pub(crate) fn request(method: &str, path: &str, content_type: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!(
         "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: {content_type}\r\n\
@@ -36,9 +35,9 @@ pub(crate) struct Client {
     address: SocketAddr,
     /// When [`Self::json`] was last called.
     used: Instant,
-    /// What came in: an answer, whole.
+    /// The bytes of the last response, including its head.
     read: Vec<u8>,
-    /// Where its body starts.
+    /// The offset of the response body in `read`.
     body: usize,
 }
 
@@ -55,7 +54,7 @@ impl Client {
         })
     }
 
-    /// Sends a prepared request and reads the answer; its status.
+    /// Sends an encoded request, reads the response and returns its status code.
     pub(crate) async fn send(&mut self, request: &[u8]) -> anyhow::Result<u16> {
         self.stream.write_all(request).await.context("send")?;
         self.read.clear();
@@ -88,17 +87,17 @@ impl Client {
             .context("the answer has no status")
     }
 
-    /// A header of the last answer; `name` in lower case.
+    /// Returns a header of the last response. `name` must be in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.read[..self.body], name)
     }
 
-    /// The body of the last answer.
+    /// Returns the body of the last response.
     pub(crate) fn body(&self) -> &[u8] {
         &self.read[self.body..]
     }
 
-    /// One request that must succeed, its answer as JSON.
+    /// Sends a request and parses the response as JSON. Fails if the status is not a success.
     pub(crate) async fn json(
         &mut self,
         method: &str,
@@ -119,7 +118,7 @@ impl Client {
         Ok(serde_json::from_str(&text).unwrap_or(Value::Null))
     }
 
-    /// Messages in a queue.
+    /// Returns the number of messages in `queue`.
     pub(crate) async fn depth(&mut self, queue: &str) -> anyhow::Result<u64> {
         let path = format!("/v1/queues/{queue}");
         self.json("GET", &path, &Value::Null).await?["depth"]
@@ -134,7 +133,7 @@ impl Client {
     }
 }
 
-/// The bytes of a head with its empty line, once all have come.
+/// Returns the length of the response head with its blank line, or `None` if it is incomplete.
 fn head_length(bytes: &[u8]) -> Option<usize> {
     let end = bytes.array_windows().position(|four| four == b"\r\n\r\n");
     end.map(|end| end + 4)

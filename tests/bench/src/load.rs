@@ -1,9 +1,9 @@
-//! Load in a closed loop: always so many messages between their put and their committed effect.
+//! A closed-loop load, which keeps a constant number of messages between put and commit.
 //!
-//! The load is a thread of its own, so that what it costs can be told from what the system costs.
-//! It puts as applications in the process do, learns of effects from the store's own counts
-//! ([`crate::watched`]), and measures between two looks at the clock: messages that took effect
-//! meanwhile, wall time, time on the processors. Afterwards all that was put must have arrived.
+//! The load runs on its own thread, so that its CPU time can be separated from the system's. It
+//! puts through the in-process API, and detects output from the store's counts
+//! ([`crate::watched`]). It measures the messages completed, the wall time and the CPU time over an
+//! interval. Afterwards it checks that every message arrived.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,43 +18,43 @@ use crate::cpu::{self, Cpu, Spent};
 use crate::host;
 use crate::watched::Arrived;
 
-/// How long nothing may come out while messages are in.
+/// The run fails if messages are in flight but none completes for this long.
 const STUCK: Duration = Duration::from_secs(20);
 
-/// The load wakes when this part of the messages in flight may be put anew, so that its own
-/// wake-ups are not what is measured. One message in flight is put at once.
+/// The load thread sleeps until one in this many in-flight messages has completed, so that its own
+/// wake-ups do not dominate the result. With one message in flight, it puts again immediately.
 const PART: u64 = 8;
 
-/// What to put, and for how long.
+/// The parameters of a closed-loop load.
 #[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) queue: &'static str,
     pub(crate) body: Bytes,
-    /// Messages between their put and their committed effect.
+    /// The number of messages to keep between their put and the commit of their output.
     pub(crate) in_flight: u64,
-    /// Before this is over nothing is measured.
+    /// The warm-up time before the measurement starts.
     pub(crate) warm: Duration,
     pub(crate) measure: Duration,
 }
 
-/// What was measured.
+/// The results of a closed-loop load.
 pub(crate) struct Measurement {
-    /// Messages whose effect was committed while it was measured.
+    /// The number of messages whose output was committed during the measurement.
     pub(crate) messages: f64,
     pub(crate) seconds: f64,
     pub(crate) spent: Spent,
-    /// Messages put in all.
+    /// The total number of messages put, including the warm-up.
     pub(crate) put: u64,
 }
 
 impl Measurement {
-    /// Wall time of a message, in microseconds.
+    /// Returns the wall time per message, in microseconds.
     pub(crate) fn us(&self) -> f64 {
         self.seconds * 1e6 / self.messages
     }
 }
 
-/// Runs the load on its thread, to its end.
+/// Runs the load to completion on a dedicated thread.
 pub(crate) async fn run(
     handle: Handle,
     arrived: Arc<Arrived>,
@@ -71,13 +71,13 @@ pub(crate) async fn run(
                 Ok(runtime) => runtime.block_on(drive(&handle, &arrived, &load)),
                 Err(error) => Err(error.into()),
             };
-            // Nobody waits any more only when the run has failed already.
+            // The receiver is gone only if the run has already failed.
             let _ = sender.send(taken);
         })?;
     receiver.await.context("the load's thread ended")?
 }
 
-/// A moment of the run.
+/// A snapshot of the clock and the counters at the start or end of the measurement.
 struct Mark {
     at: Instant,
     arrived: u64,
@@ -150,13 +150,12 @@ async fn wait(arrived: &Arrived, count: u64) -> anyhow::Result<()> {
 
 type Putting = JoinSet<anyhow::Result<()>>;
 
-/// Puts one message. A put that is durable at once is over here; another is awaited beside the
-/// rest.
+/// Submits one put. If the put does not complete immediately, it is added to `putting`.
 async fn put_one(handle: &Handle, load: &Load, putting: &mut Putting) -> anyhow::Result<()> {
     let request = PutRequest {
         queue: host::name(load.queue),
-        // Each message has a body of its own, as those have that come in over a connection: a
-        // shared one would have all cores count its holders in one place.
+        // Copy the body, as a put over a connection would. A shared body would make all cores
+        // contend for its reference count.
         body: Bytes::copy_from_slice(&load.body),
         options: PutOptions::default(),
     };
@@ -176,7 +175,7 @@ async fn put_one(handle: &Handle, load: &Load, putting: &mut Putting) -> anyhow:
     }
 }
 
-/// Looks at the puts that are over.
+/// Collects the puts that have completed, and returns the first error.
 fn reap(putting: &mut Putting) -> anyhow::Result<()> {
     while let Some(answer) = putting.try_join_next() {
         answer??;

@@ -1,10 +1,10 @@
-//! What must be known of a machine and a build to judge a figure later.
+//! Describes the machine and the build, so that saved figures can be interpreted later.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// Facts beside the figures. What the system does not tell is null.
+/// Returns a JSON description of the machine and the build. Unavailable values are null.
 pub(crate) fn facts(load_before: &str) -> Value {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let time = std::time::UNIX_EPOCH
@@ -24,7 +24,7 @@ pub(crate) fn facts(load_before: &str) -> Value {
     })
 }
 
-/// Mean number of threads that wanted a processor, over one, five and fifteen minutes.
+/// Returns the system's load averages over one, five and fifteen minutes.
 pub(crate) fn load() -> String {
     let text = read("/proc/loadavg").unwrap_or_default();
     text.split_whitespace()
@@ -38,14 +38,14 @@ fn read(file: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// The first value of that name in a list of `name : value` lines.
+/// Returns the first value for `name` in a file of `name : value` lines.
 fn field(file: &str, name: &str) -> Option<String> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find(|line| line.starts_with(name))?;
     Some(line.split_once(':')?.1.trim().to_owned())
 }
 
-/// The revision that is checked out where the bench runs, marked when files differ from it.
+/// Returns the current Git revision, marked as dirty if there are uncommitted changes.
 fn revision() -> Option<String> {
     let arguments = ["describe", "--always", "--dirty", "--abbrev=12"];
     let answer = Command::new("git").args(arguments).output().ok()?;

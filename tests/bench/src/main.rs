@@ -1,16 +1,16 @@
-//! Benchmarks, run by hand: `cargo bench-oncue SCENARIO|all [--quick] [--rounds N] [--only PART]
-//! [--json FILE] [--chart FILE]`. Each figure is a line `figure <scenario>.<name> <value> <unit>`;
-//! what the project promises is a line `verdict ...`. See the README beside this package.
+//! The benchmarks: `cargo bench-oncue SCENARIO|all [--quick] [--rounds N] [--only PART] [--json
+//! FILE] [--chart FILE]`. Each result is printed as `figure <scenario>.<name> <value> <unit>`, and
+//! each comparison with a target as `verdict ...`. See this package's README.
 //!
-//! The machines are shared and noisy: compare figures of one run, as the ratios do. Numbers of a
-//! debug build say nothing; the alias builds in release.
+//! Timings are noisy, so compare only figures from the same run. Figures from a debug build are
+//! meaningless; the cargo alias builds in release mode.
 //!
-//! A host in a process of its own is this program again: `oncue-bench oncue serve ...` is the whole
-//! command line of `oncue`.
+//! To start a host in a separate process, this program runs itself. `oncue-bench oncue ...` accepts
+//! the whole command line of `oncue`.
 
 #![expect(clippy::print_stdout, reason = "figures are its output")]
 
-/// As the product has it.
+/// The same global allocator as the `oncue` binary uses.
 #[path = "../../../host/allocator.rs"]
 mod allocator;
 mod append_log;
@@ -44,7 +44,7 @@ use anyhow::Context as _;
 use run::Run;
 use scenarios::{SCENARIOS, Scenario};
 
-/// The first argument by which this program is the `oncue` command.
+/// The first argument that makes this program behave as the `oncue` command.
 const COMMAND: &str = "oncue";
 
 fn main() -> ExitCode {
@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     let first = line.get(1).and_then(|first| first.to_str());
     match first {
         Some(COMMAND) => return oncue_cli::run_line(line.into_iter().skip(1).collect(), None),
-        // A host that runs here compiles plugins in a child of its own.
+        // A host runs its own executable as a child process to compile plugins.
         Some(oncue_runtime::plugin::SUBCOMMAND) => return oncue_cli::run_line(line, None),
         _ => {}
     }
@@ -100,7 +100,7 @@ fn bench() -> anyhow::Result<()> {
         let ended = (scenario.run)(&mut run).with_context(|| format!("scenario {}", scenario.name));
         run.end();
         if let Err(error) = ended {
-            // What the others measure is not lost for it.
+            // Continue, so that the other scenarios still report their results.
             println!("failed: {error:#}");
             failed = Some(error);
         }
@@ -116,7 +116,7 @@ fn bench() -> anyhow::Result<()> {
     })
 }
 
-/// The scenarios that were named, in the order of the table.
+/// Returns the scenarios named on the command line, in the order of [`SCENARIOS`].
 fn wanted(names: &[String]) -> anyhow::Result<Vec<&'static Scenario>> {
     for name in names {
         let known = name == "all" || SCENARIOS.iter().any(|scenario| scenario.name == name);

@@ -1,9 +1,9 @@
-//! Load in an open loop: arrivals are fixed in advance, and nothing that happens moves them.
+//! An open-loop load, whose arrival times are fixed in advance.
 //!
-//! Each latency counts from the arrival as it was intended, so that a load which is held up counts
-//! what it held up (no coordinated omission). A latency ends when the guest is entered: its
-//! instance is made and its handler is about to be called. The load sleeps between arrivals, with a
-//! timer as exact as the system has; how late it was itself is a figure beside the others.
+//! Latency is measured from the scheduled arrival time, which avoids coordinated omission. It ends
+//! when the guest has been instantiated and its handler is about to be called. The load generator
+//! sleeps between arrivals with the most precise timer available, and reports its own lateness as a
+//! separate figure.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -23,34 +23,34 @@ use crate::cpu::{self, Cpu, Spent};
 use crate::host;
 use crate::raw_log::RawLog;
 
-/// How long the last messages may take after the last arrival.
+/// The timeout for the remaining messages after the last arrival.
 const TAIL: Duration = Duration::from_secs(20);
 
-/// The first arrival comes so long after the load's begin.
+/// The delay between the start of the load and the first arrival.
 const LEAD: Duration = Duration::from_millis(20);
 
-/// How often it is looked whether they are through.
+/// The interval at which the load polls whether all messages have reached a handler.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// One of this many first arrivals is not counted: the system warms up.
+/// The first `1 / WARM_PART` of the arrivals are a warm-up, and are not counted.
 const WARM_PART: usize = 8;
 
-/// Seed of the arrivals: the same for every contender.
+/// The random seed for the arrival times, which is the same for every contender.
 const SEED: u64 = 7;
 
-/// Arrivals that were fixed in advance, and when each message's guest was entered.
+/// The scheduled arrival times of all messages, and the times at which they reached a handler.
 pub(crate) struct Arrivals {
-    /// Nanoseconds from the beginning.
+    /// Each message's scheduled arrival, in nanoseconds since the start of the load.
     due: Vec<u64>,
     entered: Vec<AtomicU64>,
     missing: AtomicUsize,
-    /// Set when the load begins.
+    /// The time at which the load started.
     begin: OnceLock<Instant>,
 }
 
 impl Arrivals {
-    /// So many a second for so long, at random and independent of each other, from shortly after
-    /// the load's begin on.
+    /// Schedules independent random arrivals (a Poisson process) at the given rate and for the
+    /// given duration, beginning [`LEAD`] after the start of the load.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -75,13 +75,13 @@ impl Arrivals {
         self.due.len() as u64
     }
 
-    /// Notes that a message's guest is entered. Its first attempt counts.
+    /// Records the time at which a message reached its handler. Only the first attempt counts.
     fn note(&self, number: usize, at: Instant) {
         let (Some(entered), Some(begin)) = (self.entered.get(number), self.begin.get()) else {
             return;
         };
         let nanos = at.duration_since(*begin).as_nanos();
-        // 0 stands for never.
+        // Zero means that the message has not reached a handler.
         let nanos = u64::try_from(nanos).unwrap_or(u64::MAX).max(1);
         let first = entered.compare_exchange(0, nanos, Ordering::SeqCst, Ordering::SeqCst);
         if first.is_ok() {
@@ -89,7 +89,7 @@ impl Arrivals {
         }
     }
 
-    /// Waits until all were entered.
+    /// Waits until every message has reached a handler.
     fn wait(&self) -> anyhow::Result<()> {
         let begun = Instant::now();
         while self.missing.load(Ordering::SeqCst) > 0 {
@@ -104,7 +104,7 @@ impl Arrivals {
         Ok(())
     }
 
-    /// Calls `submit` for each arrival at its time; answers by how much each was late.
+    /// Calls `submit` at each scheduled arrival time. Returns how late each call was.
     fn drive(
         &self,
         mut submit: impl FnMut(usize) -> anyhow::Result<()>,
@@ -133,27 +133,26 @@ impl Arrivals {
     }
 }
 
-/// Asks for timers without slack for this thread. Where it is refused, the load is later, and says
-/// so.
+/// Disables timer slack for this thread. If the system refuses, the reported lateness is higher.
 fn exact_timer() {
     let thread = std::fs::read_link("/proc/thread-self");
     let number = thread
         .ok()
         .and_then(|path| Some(path.file_name()?.to_str()?.to_owned()));
     if let Some(number) = number {
-        // Refused on some systems: no reason to stop.
+        // Some systems refuse this, which only makes the timer less precise.
         let _ = std::fs::write(format!("/proc/{number}/timerslack_ns"), "1");
     }
 }
 
-/// What was measured: nanoseconds, in order of size.
+/// The latencies of an open-loop load, sorted and in nanoseconds.
 pub(crate) struct Latencies {
     sorted: Vec<u64>,
     late: Vec<u64>,
-    /// From the first arrival to the last entry.
+    /// The CPU time used from the first arrival until the last message reached a handler.
     spent: Spent,
     messages: f64,
-    /// Tasks that the loop started, and how often it asked the rule.
+    /// The number of tasks that the manager started, and of trigger rule evaluations.
     pub(crate) loop_work: Option<[u64; 2]>,
 }
 
@@ -172,23 +171,23 @@ impl Latencies {
         }
     }
 
-    /// Microseconds that so many per mille of the messages did not exceed.
+    /// Returns the latency at the quantile `per_mille` (0 to 1000), in microseconds.
     pub(crate) fn us(&self, per_mille: usize) -> f64 {
         place(&self.sorted, per_mille)
     }
 
-    /// What the threads spent, a message.
+    /// Formats the CPU time per message for each kind of thread.
     pub(crate) fn by_thread(&self) -> String {
         self.spent.by_thread(self.messages)
     }
 
-    /// So many as there were for each message.
+    /// Divides `count` by the number of messages.
     #[expect(clippy::cast_precision_loss, reason = "some hundred thousands")]
     pub(crate) fn each(&self, count: u64) -> f64 {
         count as f64 / self.messages
     }
 
-    /// The same of the load's own lateness.
+    /// Returns the load generator's lateness at the quantile `per_mille`, in microseconds.
     pub(crate) fn late_us(&self, per_mille: usize) -> f64 {
         place(&self.late, per_mille)
     }
@@ -202,7 +201,8 @@ fn place(sorted: &[u64], per_mille: usize) -> f64 {
         .map_or(f64::NAN, |nanos| *nanos as f64 / 1e3)
 }
 
-/// Learns when guests are entered, from the number that each message carries as its correlation id.
+/// A probe that records when each message reaches a handler. It identifies a message by the number
+/// in its correlation id.
 pub(crate) struct Entries(Arc<Arrivals>);
 
 impl Entries {
@@ -225,8 +225,8 @@ impl Probe for Entries {
     }
 }
 
-/// Puts each arrival to `queue` of a manager whose probe is [`Entries`]. Answers when all were
-/// entered.
+/// Puts a message to `queue` at each arrival time, and returns when all have reached a handler. The
+/// manager's probe must be [`Entries`].
 pub(crate) fn puts(
     handle: &Handle,
     queue: &str,
@@ -235,7 +235,7 @@ pub(crate) fn puts(
 ) -> anyhow::Result<Latencies> {
     let body = Bytes::from(vec![b'x'; length]);
     let queue = host::name(queue);
-    // Answers that do not come at once are awaited on a thread of their own.
+    // Puts that do not complete immediately are awaited on a separate thread.
     let answers = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name(cpu::LOAD)
@@ -276,7 +276,7 @@ pub(crate) fn puts(
     Ok(Latencies::new(arrivals, late, spent))
 }
 
-/// Hands over between threads: what the floor has instead of a queue manager.
+/// A channel between threads, which the baseline uses in place of a queue manager.
 #[derive(Default)]
 struct Channel {
     waiting: Mutex<(VecDeque<usize>, bool)>,
@@ -299,7 +299,7 @@ impl Channel {
         self.more.notify_all();
     }
 
-    /// Up to `most` of what waits; none when it is closed.
+    /// Waits for items and takes up to `most` of them. Returns `None` once the channel is closed.
     fn take(&self, most: usize) -> Option<Vec<usize>> {
         let mut waiting = self.lock();
         loop {
@@ -318,8 +318,8 @@ impl Channel {
     }
 }
 
-/// The same arrivals for bare instances on so many threads, handed over by a channel; with a
-/// folder, each arrival is a record in a raw log first, all that wait in one sync.
+/// Measures the baseline latency by passing the arrivals through a channel to bare instances. If a
+/// directory is given, each arrival is first appended to a raw log there, with group commit.
 pub(crate) fn bare(
     bare: &Bare,
     message: &Arc<Delivered>,

@@ -1,5 +1,5 @@
-//! One measurement of the whole path under load: a new manager, a closed loop, and the proof that
-//! all of the work was done.
+//! Measures the whole path of a message once. Starts a new manager, runs a closed-loop load, and
+//! checks that every message was handled.
 
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -16,19 +16,19 @@ use crate::host::{self, Flag, Setup};
 use crate::load::{self, Load, Measurement};
 use crate::watched::{self, Arrived};
 
-/// Where messages are.
+/// The kind of store and persistence that a measurement uses.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Storage {
-    /// In the memory store.
+    /// Messages in the in-memory store.
     Memory,
-    /// In the embedded store, not persistent.
+    /// Non-persistent messages in the embedded store.
     Volatile,
-    /// In the embedded store, persistent.
+    /// Persistent messages in the embedded store.
     Durable,
 }
 
 impl Storage {
-    /// A new store for them, in a folder of its own if it needs one.
+    /// Creates an empty store of this kind. An embedded store is placed inside `directory`.
     pub(crate) fn store(self, directory: &Path) -> anyhow::Result<Arc<dyn Store>> {
         match self {
             Self::Memory => Ok(host::memory()),
@@ -37,21 +37,21 @@ impl Storage {
     }
 }
 
-/// How the echo sample is run.
+/// The configuration for one measurement of the echo sample.
 pub(crate) struct Way {
     pub(crate) kept: Storage,
-    /// Messages between their put and their committed effect.
+    /// The number of messages to keep between their put and the commit of their output.
     pub(crate) in_flight: u64,
-    /// Bytes of a message.
+    /// The length of a message body, in bytes.
     pub(crate) length: usize,
-    /// Worker threads; one for each core when not said.
+    /// The number of worker threads. The default is one per core.
     pub(crate) workers: Option<NonZeroUsize>,
     pub(crate) queue: &'static [Flag],
     pub(crate) process: &'static [Flag],
     pub(crate) measure: Duration,
 }
 
-/// Runs it once. What the manager counted comes with it.
+/// Runs one measurement, and returns its results with the manager's counters.
 pub(crate) async fn measure(
     sandbox: &Sandbox,
     echo: &Arc<Loaded>,

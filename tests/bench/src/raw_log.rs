@@ -1,8 +1,8 @@
-//! What a disk and a guest allow together: a file that records are appended to, group after group,
-//! with nothing that could find them again.
+//! The upper bound for durable throughput: guest calls combined with an append-only file that has
+//! no index.
 //!
-//! Each record has a checksum, each group one write and one sync. What a store does beside that
-//! (an index, cursors, checks) is what the comparison shows.
+//! Each record has a checksum, and each group of records takes one write and one sync. Comparing a
+//! real store with this baseline shows the cost of its indexes, cursors and checks.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -17,10 +17,10 @@ use oncue_runtime::bare::Bare;
 use crate::cpu::Cpu;
 use crate::floor::Cost;
 
-/// Bytes beside the body in a record: about what a message's header takes.
+/// The bytes that a record adds to its body, which is about the size of a message header.
 const HEADER: usize = 48;
 
-/// A file that is only appended to.
+/// An append-only file of fixed-size, checksummed records.
 pub(crate) struct RawLog {
     file: File,
     record: Vec<u8>,
@@ -28,7 +28,7 @@ pub(crate) struct RawLog {
 }
 
 impl RawLog {
-    /// A new file in a folder, for records with bodies of so many bytes.
+    /// Creates a log file in `directory`, for records whose bodies are `body` bytes long.
     pub(crate) fn create(directory: &Path, body: usize) -> anyhow::Result<Self> {
         let path = directory.join("raw.log");
         let file = OpenOptions::new()
@@ -44,7 +44,7 @@ impl RawLog {
         })
     }
 
-    /// Appends so many records and syncs once.
+    /// Appends `records` records, and then syncs once.
     pub(crate) fn append(&mut self, records: usize) -> anyhow::Result<()> {
         self.group.clear();
         for _ in 0..records {
@@ -57,19 +57,19 @@ impl RawLog {
     }
 }
 
-/// Messages on their way, by what they wait for.
+/// The number of in-flight messages at each stage of the pipeline.
 #[derive(Default)]
 struct Stages {
-    /// Their first record.
+    /// The number of messages waiting for their put record to be written.
     to_put: usize,
     to_call: usize,
-    /// Their second record.
+    /// The number of messages waiting for their completion record to be written.
     to_settle: usize,
     closed: bool,
     failed: Option<String>,
 }
 
-/// What the committer and the guests' threads share.
+/// The state shared by the committer thread and the guest threads.
 #[derive(Default)]
 struct LogState {
     stages: Mutex<Stages>,
@@ -84,9 +84,9 @@ impl LogState {
     }
 }
 
-/// What a message costs the best that a queue manager could be here: two records a message, in
-/// groups of all that wait, and one guest's call between them on so many threads; always so many
-/// messages in flight.
+/// Measures the lowest cost per message that any durable queue manager could reach on this machine.
+/// Each message takes two group-committed records with one guest call between them, and the number
+/// of messages in flight is constant.
 pub(crate) fn ceiling(
     log: &mut RawLog,
     bare: &Bare,
@@ -109,7 +109,7 @@ pub(crate) fn ceiling(
     })
 }
 
-/// The committer: until the time is over.
+/// Runs the committer loop until the measurement time is over.
 fn commit(
     log: &mut RawLog,
     shared: &LogState,
@@ -123,7 +123,7 @@ fn commit(
         log.append(puts + settles)?;
         done += settles as u64;
         let mut stages = shared.lock();
-        // Each that is done makes room for another.
+        // Each completed message is replaced by a new one.
         stages.to_put += settles;
         stages.to_call += puts;
         drop(stages);
@@ -143,7 +143,7 @@ fn commit(
     }
 }
 
-/// Takes all that waits for the disk.
+/// Waits for pending records and takes them all. Returns the counts for both kinds of record.
 fn next_group(shared: &LogState) -> anyhow::Result<(usize, usize)> {
     let mut stages = shared.lock();
     loop {
@@ -161,7 +161,7 @@ fn next_group(shared: &LogState) -> anyhow::Result<(usize, usize)> {
     }
 }
 
-/// A thread of guests.
+/// Runs one guest thread, which calls a bare instance for each message that has been put.
 fn guests(shared: &LogState, thread: usize, bare: &Bare, message: &Arc<Delivered>) {
     loop {
         let mut stages = shared.lock();

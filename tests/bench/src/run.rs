@@ -1,45 +1,46 @@
-//! One run: samples of every contender, taken in turns, and what is made of them at the end.
+//! Collects the samples of a benchmark run, and computes figures, ratios and verdicts from them.
 //!
-//! A scenario gives each figure one sample a round, all contenders in each round, so that the noise
-//! of the machine meets them alike. A figure is the median of its samples; a ratio is the median of
-//! the ratios of the same round; a verdict holds a figure against what the project promises.
+//! A scenario measures every contender once per round, so that machine noise affects them equally.
+//! A figure is the median of its samples. A ratio is the median of the per-round ratios. A verdict
+//! compares a figure with its target.
 
 use std::collections::HashMap;
 
 use crate::figures::{Figure, Figures, Verdict, median, spread};
 
-/// Rounds of a scenario when nothing else is asked for.
+/// The default number of rounds per scenario.
 const ROUNDS: usize = 5;
 
-/// Rounds of a quick run.
+/// The number of rounds with `--quick`.
 const QUICK_ROUNDS: usize = 3;
 
-/// What a figure must keep to.
+/// The target that a figure should meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bound {
     AtMost(f64),
     AtLeast(f64),
 }
 
-/// A promise, until the scenario is over.
+/// A target that is checked when the scenario ends.
 struct Promise {
     name: String,
     figure: String,
     bound: Bound,
 }
 
-/// A run of the benchmarks.
+/// The options and collected samples of one benchmark run.
 #[derive(Default)]
 pub(crate) struct Run {
-    /// Each scenario is to end within a minute.
+    /// Whether `--quick` was given, in which case each scenario should end within a minute.
     pub(crate) quick: bool,
-    /// Rounds, if the caller named them.
+    /// The number of rounds, if `--rounds` was given.
     pub(crate) rounds: Option<usize>,
-    /// Only contenders whose name has one of these parts; all when there is none.
+    /// The `--only` filters. A contender runs if its name contains any of them, or if there are
+    /// none.
     pub(crate) only: Vec<String>,
     pub(crate) figures: Figures,
     scenario: &'static str,
-    /// What is done now is not kept.
+    /// Whether the current round is a warm-up, whose samples are discarded.
     warming: bool,
     samples: Vec<(String, &'static str, Vec<f64>)>,
     known: HashMap<String, usize>,
@@ -47,37 +48,38 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// A scenario begins.
+    /// Starts collecting samples for `scenario`.
     pub(crate) fn begin(&mut self, scenario: &'static str) {
         self.scenario = scenario;
         self.warming = false;
     }
 
-    /// A round begins. Round 0 warms up, for scenarios that make one more than [`Run::rounds`]:
-    /// what it samples and notes is dropped. It touches the memory that the later rounds use
-    /// again, as a host does that has run for a while; on a virtual machine a first touch of a
-    /// page can cost more than the message in it.
+    /// Starts a round, for scenarios that run one more round than [`Run::rounds`]. Round 0 is a
+    /// warm-up whose samples and notes are discarded. It touches the memory that later rounds
+    /// reuse, because on a virtual machine a first page fault can cost more than handling a
+    /// message.
     pub(crate) fn begin_round(&mut self, round: usize) {
         self.warming = round == 0;
     }
 
-    /// How many rounds to make.
+    /// Returns the number of measured rounds.
     pub(crate) fn rounds(&self) -> usize {
         let usual = if self.quick { QUICK_ROUNDS } else { ROUNDS };
         self.rounds.unwrap_or(usual).max(1)
     }
 
-    /// The size of something: smaller in a quick run.
+    /// Returns `quick` in a quick run, and `full` otherwise.
     pub(crate) fn size<T>(&self, full: T, quick: T) -> T {
         if self.quick { quick } else { full }
     }
 
-    /// Whether a contender was asked for (`--only`). Floors need not ask.
+    /// Returns whether `--only` selects this contender. Baselines may run regardless.
     pub(crate) fn wants(&self, contender: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|part| contender.contains(part))
     }
 
-    /// The contenders' numbers in the order of a round: each round begins with another one.
+    /// Returns the contenders' indexes in the order for `round`. Each round starts with a different
+    /// contender.
     #[expect(
         clippy::unused_self,
         reason = "an order of the run's, should it come to know better"
@@ -88,7 +90,7 @@ impl Run {
             .collect()
     }
 
-    /// A sample of a figure: one a round.
+    /// Records this round's sample for the figure `name`.
     pub(crate) fn sample(&mut self, name: &str, value: f64, unit: &'static str) {
         if self.warming {
             return;
@@ -103,7 +105,7 @@ impl Run {
         }
     }
 
-    /// How one figure compares with another, round by round, under the name `of/to`.
+    /// Adds a figure named `of/to`, whose samples are the per-round ratios of the two figures.
     pub(crate) fn ratio(&mut self, of: &str, to: &str) {
         let ratios: Vec<f64> = self
             .values(of)
@@ -116,7 +118,7 @@ impl Run {
         }
     }
 
-    /// The samples of a figure so far.
+    /// Returns the samples recorded so far for the figure `name`.
     pub(crate) fn values(&self, name: &str) -> &[f64] {
         let place = self
             .known
@@ -125,9 +127,9 @@ impl Run {
         place.map_or(&[], |(_, _, values)| values)
     }
 
-    /// Holds a figure of this scenario against a promise. Printed at the end as
-    /// `verdict <scenario>.<name> <value> <bound> ok|missed`; it never fails the run. A figure that
-    /// was not asked for has none.
+    /// Sets a target for one of this scenario's figures. The result is printed at the end as
+    /// `verdict <scenario>.<name> <value> <bound> ok|missed`, and never fails the run. A figure
+    /// that was not measured gets no verdict.
     pub(crate) fn verdict(&mut self, name: &str, figure: &str, bound: Bound) {
         self.promises.push(Promise {
             name: name.to_owned(),
@@ -136,7 +138,7 @@ impl Run {
         });
     }
 
-    /// Says under which settings a contender ran.
+    /// Reports the settings with which a contender ran.
     pub(crate) fn note(&mut self, what: &str, text: &str) {
         if self.warming {
             return;
@@ -146,7 +148,7 @@ impl Run {
             .note(&format!("{}.{what}", self.scenario), text);
     }
 
-    /// A scenario is over: its figures are printed and kept.
+    /// Ends the current scenario, and prints and records its figures and verdicts.
     pub(crate) fn end(&mut self) {
         let promises = std::mem::take(&mut self.promises);
         let held = promises.into_iter().filter_map(|promise| {

@@ -1,4 +1,5 @@
-//! A host in a process of its own: this program again, as `oncue serve`. And what processes cost.
+//! Runs a host in a child process, by starting this program again as `oncue serve`. Also measures
+//! the CPU time of processes.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -10,18 +11,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-/// How long a process may take until it is ready, and to end.
+/// The timeout for a process to become ready.
 pub(crate) const START_TIME: Duration = Duration::from_secs(60);
 const STOP_TIME: Duration = Duration::from_secs(20);
 
-/// How often a process that should end is looked at.
+/// The interval at which a stopping process is polled.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Before the address in the ready line, and the line's greatest length in bytes.
+/// The text that precedes the address in the host's ready line.
 const READY: &str = "oncue: ready on http://";
 const MAX_LINE: u64 = 8 << 10;
 
-/// A process that is ended with its value.
+/// A child process that is stopped on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
@@ -29,14 +30,14 @@ impl Process {
         self.0.id()
     }
 
-    /// Ends it as an operator would, and by force when that takes too long.
+    /// Sends `SIGTERM` to the process, and kills it if it does not exit in time.
     pub(crate) fn end(&mut self) {
         let asked = self.0.id().to_string();
         let _ = Command::new("kill").args(["-TERM", &asked]).status();
         self.wait();
     }
 
-    /// Waits until it has ended, and ends it by force when that takes too long.
+    /// Waits for the process to exit, and kills it if that takes too long.
     pub(crate) fn wait(&mut self) {
         let begun = Instant::now();
         while begun.elapsed() < STOP_TIME {
@@ -114,24 +115,23 @@ impl Server {
     }
 }
 
-/// Hands the first line over, then reads on so that the pipe stays open.
+/// Sends the first line of output to `first`, and then keeps reading so that the pipe stays open.
 fn read_out(out: ChildStdout, first: &mpsc::SyncSender<String>) {
     let mut reader = BufReader::new(out);
     let mut line = String::new();
     if reader.by_ref().take(MAX_LINE).read_line(&mut line).is_ok() {
-        // Whoever waited may have given up.
+        // The receiver may have timed out.
         let _ = first.send(line);
     }
     let _ = std::io::copy(&mut reader, &mut std::io::sink());
 }
 
-/// Seconds of processor time that a process has used so far, all its threads together; 0 when the
-/// system does not tell.
+/// Returns the CPU time that all threads of a process have used, in seconds, or 0 if unknown.
 pub(crate) fn processor_seconds(process: u32) -> f64 {
-    /// Ticks a second in `/proc`, by the kernel's interface.
+    /// The number of clock ticks per second in `/proc`, which the kernel's ABI fixes.
     const TICKS: f64 = 100.0;
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    // The name, in parentheses, may hold anything.
+    // Skip the process name, which is in parentheses and may contain any character.
     let fields = stat.rsplit(')').next().unwrap_or_default();
     let ticks = |place: usize| -> f64 {
         let field = fields.split_whitespace().nth(place);

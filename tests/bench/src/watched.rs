@@ -1,5 +1,5 @@
-//! A store that tells how many messages have arrived in a queue, without anybody asking it: the
-//! load learns of effects the moment they are committed and costs the system nothing for it.
+//! A store wrapper that counts the messages committed to one queue. The load generator uses it to
+//! detect output immediately, without the cost of polling the manager.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,12 +10,12 @@ use oncue_store::wrapper::Wrapper;
 use oncue_store::{ChangeSink, StopReason, Store};
 use tokio::sync::Notify;
 
-/// Messages that have arrived in a queue.
+/// A counter of the messages that have been committed to one queue.
 #[derive(Debug)]
 pub(crate) struct Arrived {
     queue: QueueName,
     count: AtomicU64,
-    /// The count at which who waits is woken.
+    /// The count at which the waiting task is woken.
     wanted: AtomicU64,
     woken: Notify,
 }
@@ -30,12 +30,12 @@ impl Arrived {
         })
     }
 
-    /// How many so far.
+    /// Returns the number of messages that have arrived so far.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Waits until there are so many. One waiter at a time.
+    /// Waits until `count` messages have arrived. Only one task may wait at a time.
     pub(crate) async fn reached(&self, count: u64) {
         self.wanted.store(count, Ordering::SeqCst);
         while self.count() < count {
@@ -59,19 +59,19 @@ impl Arrived {
     }
 }
 
-/// A store whose changes are watched.
+/// A store wrapper that passes committed changes to an [`Arrived`] counter.
 struct Watched {
     behind: Arc<dyn Store>,
     arrived: Arc<Arrived>,
 }
 
-/// `behind`, watched.
+/// Wraps the store `behind`, so that its commits update `arrived`.
 pub(crate) fn watch(behind: Arc<dyn Store>, arrived: &Arc<Arrived>) -> Arc<dyn Store> {
     let arrived = Arc::clone(arrived);
     Arc::new(Watched { behind, arrived })
 }
 
-/// Tells the manager first, then counts.
+/// A change sink that notifies the manager first, and then updates the counter.
 struct Sink {
     behind: Arc<dyn ChangeSink>,
     arrived: Arc<Arrived>,

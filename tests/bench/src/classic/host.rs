@@ -1,4 +1,5 @@
-//! Both contenders: a manager that starts tasks itself, or by way of a monitor.
+//! The manager for both sides of the comparison. It starts tasks either directly or through a
+//! trigger monitor.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -27,29 +28,29 @@ use super::monitor::{INITIATION_QUEUE, Monitor};
 use crate::host::name;
 use crate::watched::{Arrived, watch};
 
-/// Bytes of a trigger message in the classic design.
+/// The size of a trigger message in the classic design, in bytes.
 const TRIGGER_MESSAGE: usize = 684;
 
-/// Where the handler puts its messages.
+/// The queue to which the handler puts its output.
 pub(crate) const OUT: &str = "echo.out";
 
-/// Stands for the component's digest: there is one component.
+/// A placeholder for the digest of the only component.
 const DIGEST: &str = "echo";
 
-/// How long a manager may take to end.
+/// The timeout for a manager's shutdown.
 const END: Duration = Duration::from_secs(5);
 
-/// Most starts of one queue at a time, where messages are started one by one.
+/// The queue's `max-tasks` in the workload that starts one task per message.
 const STARTS: &str = "64";
 
-/// What is put to, and by which rule it starts.
+/// A workload: the number of queues and their trigger type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Shape {
-    /// One queue, started at the first message, drained until it is empty.
+    /// One queue, whose first message starts a task that drains the queue.
     Busy,
-    /// Many queues, each started at its first message.
+    /// Many queues, each of which starts a task on its first message.
     Many,
-    /// One queue, one start for every message.
+    /// One queue that starts a task for every message.
     Every,
 }
 
@@ -63,7 +64,7 @@ impl Shape {
     }
 
     pub(crate) fn queues(self) -> Vec<QueueName> {
-        /// Queues of [`Shape::Many`].
+        /// The number of queues in the workload [`Shape::Many`].
         const MANY: usize = 256;
         let count = if self == Self::Many { MANY } else { 1 };
         (0..count)
@@ -84,14 +85,14 @@ impl Shape {
     }
 }
 
-/// Where the initiation queue is, if there is one.
+/// Where the initiation queue is stored, if there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Initiation {
-    /// Nowhere: the manager starts tasks itself.
+    /// There is no initiation queue, and the manager starts tasks directly.
     None,
-    /// In the same store, its messages not persistent.
+    /// The initiation queue is in the main store, with non-persistent messages.
     SameStore,
-    /// In a store of its own that has no disk: nothing on it ever waits for a sync.
+    /// The initiation queue is in a separate in-memory store, so it never waits for a disk sync.
     OwnMemory,
 }
 
@@ -105,7 +106,7 @@ impl Initiation {
     }
 }
 
-/// A contender that runs.
+/// A running queue manager for one side of the comparison.
 pub(crate) struct Host {
     manager: QueueManager,
     pub(crate) handle: Handle,
@@ -114,13 +115,13 @@ pub(crate) struct Host {
     classic: Option<Classic>,
 }
 
-/// What only the classic one has.
+/// The additional state of a host that uses an initiation queue.
 struct Classic {
     tasks: Arc<Tasks>,
-    /// The manager with the initiation queue, if it is another one.
+    /// The manager that holds the initiation queue, if that is separate from the main manager.
     own: Option<QueueManager>,
     initiation: Handle,
-    /// Ends the server when it is dropped.
+    /// Dropping this sender stops the HTTP server.
     _stop: tokio::sync::oneshot::Sender<()>,
     api: std::net::SocketAddr,
     starts: std::net::SocketAddr,
@@ -171,7 +172,7 @@ impl Host {
         })
     }
 
-    /// A queue that nothing serves.
+    /// Defines a queue without a trigger, so that its messages accumulate.
     #[cfg(feature = "peers")]
     pub(crate) async fn keep(&self, queue: &QueueName) -> anyhow::Result<()> {
         let patch = patch(&[("trigger", "none"), ("max-depth", "100000000")])?;
@@ -179,13 +180,13 @@ impl Host {
         Ok(())
     }
 
-    /// A monitor in a process of its own; none where there is no initiation queue.
+    /// Starts a trigger monitor process. Returns `None` if the host has no initiation queue.
     pub(crate) fn monitor(&self) -> anyhow::Result<Option<Monitor>> {
         let start = |classic: &Classic| Monitor::start(classic.api, classic.starts);
         self.classic.as_ref().map(start).transpose()
     }
 
-    /// Trigger messages that nobody has got.
+    /// Returns the number of trigger messages that are waiting on the initiation queue.
     pub(crate) async fn piled_up(&self) -> anyhow::Result<u64> {
         match &self.classic {
             Some(classic) => Ok(classic
@@ -198,7 +199,7 @@ impl Host {
         }
     }
 
-    /// Fails unless so many messages were handled and none is left or dead.
+    /// Checks that exactly `put` messages were handled, and that none is left or dead-lettered.
     pub(crate) async fn check(&self, put: u64) -> anyhow::Result<()> {
         let out = self.handle.queues().get(name(OUT)).await?.depth;
         let dead = self.handle.status().await?.dead_letters;
@@ -248,7 +249,7 @@ impl Classic {
             initiation.clone(),
             ServerOptions::default(),
             async move {
-                // Its sender is dropped to end the serving.
+                // Dropping the sender stops the server.
                 let _ = stopped.await;
             },
         );
@@ -269,7 +270,7 @@ impl Classic {
 
 async fn begin(store: Arc<dyn Store>, tasks: Arc<dyn TaskHost>) -> anyhow::Result<QueueManager> {
     let clock = Arc::new(SystemClock);
-    // The start waits for the disk, which a runtime's own thread may not.
+    // Starting blocks on the disk, which is not allowed on an async runtime thread.
     let begin = move || QueueManager::start(ManagerConfig::default(), store, clock, tasks);
     Ok(tokio::task::spawn_blocking(begin).await??)
 }
@@ -284,7 +285,7 @@ fn patch(flags: &[(&str, &str)]) -> anyhow::Result<QueuePatch> {
 
 fn definitions(shape: Shape) -> anyhow::Result<PluginUpdate> {
     let plugin = PluginName::new("echo")?;
-    // Little enough that what is reserved never holds a start back.
+    // The limits are small enough that reserving them never delays a start.
     let flags = [
         ("grants.put", OUT),
         ("memory", "4MiB"),
@@ -317,13 +318,13 @@ fn definitions(shape: Shape) -> anyhow::Result<PluginUpdate> {
     })
 }
 
-/// The sandbox, with or without the detour.
+/// A task host that runs tasks in the sandbox, optionally after a detour through the monitor.
 struct Tasks {
     behind: WasmTaskHost,
     is_classic: bool,
-    /// The manager of the initiation queue: it starts after this.
+    /// The manager that holds the initiation queue. It is set later, because it starts afterwards.
     initiation: OnceLock<Handle>,
-    /// Starts whose trigger message is under way, by their numbers.
+    /// The tasks whose trigger messages have not yet come back from the monitor, by start number.
     waiting: Mutex<HashMap<u64, Arc<TaskSession>>>,
     next: AtomicU64,
     runtime: tokio::runtime::Handle,
@@ -346,7 +347,7 @@ impl Tasks {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The monitor asks for a start.
+    /// Runs the waiting task with this start number, at the monitor's request.
     fn begin(&self, number: u64) -> anyhow::Result<()> {
         let session = self
             .waiting()
@@ -377,14 +378,14 @@ impl TaskHost for Tasks {
                 body: Bytes::from(body),
                 options: PutOptions::default(),
             };
-            // It fails only when the manager ends.
+            // The put fails only when the manager is shutting down.
             let _ = initiation.put(vec![put], None).await;
         });
         Ok(())
     }
 }
 
-/// A host that has nothing to start.
+/// A task host that refuses every start, for the manager that holds only the initiation queue.
 struct Idle;
 
 impl TaskHost for Idle {
@@ -393,7 +394,8 @@ impl TaskHost for Idle {
     }
 }
 
-/// Starts what monitors ask for: a line with a number each, answered by a line.
+/// Accepts connections from monitors. Each line that a monitor sends is the number of a task to
+/// start, and is answered with one line.
 async fn take_starts(listener: TcpListener, tasks: Arc<Tasks>) -> anyhow::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;

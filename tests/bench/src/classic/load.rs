@@ -1,8 +1,10 @@
-//! The same load for both: in a closed loop for throughput, at a fixed rate for latency.
+//! Generates the same load for both designs: a closed loop for throughput, and a fixed rate for
+//! latency.
 //!
-//! At a fixed rate a message's time counts from the moment at which it was due, so a put that had
-//! to wait is not forgiven. Effects are paired with puts in their order: queues are served first
-//! come, first served, and tasks that overtake each other change single times, not their spread.
+//! At a fixed rate, latency is measured from the time when a message was due, so a delayed put
+//! counts against the system. Outputs are matched to puts by their order, because queues are first
+//! in, first out. Tasks that overtake each other change individual latencies, but not their
+//! distribution.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,19 +22,19 @@ use super::monitor::Monitor;
 use crate::callers::{micros, quantile};
 use crate::watched::Arrived;
 
-/// How long the last messages of a load may take.
+/// The timeout for the last messages of a load to be handled.
 const STUCK: Duration = Duration::from_secs(30);
 
-/// Putters of the closed loop.
+/// The number of concurrent producers in the closed loop.
 const PUTTERS: usize = 64;
 
-/// Bytes of a body.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1 << 10;
 
-/// How often an outage's end is looked for.
+/// The interval at which recovery from an outage is polled.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// What is behind at most once an outage is over, in seconds of the load.
+/// The backlog at which the host has recovered from an outage, in seconds' worth of load.
 const CAUGHT_UP: f64 = 0.02;
 
 fn body() -> Bytes {
@@ -54,7 +56,8 @@ async fn reached(arrived: &Arrived, count: u64) -> anyhow::Result<()> {
     waited.with_context(|| format!("{} of {count} messages were handled", arrived.count()))
 }
 
-/// Messages handled a second while there are always so many in flight; and how many were put.
+/// Keeps a constant number of messages in flight. Returns the messages handled per second and the
+/// total number put.
 pub(crate) async fn closed(
     host: &Host,
     in_flight: usize,
@@ -79,7 +82,7 @@ pub(crate) async fn closed(
             let (room, number) = (Arc::clone(&room), Arc::clone(&number));
             let (handle, queues, body) = (host.handle.clone(), host.queues.clone(), body());
             tokio::spawn(async move {
-                // Closed at the end of the run.
+                // The semaphore is closed at the end of the run.
                 while let Ok(permit) = room.acquire().await {
                     permit.forget();
                     let place = number.fetch_add(1, Ordering::Relaxed) % queues.len() as u64;
@@ -104,17 +107,17 @@ pub(crate) async fn closed(
     Ok((handled as f64 / seconds, put))
 }
 
-/// What a load at a fixed rate saw.
+/// The results of a fixed-rate load.
 pub(crate) struct Open {
-    /// Messages put.
+    /// The number of messages that were put.
     pub(crate) put: u64,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
-    /// The longest.
+    /// The highest latency of any message.
     pub(crate) max: f64,
 }
 
-/// A load at a fixed rate that runs.
+/// A fixed-rate load that is in progress.
 struct Rate {
     begun: Instant,
     rate: f64,
@@ -164,7 +167,7 @@ impl Rate {
         }
     }
 
-    /// Messages that were due by now and are not handled.
+    /// Returns the number of messages that are due but have not been handled yet.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -176,7 +179,7 @@ impl Rate {
             .saturating_sub(arrived.count() - self.before)
     }
 
-    /// Waits for the last message.
+    /// Waits until the last message has been handled, and returns the results.
     async fn end(self) -> anyhow::Result<Open> {
         let (putting, handled) = (self.putting, self.handled);
         let join = move || (putting.join(), handled.join());
@@ -205,7 +208,7 @@ fn due(begun: Instant, rate: f64, number: u64) -> Instant {
     begun + Duration::from_secs_f64(number as f64 / rate)
 }
 
-/// Notes when each effect was there, on a thread of its own.
+/// Records the time at which each output message arrives. Runs on a dedicated thread.
 fn see(arrived: &Arrived, before: u64, total: u64) -> anyhow::Result<Vec<Instant>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -223,26 +226,26 @@ fn see(arrived: &Arrived, before: u64, total: u64) -> anyhow::Result<Vec<Instant
     })
 }
 
-/// Messages at a fixed rate, to the last effect.
+/// Puts `rate` messages per second for `time`, and waits until all have been handled.
 pub(crate) async fn open(host: &Host, rate: f64, time: Duration) -> anyhow::Result<Open> {
     Rate::start(host, rate, time).end().await
 }
 
-/// What an outage of the monitor did.
+/// The results of a load during which the trigger monitor was stopped.
 pub(crate) struct Outage {
     pub(crate) open: Open,
-    /// Messages handled while it was down.
+    /// The number of messages handled while the monitor was down.
     pub(crate) handled: u64,
-    /// Trigger messages on the initiation queue at its end.
+    /// The number of trigger messages on the initiation queue at the end of the outage.
     pub(crate) piled_up: u64,
-    /// Messages due and not handled at its end.
+    /// The number of messages that were due but not handled at the end of the outage.
     pub(crate) behind: u64,
-    /// Milliseconds from the start of the next monitor until nothing was behind.
+    /// The time from restarting the monitor until the backlog was cleared, in milliseconds.
     pub(crate) recovery: f64,
 }
 
-/// Messages at a fixed rate for three times as long, with no monitor in the second part. Where
-/// there is none in the first place, nothing is down.
+/// Runs a fixed-rate load for three equal periods, and stops the monitor during the second. A host
+/// without a monitor has no outage.
 pub(crate) async fn outage(
     host: &Host,
     monitor: &mut Option<Monitor>,

@@ -1,21 +1,22 @@
-//! The classic architecture over this project's own store and runtime: a trigger message on an
-//! initiation queue, a separate monitor that reads it over the API and starts the application.
+//! The classic triggering architecture, built on oncue's own store and runtime. The manager puts a
+//! trigger message on an initiation queue, and a separate monitor reads it and starts the
+//! application.
 //!
-//! How it maps, and where it is kinder to the classic design than that design is:
+//! The model follows the classic design, and favours it wherever the two differ:
 //!
-//! - The rule fires for `first` and `every`, and again when the last server closes and messages are
-//!   left: the manager's own rule decides, with the same conditions.
-//! - The queue manager puts a trigger message, not persistent, on the initiation queue: so does the
-//!   host, one of the same size, instead of starting the task.
-//! - The trigger monitor, a process of its own, gets it, one at a time: so does the child process,
-//!   over HTTP on a connection kept alive, and it acknowledges beside its next step.
-//! - The monitor starts a program, which connects, opens the queue and drains it in units of work:
-//!   here it sends the number of the start over a connection kept open, and the host runs that task
-//!   in its pooled sandbox, next to the store, with every saving of the product.
-//! - Trigger messages pile up on the initiation queue: here too, up to max-tasks a queue; further
-//!   starts wait as owed ones, so that nothing overflows or is lost.
+//! - Triggers fire for `first` and `every`, and again when the last task ends with messages left.
+//!   The manager's own trigger rule decides this, with the classic conditions.
+//! - Instead of starting a task, the host puts a non-persistent trigger message of the classic size
+//!   on the initiation queue.
+//! - The monitor is a child process that gets one trigger message at a time over a keep-alive HTTP
+//!   connection. It acknowledges each message concurrently with its next step.
+//! - A classic monitor starts a program, which connects, opens the queue and drains it. This
+//!   monitor only sends a start number over an open connection. The host then runs the task in its
+//!   pooled sandbox, with all of oncue's optimisations.
+//! - Trigger messages accumulate on the initiation queue, up to `max-tasks` per queue. Further
+//!   starts stay pending in the manager, so nothing overflows or is lost.
 //!
-//! So the two contenders differ by nothing but the way from the rule to the start of the task.
+//! The two sides therefore differ only in the path from the trigger rule to the task's start.
 
 mod host;
 mod load;

@@ -1,5 +1,5 @@
-//! The trigger monitor: a process of its own that reads the initiation queue over the API, one
-//! trigger message at a time, and has the application started.
+//! The trigger monitor: a separate process that reads trigger messages from the initiation queue
+//! over HTTP, one at a time, and asks the host to start a task for each.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -13,14 +13,14 @@ use tokio::sync::oneshot;
 use crate::http::{self, Client};
 use crate::server::Process;
 
-/// The first argument by which this program is a monitor: then the addresses of the API and of the
-/// starts.
+/// The first argument that makes this program run as a trigger monitor. It is followed by the
+/// addresses of the HTTP API and of the listener for task starts.
 pub(crate) const MONITOR: &str = "classic-monitor";
 
-/// The queue that it reads.
+/// The name of the queue from which the monitor reads trigger messages.
 pub(super) const INITIATION_QUEUE: &str = "initiation";
 
-/// A monitor that runs. Dropping it ends it when it is done with the message in its hand.
+/// A running monitor process. On drop, it finishes the message in flight and then exits.
 pub(crate) struct Monitor {
     process: Process,
 }
@@ -37,7 +37,7 @@ impl Monitor {
         })
     }
 
-    /// Fails when it has ended by itself.
+    /// Returns an error if the monitor process has exited unexpectedly.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
         match self.process.0.try_wait()? {
             None => Ok(()),
@@ -48,13 +48,13 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        // The end of its input asks it to end.
+        // Closing the monitor's standard input tells it to exit.
         drop(self.process.0.stdin.take());
         let _ = self.process.0.wait();
     }
 }
 
-/// The monitor's own process.
+/// Runs the monitor. This is the entry point of the child process.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let [api, starts] = arguments else {
         anyhow::bail!("the monitor takes two addresses");
@@ -78,7 +78,7 @@ async fn watch(api: SocketAddr, starts: SocketAddr) -> anyhow::Result<()> {
     loop {
         let status = tokio::select! {
             status = getter.send(&get) => status?,
-            // A message that was got meanwhile goes back with the connection.
+            // If a message was leased meanwhile, closing the connection returns it to the queue.
             _ = &mut end => return Ok(()),
         };
         match status {
@@ -105,7 +105,7 @@ async fn watch(api: SocketAddr, starts: SocketAddr) -> anyhow::Result<()> {
     }
 }
 
-/// Answered when this process's input ends.
+/// Returns a receiver that completes when this process's standard input is closed.
 fn input_ended() -> oneshot::Receiver<()> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
@@ -115,7 +115,7 @@ fn input_ended() -> oneshot::Receiver<()> {
     receiver
 }
 
-/// Has the application started.
+/// Asks the host to start the task with this start number.
 async fn start(
     number: &str,
     reader: &mut BufReader<OwnedReadHalf>,

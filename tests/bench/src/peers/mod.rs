@@ -1,9 +1,8 @@
-//! Other queues of messages, installed from their registries, run by their own servers and called
-//! by their own native clients, as their users would; and this project's, called the same way.
+//! Runs other message queues and oncue under the same load, each through its native client.
 //!
-//! Each answers a put only when the message is on the disk, except where its name says otherwise,
-//! and handles a message by putting one of the same bytes and acknowledging the first, both
-//! durable. Nothing here installs anything: see the script `install-peers`.
+//! Every contender confirms a put only once the message is on disk, unless its name says otherwise.
+//! To handle a message, a contender durably puts a copy and durably acknowledges the original. This
+//! module installs nothing; the script `install-peers` does that.
 
 mod nats;
 mod oncue;
@@ -30,54 +29,56 @@ pub(crate) use postgres::Postgres;
 pub(crate) use rabbit::{Node, QueueType, Rabbit};
 pub(crate) use redis::Redis;
 
-/// Bytes of a body.
+/// The length of a message body, in bytes.
 pub(crate) const LENGTH: usize = 1 << 10;
 
-/// Connections that putters share where a client can share one; else each has its own.
+/// The number of connections that producers share, if the client supports sharing. Otherwise each
+/// producer has its own.
 const CONNECTIONS: usize = 16;
 
-/// Messages between their put and their effect.
+/// The number of messages to keep between their put and the end of their handling.
 pub(crate) const IN_FLIGHT: usize = 128;
 
-/// How long the last messages of a load may take.
+/// The timeout for the last messages of a load to be handled.
 const STUCK: Duration = Duration::from_secs(30);
 
 fn body() -> Vec<u8> {
     vec![b'x'; LENGTH]
 }
 
-/// Which queue is put to.
+/// The queue to which a producer puts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queue {
-    /// Nothing is got from it.
+    /// A queue without a consumer, where messages accumulate.
     Kept,
-    /// A consumer handles it.
+    /// A queue whose messages a consumer handles.
     Handled,
 }
 
-/// One that is compared.
+/// A message queue system that takes part in the comparison.
 pub(crate) trait Contender {
-    /// Puts one message and waits until it is durable.
+    /// A producer, whose call puts one message and waits until it is durable.
     type Put: Caller;
 
-    /// So many putters.
+    /// Creates `count` producers for `queue`.
     async fn putters(&self, queue: Queue, count: usize) -> anyhow::Result<Vec<Self::Put>>;
 
-    /// How many messages were kept since this was asked last.
+    /// Returns the number of messages stored in [`Queue::Kept`] since the last call.
     async fn kept(&mut self) -> anyhow::Result<u64>;
 
-    /// Starts what handles messages. It tells `progress` of each, and ends with what is answered.
+    /// Starts the consumers, which report each handled message to `progress`. Dropping the returned
+    /// value stops them.
     async fn consume(
         &self,
         progress: &Arc<Progress>,
     ) -> anyhow::Result<JoinSet<anyhow::Result<()>>>;
 
-    /// How many messages were put by the consumer since this was asked last; fails when others are
-    /// left to handle.
+    /// Returns the number of messages that the consumers have put since the last call. Fails if
+    /// unhandled messages remain.
     async fn handled(&mut self) -> anyhow::Result<u64>;
 }
 
-/// What consumers have done, and room for more in flight.
+/// The number of handled messages, and the permits that limit the messages in flight.
 #[derive(Debug)]
 pub(crate) struct Progress {
     handled: AtomicU64,
@@ -96,7 +97,7 @@ impl Progress {
     }
 }
 
-/// Durable puts from so many putters.
+/// Measures durable puts from the given number of concurrent producers.
 pub(crate) async fn puts(
     contender: &mut impl Contender,
     producers: usize,
@@ -112,7 +113,7 @@ pub(crate) async fn puts(
     Ok(load)
 }
 
-/// Messages handled a second while so many are in flight.
+/// Measures the messages handled per second, with [`IN_FLIGHT`] messages in flight.
 pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> anyhow::Result<f64> {
     let progress = Arc::new(Progress {
         handled: AtomicU64::new(0),
@@ -135,7 +136,7 @@ pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> a
     let mut load = load;
     let load = tokio::select! {
         load = &mut load => load??,
-        // A consumer ends by itself only when it fails.
+        // A consumer exits early only if it fails.
         ended = consumers.join_next() => {
             let ended = ended.context("no consumer")??;
             return Err(ended.err().unwrap_or_else(|| anyhow::anyhow!("a consumer has ended")));
@@ -163,7 +164,7 @@ pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> a
     Ok(count as f64 / seconds)
 }
 
-/// A putter that waits until there is room in flight.
+/// A producer that acquires an in-flight permit before each put.
 struct Gated<C> {
     inner: C,
     progress: Arc<Progress>,
@@ -171,7 +172,7 @@ struct Gated<C> {
 
 impl<C: Caller> Caller for Gated<C> {
     async fn call(&mut self) -> anyhow::Result<Called> {
-        // Never closed.
+        // The semaphore is never closed.
         if let Ok(permit) = self.progress.room.acquire().await {
             permit.forget();
         }
@@ -183,7 +184,7 @@ impl<C: Caller> Caller for Gated<C> {
     }
 }
 
-/// The next item of a stream.
+/// Waits for the next item of a stream.
 async fn next<S: Stream + Unpin>(stream: &mut S) -> Option<S::Item> {
     std::future::poll_fn(|context| Pin::new(&mut *stream).poll_next(context)).await
 }

@@ -1,4 +1,4 @@
-//! NATS JetStream: one server, streams in files.
+//! The NATS JetStream contender: a single server with file-backed streams.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use super::server::{Server, command, find, free_port, version};
 use super::{CONNECTIONS, Contender, IN_FLIGHT, Progress, Queue, body, next};
 use crate::callers::{Called, Caller};
 
-/// When the server syncs.
+/// When the NATS server syncs messages to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sync {
-    /// Before each answer.
+    /// The server syncs before it confirms each put.
     Always,
-    /// Every two minutes, as it comes: an answered put may be lost.
+    /// The server syncs every two minutes, which is its default. A confirmed put can be lost.
     Default,
 }
 
-/// Streams of one subject each.
+/// The stream that has no consumer. Each stream has a single subject.
 const KEPT: &str = "kept";
 const IN: &str = "in";
 const OUT: &str = "out";
@@ -44,7 +44,8 @@ pub(crate) struct Nats {
 }
 
 impl Nats {
-    /// The version and settings, and the server; none when it is not installed.
+    /// Starts the server, and returns it with a description of its version and settings. Returns
+    /// `None` if NATS is not installed.
     pub(crate) async fn start(home: &Path, sync: Sync) -> anyhow::Result<Option<(String, Self)>> {
         let Some(program) = find("nats-server") else {
             return Ok(None);
@@ -168,7 +169,7 @@ impl Contender for Nats {
             max_ack_pending: 4096,
             ..pull::Config::default()
         };
-        // Its own view of the stream: a consumer's connection is not the putters'.
+        // The consumer uses a separate connection from the producers.
         let client = connect(&self.url).await?;
         let context = context(&client);
         let stream = context.get_stream(IN).await?;
@@ -187,7 +188,7 @@ impl Contender for Nats {
                 let progress = Arc::clone(&progress);
                 running.spawn(async move {
                     context.publish(OUT, message.payload.clone()).await?.await?;
-                    // What a confirmed ack is, without a subscription for each.
+                    // This is a confirmed acknowledgement that avoids a subscription per message.
                     let reply = message.reply.clone().context("no reply subject")?;
                     client.request(reply, Bytes::new()).await?;
                     progress.add(1);

@@ -1,5 +1,5 @@
-//! This project, as its peers are called: a host in a process of its own over HTTP; and in this
-//! process, for orientation.
+//! The oncue contenders: a separate host process called over HTTP like the other systems, and an
+//! in-process manager for reference.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,21 +22,21 @@ use crate::host::name;
 use crate::http::Client;
 use crate::server::{START_TIME, Server};
 
-/// The handler's queue, and where it puts.
+/// The handler's input queue.
 const IN: &str = "echo";
 const OUT: &str = "echo.out";
 
-/// The process definition of the handler.
+/// The manifest of the echo plugin.
 const MANIFEST: &str = "[process.grants]\nput = [\"echo.out\"]\n\n[queue.echo]\nmax-tasks = 4\n";
 
-/// How often it is asked how many messages were handled.
+/// The interval at which the number of handled messages is polled.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// A host in a process of its own.
+/// The contender that calls a separate host process over HTTP.
 pub(crate) struct OverHttp {
     server: Server,
     client: Client,
-    /// Queues that were put to so far, and messages handled.
+    /// The number of queues that have been filled so far.
     round: usize,
     handled: u64,
 }
@@ -132,7 +132,7 @@ impl Contender for OverHttp {
     }
 }
 
-/// Asks how many messages were handled, again and again.
+/// Polls the depth of the output queue, and reports new messages to `progress`.
 async fn watch(address: SocketAddr, mut seen: u64, progress: Arc<Progress>) -> anyhow::Result<()> {
     let mut client = Client::connect(address).await?;
     loop {
@@ -145,12 +145,12 @@ async fn watch(address: SocketAddr, mut seen: u64, progress: Arc<Progress>) -> a
     }
 }
 
-/// The same in this process.
+/// The contender that calls a queue manager in the benchmark's own process.
 pub(crate) struct InProcess {
     host: Host,
     round: usize,
     handled: u64,
-    /// Kept until the host is gone.
+    /// The host's data directory.
     _home: PathBuf,
 }
 
@@ -182,7 +182,7 @@ impl InProcess {
     }
 }
 
-/// Puts one message in this process.
+/// A producer that puts directly to the in-process manager.
 pub(crate) struct Put {
     handle: Handle,
     queue: QueueName,

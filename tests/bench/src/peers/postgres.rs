@@ -1,4 +1,4 @@
-//! PostgreSQL: a table as a queue, taken from with SKIP LOCKED.
+//! The PostgreSQL contender: a table used as a queue, consumed with `SKIP LOCKED`.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,13 +13,13 @@ use super::server::{Server, command, done, find, free_port, give, is_root, versi
 use super::{Contender, Progress, Queue, body};
 use crate::callers::{Called, Caller};
 
-/// Who the server runs as where this program is root: nobody.
+/// The user id (`nobody`) under which the server runs if the benchmark runs as root.
 const NOBODY: &str = "65534";
 
-/// The database's own user.
+/// The name of the database superuser.
 const USER: &str = "postgres";
 
-/// Consumers, and how long one waits that found nothing.
+/// The number of concurrent consumers.
 const WORKERS: usize = 32;
 const PAUSE: Duration = Duration::from_micros(500);
 
@@ -27,7 +27,8 @@ const TABLES: &str = "create table kept (id bigserial primary key, body bytea no
     create table incoming (id bigserial primary key, body bytea not null);
     create table out (id bigserial primary key, body bytea not null);";
 
-/// One message in one transaction: it is taken, its effect is put, and it is gone.
+/// The statement that handles one message. It deletes the message and inserts its output in one
+/// transaction.
 const HANDLE: &str = "with next as (
         select id from incoming order by id for update skip locked limit 1
     ), taken as (
@@ -41,7 +42,8 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    /// The version and settings, and the server; none when it is not installed.
+    /// Starts the server, and returns it with a description of its version and settings. Returns
+    /// `None` if PostgreSQL is not installed.
     pub(crate) async fn start(home: &Path) -> anyhow::Result<Option<(String, Self)>> {
         let (Some(program), Some(init)) = (find("postgres"), find("initdb")) else {
             return Ok(None);
@@ -75,7 +77,7 @@ impl Postgres {
             "listen_addresses=127.0.0.1",
             "max_connections=300",
             "max_wal_size=4GB",
-            // Its files are used again, as those of a server that has run under load for a while.
+            // This makes the server recycle WAL files, as it would after running under load.
             "min_wal_size=4GB",
             "shared_buffers=512MB",
             "fsync=on",
@@ -121,12 +123,12 @@ impl Postgres {
 
 async fn connect(settings: &str) -> anyhow::Result<Client> {
     let (client, connection) = tokio_postgres::connect(settings, NoTls).await?;
-    // It ends with its client; what fails there fails the client's calls too.
+    // The task ends with its client. A connection error also fails the client's calls.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// The port is open before the server takes statements.
+/// Connects with retries, because the server opens its port before it accepts statements.
 async fn connect_when_ready(settings: &str) -> anyhow::Result<Client> {
     const TRIES: usize = 100;
     for _ in 1..TRIES {

@@ -1,4 +1,4 @@
-//! RabbitMQ: durable queues, publisher confirms.
+//! The RabbitMQ contender: durable queues with publisher confirms.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::server::{Server, command, find, free_port, prefix};
 use super::{CONNECTIONS, Contender, IN_FLIGHT, Progress, Queue, body, next};
 use crate::callers::{Called, Caller};
 
-/// What its queues are.
+/// The type of RabbitMQ queue to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueType {
     Classic,
@@ -40,22 +40,22 @@ const KEPT: &str = "kept";
 const IN: &str = "in";
 const OUT: &str = "out";
 
-/// Consumers, each with a channel of its own.
+/// The number of consumers, each of which has its own AMQP channel.
 const CONSUMERS: usize = 4;
 
-/// A delivery mode: the message is on the disk before it is confirmed.
+/// The AMQP delivery mode in which a message is written to disk before it is confirmed.
 const PERSISTENT: u8 = 2;
 
-/// The server, which both kinds of queues share.
+/// A running RabbitMQ server, shared by the contenders for both queue types.
 pub(crate) struct Node {
-    // In this order: the server before the daemon that it is registered with.
+    // Fields drop in order, and the server must stop before the epmd daemon that it uses.
     _server: Server,
     _names: Server,
     url: String,
     version: String,
 }
 
-/// One kind of queues.
+/// The RabbitMQ contender for one queue type.
 pub(crate) struct Rabbit {
     server: Arc<Node>,
     kind: QueueType,
@@ -64,12 +64,12 @@ pub(crate) struct Rabbit {
 }
 
 impl Node {
-    /// The server; none when it is not installed.
+    /// Starts the server. Returns `None` if RabbitMQ is not installed.
     pub(crate) fn start(home: &Path) -> anyhow::Result<Option<Arc<Self>>> {
         let (Some(program), Some(epmd)) = (find("rabbitmq-server"), find("epmd")) else {
             return Ok(None);
         };
-        // The first place that is looked at has the plain script, which runs as whoever starts it.
+        // The first directory searched has the plain script, which does not switch users.
         std::fs::create_dir_all(home.join("names"))?;
         let (port, names, nodes) = (free_port()?, free_port()?.to_string(), free_port()?);
         let mut start = command(&epmd, None);
@@ -110,7 +110,8 @@ impl Node {
 }
 
 impl Rabbit {
-    /// The version and settings, and queues of that kind.
+    /// Declares queues of the given type. Returns the contender with a description of its version
+    /// and settings.
     pub(crate) async fn start(
         server: &Arc<Node>,
         kind: QueueType,
@@ -142,7 +143,7 @@ impl Rabbit {
         Ok((note, rabbit))
     }
 
-    /// Messages of a queue, which is emptied.
+    /// Purges a queue, and returns the number of messages that it held.
     async fn take(&self, queue: &str) -> anyhow::Result<u64> {
         let queue = self.kind.queue(queue);
         let purged = self
@@ -154,7 +155,7 @@ impl Rabbit {
 
 pub(crate) struct Put {
     channel: Channel,
-    /// Ends when no putter needs it any more.
+    /// Keeps the shared connection open while this producer exists.
     _connection: Arc<Connection>,
     queue: String,
     body: Vec<u8>,
@@ -235,14 +236,14 @@ impl Contender for Rabbit {
                 .await?;
             let progress = Arc::clone(progress);
             consumers.spawn(async move {
-                // Dropped at the end, which ends the consumer.
+                // Dropping the connection at the end stops the consumer.
                 let _connection = connection;
                 let mut running = JoinSet::new();
                 loop {
                     let delivery = next(&mut messages).await.context("the messages ended")??;
                     let (channel, out) = (channel.clone(), out.clone());
                     let progress = Arc::clone(&progress);
-                    // Bounded by the prefetch.
+                    // The prefetch limit bounds the number of these tasks.
                     running.spawn(async move {
                         publish(&channel, &out, &delivery.data).await?;
                         delivery.ack(BasicAckOptions::default()).await?;

@@ -1,4 +1,5 @@
-//! Redis streams: a consumer group, the append-only file synced before each answer.
+//! The Redis contender: streams with a consumer group, and the append-only file synced before each
+//! response.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,11 +21,11 @@ const OUT: &str = "out";
 const GROUP: &str = "handlers";
 const FIELD: &str = "body";
 
-/// How long a request may take, and a read waits.
+/// The timeout for a request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT_MS: usize = 1000;
 
-/// Entries of one read, and readers.
+/// The maximum number of stream entries per read.
 const READ: usize = 32;
 const READERS: usize = 4;
 
@@ -35,7 +36,8 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// The version and settings, and the server; none when it is not installed.
+    /// Starts the server, and returns it with a description of its version and settings. Returns
+    /// `None` if Redis is not installed.
     pub(crate) async fn start(home: &Path) -> anyhow::Result<Option<(String, Self)>> {
         let Some(program) = find("redis-server") else {
             return Ok(None);
@@ -77,7 +79,7 @@ impl Redis {
         Ok(Some((note, redis)))
     }
 
-    /// Entries of a stream, which is emptied.
+    /// Empties a stream, and returns the number of entries that it held.
     async fn take(&mut self, stream: &str) -> anyhow::Result<u64> {
         let count = cmd("XLEN")
             .arg(stream)

@@ -1,4 +1,4 @@
-//! Servers of others: started in folders of their own on free ports, ended with their value.
+//! Runs third-party servers, each in its own directory and on a free port, and stops them on drop.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -12,16 +12,16 @@ use anyhow::Context as _;
 
 use crate::server::{Process, START_TIME};
 
-/// How often a server that starts is looked at.
+/// The interval at which a starting server is polled.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Where `install-peers` puts the servers.
+/// Returns the directory into which `install-peers` installs the servers.
 pub(super) fn prefix() -> PathBuf {
     let usual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/peers");
     std::env::var_os("ONCUE_BENCH_PEERS").map_or_else(|| usual.into(), PathBuf::from)
 }
 
-/// Where programs are looked for, by us and by the servers' scripts.
+/// Returns the search path for programs, which the servers' scripts also use.
 fn places() -> Vec<PathBuf> {
     let mut places = vec![prefix().join("lib/rabbitmq/sbin"), prefix().join("bin")];
     places.extend(std::env::split_paths(
@@ -30,7 +30,7 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// A program, if it is installed.
+/// Returns the path of `program`, or `None` if it is not installed.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     places()
         .iter()
@@ -38,7 +38,7 @@ pub(super) fn find(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// The first line that a program prints of its version.
+/// Runs `program` with `arguments`, and returns the first line of its output.
 pub(super) fn version(program: &Path, arguments: &[&str]) -> String {
     let answer = Command::new(program).args(arguments).output();
     let text = answer.map(|answer| answer.stdout).unwrap_or_default();
@@ -46,13 +46,13 @@ pub(super) fn version(program: &Path, arguments: &[&str]) -> String {
     text.lines().next().unwrap_or("unknown").trim().to_owned()
 }
 
-/// A port that nobody listens on.
+/// Returns a free TCP port on the loopback interface.
 pub(super) fn free_port() -> anyhow::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     Ok(listener.local_addr()?.port())
 }
 
-/// A command that ends with this program, however that ends, in a group of its own.
+/// Builds a command that runs in its own process group and is killed when the benchmark exits.
 pub(super) fn command(program: &Path, user: Option<&str>) -> Command {
     let mut command = match find("setpriv") {
         Some(setpriv) => {
@@ -71,16 +71,16 @@ pub(super) fn command(program: &Path, user: Option<&str>) -> Command {
     command
 }
 
-/// A server that runs.
+/// A running third-party server, which is stopped on drop.
 pub(super) struct Server {
     process: Process,
     end: &'static str,
 }
 
 impl Server {
-    /// Starts a command and waits until its port takes connections.
+    /// Starts `command` and waits until its port accepts connections.
     ///
-    /// `end` is the signal by which it ends at once.
+    /// `end` is the signal that makes this server exit immediately.
     pub(super) fn start(
         mut command: Command,
         home: &Path,
@@ -109,35 +109,35 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         let group = format!("-{}", self.process.id());
-        // Servers may have processes of their own; all are in the group.
+        // Signal the whole process group, because the server may have child processes.
         signal(self.end, &group);
         self.process.wait();
         signal("-KILL", &group);
     }
 }
 
-/// Sends a signal to whoever of a group is left.
+/// Sends a signal to the remaining processes of a process group.
 fn signal(signal: &str, group: &str) {
     let kill = Command::new("kill")
         .args([signal, "--", group])
         .stderr(Stdio::null())
         .status();
-    // There may be nobody left.
+    // This fails if all processes have already exited.
     drop(kill);
 }
 
-/// Whether this program may become another user.
+/// Returns whether the benchmark runs as root, and can therefore switch users.
 pub(super) fn is_root() -> bool {
     version(Path::new("/usr/bin/id"), &["-u"]) == "0"
 }
 
-/// Hands a folder to a user.
+/// Makes `user` the owner of `folder` and its contents.
 pub(super) fn give(folder: &Path, user: &str) -> anyhow::Result<()> {
     run(
         Path::new("/usr/bin/chown"),
         &["-R".as_ref(), user.as_ref(), folder.as_ref()],
     )?;
-    // The folders above it are this program's; they must only be passed through.
+    // The parent belongs to the benchmark, and the user only needs to traverse it.
     let parent = folder.parent().context("a folder in a folder")?;
     run(
         Path::new("/usr/bin/chmod"),
@@ -145,13 +145,13 @@ pub(super) fn give(folder: &Path, user: &str) -> anyhow::Result<()> {
     )
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion, and fails if the command fails.
 pub(super) fn run(program: &Path, arguments: &[&OsStr]) -> anyhow::Result<()> {
     let answer = Command::new(program).args(arguments).output();
     done(program, answer)
 }
 
-/// Fails with what a command printed, if it failed.
+/// Converts a failed command's result into an error that includes the command's output.
 pub(super) fn done(
     program: &Path,
     answer: std::io::Result<std::process::Output>,

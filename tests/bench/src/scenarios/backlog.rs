@@ -1,8 +1,8 @@
-//! Very many messages on a thousand queues: how fast they come in, how soon the first task starts
-//! after a crash and after a clean end, how fast they go out, in how much memory and disk.
+//! Measures a large backlog on a thousand queues: the fill rate, the time to the first task after a
+//! crash and after a clean shutdown, the drain rate, and memory and disk usage.
 //!
-//! They come over HTTP in units, while no plugin is there; the plugin is there again before each
-//! restart, compiled, as it would be on a host that crashed.
+//! The messages are put over HTTP in batches while the plugin is removed. The plugin is restored
+//! before each restart, already compiled, as it would be on a host that has crashed.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,17 +20,17 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Messages, full and quick. `ONCUE_BENCH_BACKLOG` names another number.
+/// The number of messages in a full run. `ONCUE_BENCH_BACKLOG` overrides it.
 const FULL: usize = 10_000_000;
 const QUICK: usize = 200_000;
 
-/// Queues, bytes of a body, puts of a unit, and connections that fill.
+/// The number of queues over which the backlog is spread.
 const QUEUES: usize = 1_000;
 const LENGTH: usize = 1_024;
 const UNIT: usize = 200;
 const CONNECTIONS: usize = 16;
 
-/// How long draining is watched.
+/// How long the drain rate is measured.
 const DRAINED: Duration = Duration::from_secs(20);
 const QUICK_DRAINED: Duration = Duration::from_secs(5);
 
@@ -44,7 +44,7 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
         "messages",
         &format!("{messages} of {LENGTH} bytes on {QUEUES} queues"),
     );
-    // One round: what is measured takes minutes, and no ratio is made of it.
+    // One round is enough, because it takes minutes and no ratio is computed from it.
     let directory = host::directory()?;
     fill(run, directory.path(), messages)?;
     let host = first_trigger(run, directory.path(), "killed")?;
@@ -95,7 +95,7 @@ fn fill(run: &mut Run, home: &Path, messages: usize) -> anyhow::Result<()> {
     run.sample("fill", rate, "messages/s");
     run.sample("resident.filled", host.resident()? / MEBIBYTE, "MiB");
     run.sample("disk.filled", disk(home), "MiB");
-    // Another connection: a host ends one that says nothing for as long as filling takes.
+    // Use a new connection, because the host has closed the idle one during the fill.
     let depth = host.client()?.number("/v1/status", "depth")?;
     anyhow::ensure!(depth == messages as u64, "{depth} of {messages} are there");
     host.kill()?;
@@ -130,7 +130,7 @@ fn drain(run: &mut Run, host: &Host) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the data directory takes on disk, in MiB. Files that go away meanwhile count nothing.
+/// Returns the data directory's disk usage in MiB, ignoring files that are deleted during the scan.
 fn disk(home: &Path) -> f64 {
     use std::os::unix::fs::MetadataExt as _;
     let mut folders = vec![home.join("data")];

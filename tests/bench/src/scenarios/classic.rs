@@ -1,6 +1,6 @@
-//! Triggers against the classic architecture: the same store, runtime, rule and load, with the
-//! detour over an initiation queue and a separate monitor, and without. See [`crate::classic`] for
-//! how the classic design is built here.
+//! Compares direct triggering with the classic design of an initiation queue and a separate
+//! monitor. Both use the same store, runtime, trigger rule and load. See [`crate::classic`] for how
+//! the classic design is modelled.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,16 +16,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Messages in flight where throughput is measured.
+/// The number of messages in flight while throughput is measured.
 const IN_FLIGHT: usize = 256;
 
-/// Rates of the fixed loads, as parts of what the classic contender could do at most in this round.
+/// The rates of the fixed-rate loads, as multiples of the classic design's maximum throughput.
 const RATES: [(&str, f64); 3] = [("below", 0.5), ("at", 1.0), ("beyond", 1.5)];
 
-/// The load during an outage.
+/// The load during a monitor outage, as a fraction of the classic design's maximum throughput.
 const OUTAGE: f64 = 0.5;
 
-/// Contenders, the classic one first: the others are loaded at rates that it sets.
+/// The contenders. The classic design comes first, because its throughput sets the others' loads.
 const CONTENDERS: [Initiation; 3] = [
     Initiation::SameStore,
     Initiation::OwnMemory,
@@ -43,14 +43,15 @@ async fn all(run: &mut Run) -> anyhow::Result<()> {
     notes(run);
     let sandbox = host::sandbox(1000)?;
     let echo = host::load_echo(&sandbox)?;
-    // What the classic contender could do, by shape; the first round sets the rates of all.
+    // The classic design's maximum throughput per workload. The first round sets it for all rounds.
     let mut saturation = HashMap::new();
     for round in 0..run.rounds() {
         for shape in [Shape::Busy, Shape::Many, Shape::Every] {
             let mut contenders = Vec::new();
             let directory = host::directory()?;
             for initiation in CONTENDERS {
-                // On the busy queue the detour is taken a few times a second, if at all.
+                // A busy queue triggers at most a few times per second, so this variant adds
+                // nothing.
                 if shape == Shape::Busy && initiation == Initiation::OwnMemory {
                     continue;
                 }
@@ -118,7 +119,7 @@ fn ratios(run: &mut Run) {
     }
 }
 
-/// A host under one load after the other.
+/// A host and its optional monitor, which are measured under several loads in sequence.
 struct Contender {
     shape: Shape,
     initiation: Initiation,
@@ -186,13 +187,13 @@ impl Contender {
         Ok(())
     }
 
-    /// All that was put was handled, once.
+    /// Checks that every message was handled exactly once, and shuts the contender down.
     async fn end(mut self) -> anyhow::Result<()> {
         if let Some(monitor) = &mut self.monitor {
             monitor.check()?;
         }
         self.host.check(self.put).await?;
-        // Before the host: a monitor would see its connections break.
+        // Stop the monitor first, or it would fail when the host closes its connections.
         let monitor = self.monitor.take();
         tokio::task::spawn_blocking(move || drop(monitor)).await?;
         self.host.end().await;

@@ -1,7 +1,9 @@
-//! The first message after a drop: the plugin new to the host, and known to it from before.
+//! Measures the latency of the first message after a plugin is deployed, both for a new plugin and
+//! for one that the host has compiled before.
 //!
-//! A message waits on the queue when the file comes. From the file's rename to the message's effect
-//! are: settling, compiling or finding what was compiled, loading, and the first call.
+//! A message is already waiting when the plugin file appears. The time from the file's rename to
+//! the handler's output covers the wait for the file to stop changing, compilation or a cache
+//! lookup, loading, and the first call.
 
 use std::path::Path;
 use std::time::Instant;

@@ -1,5 +1,4 @@
-//! What a second worker brings: the bare loop on one and two threads, the path with one and two
-//! workers.
+//! Measures the gain from a second thread, both for bare instances and for the whole message path.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -17,10 +16,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// What is run on how many threads or workers.
+/// Each contender's name, storage (`None` for bare instances) and number of threads.
 const CONTENDERS: [(&str, Option<Storage>, usize); 6] = [
     ("floor-1", None, 1),
     ("floor-2", None, 2),

@@ -1,4 +1,4 @@
-//! The floors: a bare instance, made, called and dropped in a loop, and a file with group commit.
+//! Measures the baselines: an instantiate-call-drop loop, and a file with group commit.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// Messages of one instance when it is used again.
+/// The number of messages per instance when instances are reused.
 const BATCH: u32 = 16;
 
 fn run(run: &mut Run) -> anyhow::Result<()> {

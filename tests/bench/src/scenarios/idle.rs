@@ -1,8 +1,9 @@
-//! Many queues with triggers on which nothing happens: what each costs in memory, at a start and in
-//! every sweep, and what they do to the one queue that is busy.
+//! Measures what many idle queues with triggers cost in memory, start-up time and sweep time, and
+//! how they affect the latency of one busy queue.
 //!
-//! Memory and starts are those of a host in a process of its own. The busy queue's latency is
-//! measured in this process over the memory store, where no disk hides what the loop does.
+//! Memory and start-up are measured on a separate host process. The busy queue's latency is
+//! measured in this process on the memory store, so that disk time does not hide the manager's
+//! work.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,21 +27,21 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Idle queues: of a quick run, and of a full one.
+/// The numbers of idle queues that a quick run measures.
 const QUICK: &[usize] = &[1_000, 10_000];
 const FULL: &[usize] = &[1_000, 10_000, 100_000];
 
-/// Connections that define queues, and definitions under way at once in this process.
+/// The number of connections that define queues concurrently.
 const CONNECTIONS: usize = 32;
 const DEFINING: usize = 1_000;
 
-/// After what was done last this long, so that what it left has settled: more than two sweeps.
+/// The pause before a measurement, so that earlier work has finished. It exceeds two sweeps.
 const SETTLED: Duration = Duration::from_millis(2_200);
 
-/// How long sweeps are watched.
+/// How long the idle host's CPU time is measured.
 const WATCHED: Duration = Duration::from_secs(3);
 
-/// Messages of one latency measurement, and the time between two of them: over two sweeps.
+/// The number of messages in one latency measurement. They are spaced to span two sweeps.
 const MESSAGES: usize = 2_000;
 const BETWEEN: Duration = Duration::from_millis(1);
 

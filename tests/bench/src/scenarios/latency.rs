@@ -1,8 +1,9 @@
-//! From an arrival to the first instruction of its handler, at parts of what the path can bear.
+//! Measures the latency from a message's arrival to its handler call, at several fractions of the
+//! maximum throughput.
 //!
-//! Arrivals are fixed in advance and the latency counts from the intended one. It ends at the entry
-//! of the guest, its instance made. The floor gets the same arrivals through a channel, on as many
-//! threads as there are workers; its durable twin syncs a record to a raw log first.
+//! Arrival times are fixed in advance, and latency runs from the scheduled time until the guest has
+//! been instantiated. The baseline passes the same arrivals through a channel, to as many threads
+//! as the manager has workers. The durable baseline first syncs a record to a raw log.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -25,23 +26,23 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// Memory that a message takes which nobody gets, body and indexes, about, in bytes.
+/// The approximate memory that a queued message uses, including indexes, in bytes.
 const MESSAGE_BYTES: usize = 3 << 10;
 
-/// Memory that is touched before a measurement: in pieces of so many bytes, and so many at most.
+/// The size of each chunk of memory that is touched before a measurement, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 const WARM_BYTES_MAX: usize = 2 << 30;
 
-/// Settings of the queue.
+/// The attributes of the measured queue.
 const QUEUE: &[Flag] = &[("max-tasks", "4")];
 
-/// Parts of the saturation, per cent.
+/// The loads to measure, as percentages of the maximum throughput.
 const LOADS: [u32; 3] = [10, 50, 90];
 
-/// Messages in flight that saturate it.
+/// The number of messages in flight with which the maximum throughput is measured.
 const SATURATING: u64 = 256;
 
 const KINDS: [(&str, Storage); 2] = [("memory", Storage::Memory), ("durable", Storage::Durable)];
@@ -50,7 +51,7 @@ struct Point {
     name: &'static str,
     kept: Storage,
     load: u32,
-    /// Arrivals a second.
+    /// The number of arrivals per second.
     rate: f64,
     is_floor: bool,
 }
@@ -105,7 +106,7 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Finds out what the path can bear, and what to measure at which rate.
+/// Measures the maximum throughput, and derives from it the arrival rates to measure.
 fn points(
     run: &mut Run,
     ground: &Ground,
@@ -144,9 +145,9 @@ fn points(
     Ok(points)
 }
 
-/// Takes the memory that a path over memory is going to need, touches it and gives it back. The
-/// first touch of a large page costs a virtual machine up to 8 ms, and everybody waits who wants
-/// the store meanwhile; a host that has run for a while has done with that.
+/// Allocates, touches and frees the memory that a measurement on the memory store will need. On a
+/// virtual machine, the first touch of a huge page takes up to 8 ms and blocks all users of the
+/// store. A long-running host no longer pays that cost.
 fn warm(point: &Point, time: Duration) {
     #[expect(
         clippy::cast_possible_truncation,

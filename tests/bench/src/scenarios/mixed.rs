@@ -1,4 +1,4 @@
-//! A light queue beside a busy one: what guests that only burn fuel do to the latency of others.
+//! Measures how CPU-bound guests on one queue affect the latency of a lightly loaded queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// Arrivals of the light queue a second.
+/// The number of messages per second on the lightly loaded queue.
 const RATE: f64 = 500.0;
 
-/// Messages for the hog: each keeps a guest busy for longer than a round.
+/// The number of messages for the CPU-bound handler. Each keeps a guest busy for a whole round.
 const HOGS: usize = 4;
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -75,7 +75,7 @@ fn measure(
         setup.serving.push(Serving {
             name: "spins",
             loaded: Arc::clone(spins),
-            // Only the end of the host ends it.
+            // The limits are so high that only the host's shutdown stops the guest.
             process: vec![
                 ("fuel", "100 G"),
                 ("deadline", "10m"),

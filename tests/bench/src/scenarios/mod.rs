@@ -1,4 +1,4 @@
-//! The scenarios, one a file; [`SCENARIOS`] is their index.
+//! The benchmark scenarios, one per file. [`SCENARIOS`] lists them.
 
 mod backlog;
 mod classic;
@@ -22,15 +22,15 @@ mod waiting;
 use crate::run::Run;
 
 pub(crate) struct Scenario {
-    /// Its name on the command line, and before the dot of its figures.
+    /// The scenario's name on the command line, which is also the prefix of its figures' names.
     pub(crate) name: &'static str,
-    /// What it measures, in a line.
+    /// A one-line description of what the scenario measures.
     pub(crate) what: &'static str,
-    /// Measures.
+    /// The function that runs the scenario and records its samples.
     pub(crate) run: fn(&mut Run) -> anyhow::Result<()>,
 }
 
-/// All of them, in the order of `all`.
+/// Every scenario, in the order in which `all` runs them.
 pub(crate) const SCENARIOS: &[Scenario] = &[
     smoke::SCENARIO,
     floor::SCENARIO,

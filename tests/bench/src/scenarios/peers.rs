@@ -1,6 +1,6 @@
-//! This project beside its peers: the same bytes, the same durability, the same machine, the same
-//! run, interleaved. Each peer's version and settings are printed beside its figures; one that is
-//! not installed is said to be so and left out. See [`crate::peers`].
+//! Compares oncue with other message queues in interleaved rounds, with the same bodies and
+//! durability. Each system's version and settings are printed with its figures. A system that is
+//! not installed is reported and skipped. See [`crate::peers`].
 
 use super::Scenario;
 use crate::run::Run;
@@ -22,7 +22,7 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
 
 #[cfg(feature = "peers")]
 fn run(run: &mut Run) -> anyhow::Result<()> {
-    // On this thread: servers end with the thread that started them.
+    // Block on this thread, because the servers are killed when the thread that started them exits.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -40,13 +40,13 @@ mod built_in {
     };
     use crate::run::{Bound, Run};
 
-    /// Producers at a time.
+    /// The numbers of concurrent producers to measure.
     const PRODUCERS: [usize; 3] = [1, 16, 128];
 
-    /// This project's contender that is held against the best peer.
+    /// The name of the oncue contender that is compared with the fastest other system.
     const OURS: &str = "oncue";
 
-    /// Peers that sync before they answer.
+    /// The other systems that sync to disk before they confirm a put.
     const DURABLE: [&str; 5] = [
         "nats-always",
         "rabbit-classic",
@@ -55,7 +55,7 @@ mod built_in {
         "postgres",
     ];
 
-    /// A contender that could be started.
+    /// A contender that was started successfully.
     #[expect(clippy::large_enum_variant, reason = "there are eight of them")]
     enum Side {
         OverHttp(OverHttp),
@@ -84,7 +84,7 @@ mod built_in {
                     Side::Postgres(side) => measure(run, name, side, time).await?,
                 }
             }
-            // The next round begins with another one.
+            // Each round starts with a different contender.
             sides.rotate_left(1);
         }
         for (name, side) in sides {
@@ -168,7 +168,7 @@ mod built_in {
         Ok(())
     }
 
-    /// This project by each peer, and by the best of those that are as durable.
+    /// Computes oncue's ratio to each other system, and to the fastest equally durable one.
     fn ratios(run: &mut Run) {
         for what in ["put-1", "put-16", "put-128", "handled"] {
             let ours = format!("{OURS}.{what}");

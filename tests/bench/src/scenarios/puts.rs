@@ -1,8 +1,8 @@
-//! Durable puts and gets under lease, over HTTP on connections kept alive and in this process,
-//! beside a raw log that takes the same records with group commit. At the end of each round a queue
-//! is drained while it is filled.
+//! Measures durable puts and leased gets, over keep-alive HTTP connections and in process. The
+//! baseline is a raw log with group commit. Each round ends by filling and draining a queue at
+//! once.
 //!
-//! Every count is checked against the depth of its queue.
+//! Every count is checked against the queue's depth.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Lengths of bodies in bytes, and what they are called.
+/// The body lengths to measure, each with its label and its size in bytes.
 const LENGTHS: [(&str, usize); 4] = [
     ("100B", 100),
     ("1KiB", 1 << 10),
@@ -43,17 +43,17 @@ const LENGTHS: [(&str, usize); 4] = [
     ("1MiB", 1 << 20),
 ];
 
-/// Callers at a time.
+/// The numbers of concurrent callers to measure.
 const CALLERS: [usize; 3] = [1, 16, 128];
 
-/// Callers of each kind, and the length of bodies, while a queue is drained and filled at once.
+/// The number of producers, and also of consumers, while a queue is filled and drained at once.
 const BOTH: usize = 16;
 const BOTH_LENGTH: (&str, usize) = LENGTHS[1];
 
-/// The queue of both, and how often its filling lasts as long as one measurement.
+/// The queue that is filled and drained at the same time.
 const BOTH_QUEUE: &str = "both";
 
-/// How long a manager may take to end.
+/// The timeout for a manager's shutdown.
 const END: Duration = Duration::from_secs(5);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -140,7 +140,7 @@ impl<'a> Sides<'a> {
         })
     }
 
-    /// A queue on both sides.
+    /// Defines `queue` on both the host process and the in-process manager.
     async fn define(&self, queue: &str) -> anyhow::Result<Client> {
         let mut client = Client::connect(self.server.address()).await?;
         let path = format!("/v1/queues/{queue}");
@@ -156,7 +156,7 @@ impl<'a> Sides<'a> {
         Ok(client)
     }
 
-    /// Puts of one length from so many callers on each side, then gets of what was put.
+    /// Measures puts and then gets on each contender, for one body length and number of callers.
     async fn cell(
         &self,
         run: &mut Run,
@@ -218,7 +218,7 @@ impl<'a> Sides<'a> {
         checked("depth after gets in process", depth, put[1] - load.done)
     }
 
-    /// Puts of which this process does all the work, and what they cost it. Answers their number.
+    /// Measures the rate and CPU time of puts that this process serves. Returns the number of puts.
     async fn here(&self, run: &mut Run, name: &str, puts: Vec<impl Caller>) -> anyhow::Result<u64> {
         let before = Cpu::now();
         let mut load = closed(puts, self.time).await?;
@@ -229,7 +229,7 @@ impl<'a> Sides<'a> {
         Ok(load.done)
     }
 
-    /// Puts over HTTP, and what they cost both processes.
+    /// Measures puts over HTTP, with the CPU time of both the host and the callers.
     async fn http_puts(
         &self,
         run: &mut Run,
@@ -294,7 +294,7 @@ impl<'a> Sides<'a> {
         Ok(load)
     }
 
-    /// A queue is filled and drained at once.
+    /// Measures a queue that is filled and drained at the same time.
     async fn both(&self, run: &mut Run, round: usize) -> anyhow::Result<()> {
         let mut client = self.define(BOTH_QUEUE).await?;
         let (name, length) = BOTH_LENGTH;
@@ -344,7 +344,7 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// A server without HTTP that does `work` for each put, and so many callers of it.
+/// Starts a fixed-response server that runs `work` for each put, and connects callers to it.
 async fn constant_puts(
     queue: &str,
     body: &[u8],
@@ -359,20 +359,20 @@ async fn constant_puts(
     Ok((server, puts))
 }
 
-/// Rate, median and p99 of a load.
+/// Records a load's rate, median latency and p99 latency.
 fn sample(run: &mut Run, name: &str, load: &mut Load) {
     run.sample(name, load.rate(), "per second");
     run.sample(&format!("{name}.p50"), load.quantile(0.5), "ms");
     run.sample(&format!("{name}.p99"), load.quantile(0.99), "ms");
 }
 
-/// The work was really done.
+/// Returns an error unless the count `found` equals `expected`.
 fn checked(what: &str, found: u64, expected: u64) -> anyhow::Result<()> {
     anyhow::ensure!(found == expected, "{what}: {found}, expected {expected}");
     Ok(())
 }
 
-/// Gets one message over HTTP and acknowledges it.
+/// A caller that gets and acknowledges one message per call over HTTP.
 struct HttpGet {
     client: Client,
     request: Vec<u8>,
@@ -389,7 +389,7 @@ impl HttpGet {
         })
     }
 
-    /// Tries again where there is nothing now.
+    /// Makes the caller retry when the queue is empty, instead of stopping.
     fn patient(mut self) -> Self {
         self.is_patient = true;
         self
@@ -414,7 +414,7 @@ impl Caller for HttpGet {
     }
 }
 
-/// Puts one message in this process.
+/// A caller that puts one message per call to the in-process manager.
 #[derive(Clone)]
 struct ProcessPut {
     handle: Handle,
@@ -434,7 +434,7 @@ impl Caller for ProcessPut {
     }
 }
 
-/// Gets one message in this process, reads its body, and acknowledges it.
+/// A caller that gets, reads and acknowledges one message per call on the in-process manager.
 struct ProcessGet {
     handle: Handle,
     queue: QueueName,
@@ -474,7 +474,7 @@ impl Caller for ProcessGet {
     }
 }
 
-/// Appends one record.
+/// A caller that appends one record per call to the raw log.
 struct LogPut {
     log: Appender,
     body: Bytes,

@@ -1,5 +1,5 @@
-//! A new version of a plugin under load: what the swap does to messages that come meanwhile, and
-//! whether any is lost. In a full run also a thousand versions, and the memory they leave behind.
+//! Measures message latency while a plugin is replaced under load, and checks that no message is
+//! lost. A full run also loads a thousand versions and measures the memory growth.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,11 +17,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Messages before a swap, and how long messages go on after it.
+/// The number of messages that are measured before the plugin is replaced.
 const STEADY: usize = 500;
 const AFTER: Duration = Duration::from_millis(300);
 
-/// Versions of the long run, and those after which its memory is first looked at.
+/// The number of plugin versions that a full run loads.
 const VERSIONS: u32 = 1_000;
 const WARM: u32 = 100;
 
@@ -43,7 +43,7 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Messages that were put and taken effect one after another.
+/// A sequential load, which waits for each message to be handled before it puts the next.
 struct Load {
     client: Client,
     handled: u64,
@@ -57,7 +57,7 @@ impl Load {
         Ok(Self { client, handled: 0 })
     }
 
-    /// Milliseconds from the put of a message until its effect is there.
+    /// Puts one message, and returns the milliseconds until its output appears.
     fn one(&mut self) -> anyhow::Result<f64> {
         let begun = Instant::now();
         self.client
@@ -112,7 +112,7 @@ fn swap(run: &mut Run, home: &Path) -> anyhow::Result<()> {
     host.stop()
 }
 
-/// Many versions, each serving a message; how much more memory the last one finds taken.
+/// Loads many plugin versions, handles a message with each, and records the memory growth.
 fn many(run: &mut Run, home: &Path) -> anyhow::Result<()> {
     drop_echo(home, 0)?;
     let host = Host::start(home)?;

@@ -1,4 +1,4 @@
-//! A shared store beside a local one. PostgreSQL runs on the same cores and the same disk.
+//! Compares a shared store with a local one. PostgreSQL runs on the same cores and the same disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,10 +29,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Units in flight, and how many are measured.
+/// The loads to measure, each as the units of work in flight and the total number of units.
 const LOADS: [(usize, u32); 3] = [(1, 2000), (256, 300_000), (2048, 300_000)];
 
-/// Each is two rows.
+/// The number of messages in the store for the cold start. Each message takes two rows.
 const COLD_MESSAGES: u32 = 500_000;
 
 const PRODUCERS: usize = 256;
@@ -85,7 +85,8 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With the ending of their figures' names. The verdicts go by the worse, random bytes.
+/// Returns the kinds of bodies to measure, each with the suffix for its figures' names. Verdicts
+/// use random bytes, which are the worse case.
 fn kinds_of_bodies() -> [(&'static str, Bodies); 2] {
     [("", Bodies::random()), ("-json", Bodies::json())]
 }
@@ -107,7 +108,7 @@ fn own(copy: &Path, url: &str) -> anyhow::Result<EmbeddedStore> {
         .context("it was not stopped")
 }
 
-/// The lives of the scenario `store`, and the database's own commit of one row.
+/// Runs the workload of the `store` scenario on both stores, and measures PostgreSQL alone.
 fn stores(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
     let local = EmbeddedStore::open(&home.join("local"), EmbeddedOptions::default())?;
     for (name, store) in [("local", local), ("shared", own(&home.join("copy"), url)?)] {
@@ -140,14 +141,15 @@ fn stores(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
         .try_for_each(|load| database_alone(run, &mut session, *load))
 }
 
-/// The ceiling: no store, and of all units in flight only the bodies, as one row like the log's.
+/// Measures PostgreSQL without a store, as an upper bound. The bodies of all units in flight are
+/// inserted as one row, into a table like the log's.
 fn database_alone(
     run: &mut Run,
     session: &mut Session,
     (in_flight, units): (usize, u32),
 ) -> anyhow::Result<()> {
     let mut random = fastrand::Rng::with_seed(1);
-    // Two of a life's three units put a message.
+    // Two of the three units in a message's life cycle put a message.
     let batch: Vec<u8> = (0..in_flight * bodies::LENGTH * 2 / 3)
         .map(|_| random.u8(..))
         .collect();
@@ -163,7 +165,7 @@ fn database_alone(
     Ok(())
 }
 
-/// From an empty directory to owning a store of a million rows.
+/// Measures how long a host with an empty directory takes to own a store of a million rows.
 fn cold(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
     let store = own(&home.join("warm"), url)?;
     let [queue, _] = define_queues(&store)?;
@@ -223,7 +225,7 @@ fn puts(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The time until the next put is answered, after a handover and after a kill.
+/// Measures the time until the next put succeeds, after a handover and after the owner is killed.
 fn owners(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
     child::drop_echo(&home.join("a"), 0)?;
     let first = Host::start_with(&home.join("a"), &["--store", url])?;

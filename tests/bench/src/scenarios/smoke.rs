@@ -1,4 +1,4 @@
-//! The quick look at everything: floors, the trigger path over both stores, durable puts.
+//! A short run that covers the baselines, the trigger path on both stores, and durable puts.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,14 +18,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Messages of one round, and how many are in flight.
+/// The number of messages in one round.
 const MESSAGES: usize = 4000;
 const IN_FLIGHT: usize = 128;
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// How long a floor is measured.
+/// How long each baseline is measured.
 const FLOOR: Duration = Duration::from_millis(200);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -64,7 +64,7 @@ async fn all(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Microseconds per message from the first put to the last effect: put, trigger, task, commit.
+/// Measures the microseconds per message for put, trigger, task and commit.
 async fn trigger(
     store: Arc<dyn Store>,
     sandbox: &Sandbox,
@@ -82,7 +82,7 @@ async fn trigger(
     Ok(took * 1e6 / MESSAGES as f64)
 }
 
-/// Durable puts a second into a queue that nothing serves.
+/// Measures durable puts per second to a queue without a handler.
 async fn puts(store: Arc<dyn Store>, sandbox: &Sandbox, echo: &Arc<Loaded>) -> anyhow::Result<f64> {
     let manager = host::start(store, sandbox, echo, true).await?;
     let handle = manager.handle();

@@ -1,9 +1,9 @@
-//! Many tasks, some of which trap: memory stays flat, poison goes where it belongs, and what was
-//! reserved is given back.
+//! Runs many tasks, some of which trap. Checks that memory does not grow, that poison messages are
+//! dead-lettered, and that reserved resources are released.
 //!
-//! Each message is a task of its own. Every hundredth goes to a queue whose handler panics, and
-//! must be in the dead-letter queue at the end of its share. Between shares everything that came
-//! out is removed, so that what remains in memory is the host's own.
+//! Each message starts its own task. Every hundredth goes to a queue whose handler panics. Messages
+//! are put in batches, and all output is removed after each batch, so that the remaining memory is
+//! the host's own.
 
 use std::time::{Duration, Instant};
 
@@ -25,27 +25,27 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Tasks in all.
+/// The total number of tasks in a full run.
 const TASKS: u64 = 1_000_000;
 const QUICK_TASKS: u64 = 20_000;
 
-/// Shares in which they are put.
+/// The number of batches in which the messages are put.
 const SHARES: u64 = 20;
 
-/// One in this many traps.
+/// One in this many messages makes its handler trap.
 const POISON: u64 = 100;
 
-/// Bytes of task records that are kept. Reached within the first shares: what grows after them is
-/// not what is kept on purpose.
+/// The size limit for retained task records, in bytes. The first batches reach it, so any later
+/// memory growth is unintended.
 const RECORDS: u64 = 1 << 20;
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 256;
 
-/// Messages in flight.
+/// The maximum number of messages in flight.
 const IN_FLIGHT: u64 = 256;
 
-/// How long a share may take to settle once it is put.
+/// The timeout for a batch to be handled after it has been put.
 const SETTLE: Duration = Duration::from_secs(60);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -114,7 +114,7 @@ async fn soak(run: &mut Run, sandbox: &Sandbox, setup: &Setup) -> anyhow::Result
     Ok(())
 }
 
-/// Puts a share; answers how many of it are poison.
+/// Puts one batch of messages, and returns the number of poison messages in it.
 async fn put_share(handle: &Handle, arrived: &Arrived, share: u64) -> anyhow::Result<u64> {
     let body = Bytes::from(vec![b'x'; LENGTH]);
     let (before, mut good, mut poison) = (arrived.count(), 0, 0);
@@ -141,7 +141,8 @@ async fn reached(arrived: &Arrived, count: u64) -> anyhow::Result<()> {
     waited.with_context(|| format!("{} of {count} came out, and no more", arrived.count()))
 }
 
-/// Waits until a share is through, counts it, removes it; answers the resident memory in MiB.
+/// Waits until a batch has been handled, then checks and removes its output. Returns the resident
+/// memory in MiB.
 async fn settled(
     handle: &Handle,
     arrived: &Arrived,
@@ -171,7 +172,7 @@ async fn settled(
     resident()
 }
 
-/// MiB of this process in memory.
+/// Returns this process's resident memory, in MiB.
 fn resident() -> anyhow::Result<f64> {
     let text = std::fs::read_to_string("/proc/self/status").context("read the process's status")?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,5 +1,6 @@
-//! The embedded store without tasks or network. A message's life is three units: it is put, handled
-//! into another queue, and removed there. One thread submits, and counts as the store's.
+//! Measures the embedded store without tasks or networking. Each message takes three units of work:
+//! it is put, moved to another queue, and removed. The CPU time of the one submitting thread is
+//! counted as the store's.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -29,7 +30,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const NOW: Timestamp = Timestamp(1);
 const OWNER: OwnerId = OwnerId(1);
 
-/// What a unit does: the queue that it takes a message from, and the one that it puts to.
+/// The action of one unit of work: the queue that it gets from, and the queue that it puts to.
 type Step<'a> = (Option<&'a QueueName>, Option<&'a QueueName>);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -87,7 +88,7 @@ pub(super) fn define_queues(store: &dyn Store) -> anyhow::Result<[QueueName; 2]>
     Ok(queues)
 }
 
-/// Each answered unit is followed by one that takes the next step.
+/// Measures a closed loop of commits, in which each completed unit is followed by the next step.
 pub(super) fn measure(
     run: &mut Run,
     name: &str,

@@ -1,9 +1,8 @@
-//! The way from a put to a committed handler, one instance a message, beside its floors.
+//! Measures the path from a put to the handler's commit, and compares it with the baselines.
 //!
-//! Every contender runs the echo sample: a message of 1 KiB in, one out. `memory` is the memory
-//! store, `volatile` non-persistent messages in the embedded store, `durable` persistent ones in
-//! it; the number after it says how many messages are in flight: between their put and the commit
-//! of their effect.
+//! Every contender runs the echo sample on 1 KiB messages. `memory` uses the memory store.
+//! `volatile` and `durable` use non-persistent and persistent messages in the embedded store. The
+//! number in a contender's name is the number of messages between put and commit.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -26,21 +25,21 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// Messages in flight of the ceiling.
+/// The number of messages in flight for the durable baseline.
 const CEILING: usize = 256;
 
-/// Messages of one instance, when it is used again.
+/// The number of messages per instance when instances are reused.
 const BATCH: u32 = 16;
 
-/// How long a contender is measured. Nobody takes what it puts: a longer run would measure memory
-/// that is touched for the first time, which the round that warms up has not.
+/// How long a contender is measured. Output accumulates, so a longer run would incur page faults on
+/// memory that the warm-up round has not touched.
 const MEASURE: Duration = Duration::from_secs(1);
 const QUICK_MEASURE: Duration = Duration::from_millis(500);
 
-/// One way to run it.
+/// One configuration of the message path to measure.
 struct Contender {
     name: &'static str,
     kept: Storage,
@@ -62,7 +61,7 @@ const DEPTH: &[Flag] = &[
 const BATCHED: &[Flag] = &[("batch", "16")];
 const REUSED: &[Flag] = &[("reuse", "16")];
 
-/// A contender of which each message has an instance of its own.
+/// Returns a contender that uses a new instance for each message.
 const fn plain(name: &'static str, kept: Storage, in_flight: u64) -> Contender {
     Contender {
         name,
@@ -117,7 +116,7 @@ const CONTENDERS: &[Contender] = &[
     },
 ];
 
-/// What all contenders share.
+/// The sandbox and other resources that all contenders share.
 struct Ground {
     sandbox: Sandbox,
     echo: Arc<Loaded>,
@@ -170,7 +169,7 @@ fn notes(run: &mut Run) {
     );
 }
 
-/// What the machine allows, in the same round.
+/// Measures the baselines for this round.
 fn floors(run: &mut Run, ground: &Ground, round: usize) -> anyhow::Result<()> {
     let Ground { bare, message, .. } = ground;
     let floors = ["floor-1", "floor-2", "floor-1-batch", "ceiling-256"];
@@ -194,7 +193,7 @@ fn floors(run: &mut Run, ground: &Ground, round: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One contender, once.
+/// Measures one contender once.
 async fn contend(run: &mut Run, ground: &Ground, contender: &Contender) -> anyhow::Result<()> {
     let way = Way {
         kept: contender.kept,

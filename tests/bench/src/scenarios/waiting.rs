@@ -1,4 +1,5 @@
-//! A light queue beside many whose tasks only wait, and were promised ten times the host's fuel.
+//! Measures a lightly loaded queue while many other queues have tasks that only wait. The waiting
+//! tasks' fuel limits add up to ten times the host's.
 
 use std::time::Duration;
 
@@ -17,19 +18,20 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-/// Bytes of a message.
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1024;
 
-/// Arrivals of the light queue a second.
+/// The number of messages per second on the lightly loaded queue.
 const RATE: f64 = 500.0;
 
-/// Queues with one waiting task each.
+/// The number of queues that each have one waiting task.
 const WAITERS: u32 = 1000;
 
-/// How long the waiters may take to start. With a round it is less than the minute that they wait.
+/// The timeout for the waiting tasks to start. This and one round must fit into their one-minute
+/// wait.
 const START: Duration = Duration::from_secs(30);
 
-/// Two sweeps, in microseconds.
+/// The duration of two sweep intervals, in microseconds.
 const TWO_SWEEPS: f64 = 2e6;
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
@@ -104,7 +106,7 @@ fn measure(
     Ok(taken)
 }
 
-/// Makes so many queues, and returns when the task of each has its message.
+/// Defines `waiters` queues, and returns once each queue's task has received its message.
 async fn start_waiters(handle: &Handle, setup: &Setup, waiters: u32) -> anyhow::Result<()> {
     let queues: Vec<_> = (0..waiters)
         .map(|number| format!("sleeps.{number}"))

@@ -27,7 +27,7 @@ const NEVER: u64 = 3_600_000;
 /// The timeout after which a wait fails the test.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// A running queue manager, together with its store.
+/// A running queue manager, with its event stream and its temporary data directory.
 pub(crate) struct Host {
     pub(crate) handle: Handle,
     manager: QueueManager,
