@@ -254,8 +254,7 @@ impl<'a> Arrivals<'a> {
             && !is_relayed
             && self.shared.homes.shipped_to.read().get(target) == Some(self.from)
         {
-            // The message returns from a cancelled move. The queue accepted it before, so no limit
-            // applies.
+            // No limit applies, because the message returns from a cancelled move.
             *self.added.entry(target.clone()).or_default() += 1;
             put.key = None;
             return Ok(());
@@ -267,10 +266,7 @@ impl<'a> Arrivals<'a> {
         self.check_group(put)?;
         check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
-            let why = format!(
-                "the message was forwarded between queue managers too many times on its way to \
-                 \"{target}\""
-            );
+            let why = format!("the message to \"{target}\" was forwarded too many times");
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
         self.limit_reply(put, &route.attributes);
@@ -290,8 +286,7 @@ impl<'a> Arrivals<'a> {
         put.header.hop_count += u8::from(is_relayed);
         put.max_depth = Some(max);
         route.address(put);
-        // Only the home stores the key. Otherwise a message that passed here twice would be dropped
-        // as a duplicate.
+        // Only the home stores the key, or a message relayed twice would count as a duplicate.
         let window = route.attributes.idempotency_window;
         put.key.take_if(|_| is_relayed || window == 0);
         if let Some(key) = &mut put.key {
