@@ -9,7 +9,7 @@ use oncue_core::definition::{NEXT_FAULT, Style, nearest};
 
 use super::bounds::MAX_LISTED;
 use super::introspect::{Export, ExportKind, Import, Interfaces};
-use super::module::name_all;
+use super::module::{join_names, name_all};
 use crate::contract::difference;
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
 use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
@@ -209,16 +209,7 @@ fn import_fix(name: &Name<'_>) -> String {
 
 /// Joins up to [`MAX_LISTED`] names for a message, and says how many more there are.
 pub(crate) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let count = names.len();
-    if count == 0 {
-        return "nothing".to_owned();
-    }
-    let shown: Vec<&str> = names.take(MAX_LISTED).collect();
-    let mut text = shown.join(", ");
-    if count > shown.len() {
-        text.push_str(&format!(" and {} more", count - shown.len()));
-    }
-    text
+    join_names(names, MAX_LISTED)
 }
 
 fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str) -> String {

@@ -1,6 +1,7 @@
 //! Reads a core module's imports, exports and custom sections for `adapt`. Code and data are
 //! skipped.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use wasmparser::{ExternalKind, Parser, Payload};
@@ -90,11 +91,19 @@ pub(crate) fn malformed(error: &wasmparser::Error, length: usize, what: &str) ->
 
 /// Joins up to [`MAX_NAMED`] names for an error message. Returns `nothing` if there are none.
 pub(crate) fn name_all(names: impl ExactSizeIterator<Item = String>) -> String {
+    join_names(names, MAX_NAMED)
+}
+
+/// Joins up to `max` names, and says how many more there are.
+pub(super) fn join_names<S: Borrow<str>>(
+    names: impl ExactSizeIterator<Item = S>,
+    max: usize,
+) -> String {
     let count = names.len();
     if count == 0 {
         return "nothing".to_owned();
     }
-    let shown: Vec<String> = names.take(MAX_NAMED).collect();
+    let shown: Vec<S> = names.take(max).collect();
     let mut text = shown.join(", ");
     if count > shown.len() {
         text.push_str(&format!(" and {} more", count - shown.len()));
