@@ -65,9 +65,7 @@ impl<T: TryFrom<u64> + Into<u64> + Copy> ValueKind<T> for Integer {
     }
 
     fn read_flag(&self, text: &str) -> Raw {
-        text.trim()
-            .parse()
-            .map_or_else(|_not_a_number| Raw::text(text), Raw::Integer)
+        Raw::integer_or_text(text)
     }
 }
 
@@ -230,9 +228,7 @@ impl ValueKind<Option<u8>> for PercentOrNever {
     }
 
     fn read_flag(&self, text: &str) -> Raw {
-        text.trim()
-            .parse()
-            .map_or_else(|_not_a_number| Raw::text(text), Raw::Integer)
+        Raw::integer_or_text(text)
     }
 }
 

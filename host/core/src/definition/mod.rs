@@ -38,6 +38,6 @@ pub use pattern::Pattern;
 pub use pool::Pool;
 pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};
 pub use queue::{Backoff, QUEUE_ATTRIBUTES, QueueAttributes, QueuePatch, Retry};
-pub use raw::Raw;
+pub use raw::{Raw, cut_text};
 pub use target::{Rate, TargetAttributes};
 pub use words::{Delivery, Rearm, Recordings, Style, TriggerType, Usage};

@@ -49,6 +49,12 @@ impl Raw {
         }
     }
 
+    /// Reads a command-line value as an integer if it is one, and as a string otherwise.
+    pub(super) fn integer_or_text(text: &str) -> Self {
+        let number = text.trim().parse();
+        number.map_or_else(|_not_a_number| Self::text(text), Self::Integer)
+    }
+
     /// Formats the value briefly for an error message. Lists and tables are described by their
     /// type.
     #[must_use]
@@ -66,7 +72,8 @@ impl Raw {
 }
 
 /// Escapes and truncates a string for an error message.
-pub(super) fn cut_text(text: &str) -> String {
+#[must_use]
+pub fn cut_text(text: &str) -> String {
     let mut shown: String = text
         .chars()
         .take(SHOWN_LENGTH)

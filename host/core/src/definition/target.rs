@@ -171,9 +171,7 @@ impl ValueKind<Option<u32>> for CountOrUnlimited {
     }
 
     fn read_flag(&self, text: &str) -> Raw {
-        text.trim()
-            .parse()
-            .map_or_else(|_not_a_number| Raw::text(text), Raw::Integer)
+        Raw::integer_or_text(text)
     }
 }
 

@@ -6,7 +6,7 @@ use axum::Json;
 use oncue_api_types::{Changes, ChannelAttributesJson, ProcessAttributesJson, QueueAttributesJson};
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
-use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw};
+use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw, cut_text};
 use oncue_core::names::{ManagerName, ProcessName, QueueName};
 use oncue_manager::contract::definition_set::{DefinitionSet, MAX_DEFINITIONS};
 use oncue_service::{Operation, Session};
@@ -18,7 +18,7 @@ use crate::extract::{Fields, Query};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
-use crate::wire::fields::{MAX_PATH, cut, shown};
+use crate::wire::fields::{MAX_PATH, shown};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -133,7 +133,7 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
                 &mut faults,
             ),
             other => faults.push(Fault::new(
-                &cut(other),
+                &cut_text(other),
                 "is not a kind of definition; use \"process\", \"queue\" or \"channel\"",
             )),
         }

@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use oncue_core::definition::Fault;
+use oncue_core::definition::{Fault, cut_text};
 use oncue_core::trace;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::put::MAX_TEXT;
@@ -25,7 +25,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 use super::event_json::{EventJson, compact};
-use super::fields::{Faults, cut};
+use super::fields::Faults;
 use super::header::EVENT_PREFIX;
 use super::text::decode;
 
@@ -133,7 +133,7 @@ fn add_attributes(
         }
     }
     if let Some(version) = value_of("specversion").filter(|version| version != VERSION) {
-        let message = format!("is \"{}\"; use \"{VERSION}\"", cut(&version));
+        let message = format!("is \"{}\"; use \"{VERSION}\"", cut_text(&version));
         faults.add(&format!("{prefix}specversion"), message);
     }
     if options.idempotency_key.is_none()
@@ -150,7 +150,7 @@ fn add_attributes(
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
         {
             let message = "is not an attribute's name; use a-z and 0-9".to_owned();
-            faults.add(&format!("{prefix}{}", cut(&name)), message);
+            faults.add(&format!("{prefix}{}", cut_text(&name)), message);
         }
         // The distributed tracing extension applies only if the request has no trace context.
         let is_trace = name == trace::PARENT || name == trace::STATE;

@@ -5,12 +5,9 @@
 //! name.
 
 use oncue_core::definition::limits::MAX_FAULTS;
-use oncue_core::definition::{Fault, Raw, nearest};
+use oncue_core::definition::{Fault, Raw, cut_text, nearest};
 use oncue_core::quantity::{parse_millis, parse_millis_or_never};
 use oncue_core::time::Millis;
-
-/// The maximum number of characters of an invalid value that an error message repeats.
-const SHOWN_LENGTH: usize = 60;
 
 /// The maximum length of a validation error's path in bytes, since a client can choose the names in
 /// it.
@@ -82,7 +79,7 @@ pub(crate) fn known_fields<'a>(
         match known.iter().find(|field| *field == name) {
             // Finding the most similar name is expensive, and this error would not be listed.
             None if faults.list.len() >= MAX_FAULTS => faults.unlisted += 1,
-            None => faults.add(&join(path, &cut(name)), unknown(name, known)),
+            None => faults.add(&join(path, &cut_text(name)), unknown(name, known)),
             Some(field) if found.iter().any(|(earlier, _)| earlier == field) => {
                 faults.add(&join(path, field), "is given twice; remove one");
             }
@@ -101,19 +98,6 @@ pub(crate) fn unknown(name: &str, known: &[&'static str]) -> String {
     }
 }
 
-/// Escapes and truncates a client's text for use in an error message.
-pub(crate) fn cut(text: &str) -> String {
-    let mut shown: String = text
-        .chars()
-        .take(SHOWN_LENGTH)
-        .flat_map(char::escape_debug)
-        .collect();
-    if text.chars().nth(SHOWN_LENGTH).is_some() {
-        shown.push_str("...");
-    }
-    shown
-}
-
 /// Formats a value for use in an error message.
 pub(crate) fn shown(raw: &Raw) -> String {
     match raw {
@@ -121,7 +105,7 @@ pub(crate) fn shown(raw: &Raw) -> String {
         Raw::Boolean(value) => value.to_string(),
         Raw::Integer(value) => value.to_string(),
         Raw::Float(value) => value.to_string(),
-        Raw::Text(text) => format!("\"{}\"", cut(text)),
+        Raw::Text(text) => format!("\"{}\"", cut_text(text)),
         Raw::List(_) => "a list".to_owned(),
         Raw::Table(_) => "an object".to_owned(),
     }
