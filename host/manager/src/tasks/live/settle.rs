@@ -10,7 +10,7 @@ use oncue_core::canary::canary;
 use oncue_core::definition::{QueueAttributes, Style};
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::unit_of_work::Disposition;
-use oncue_store::CommitError;
+use oncue_store::{CommitError, Select};
 
 use super::failures::keep_failure;
 use super::session::LiveSession;
@@ -156,12 +156,15 @@ impl LiveSession {
             let sequences = handled.iter().map(|(_, id)| id.sequence);
             return self.queue_state.failed_together(sequences);
         }
-        let (store, owner) = (&self.shared.store, self.pipeline.owner());
+        let owner = self.pipeline.owner();
         for (queue, id) in handled {
-            // If another task has taken the message first, that task counts the attempt.
-            if let Some(queue_state) = self.shared.queue_state(&queue)
-                && let Ok(Some(message)) = store.take_any(owner, &queue, id)
-            {
+            let Some(queue_state) = self.shared.queue_state(&queue) else {
+                continue;
+            };
+            // Only a ready message is taken. Since its release, another task or a consumer may
+            // have taken, leased, delayed or parked it, and that outcome must stay in effect.
+            let taken = self.take(owner, &queue_state, Select::Id(id), 1);
+            if let Some(message) = taken.unwrap_or_default().pop() {
                 let delivered = self.deliver(&queue_state, message);
                 self.unit.lock().got(delivered, None);
             }
