@@ -118,16 +118,29 @@ fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, S
         }))
 }
 
-/// Returns a dead letter that blocks some group of `queue`.
+/// Returns a dead letter that blocks some group of `queue` at the receiving end.
 pub(crate) fn any_blocker(
     shared: &ManagerState,
     queue: &QueueName,
 ) -> Result<Option<Blocker>, StoreError> {
-    let prefix = format!("{queue}/");
-    let mut after = prefix.clone();
+    first_blocker(shared, &format!("{queue}/"))
+}
+
+/// Returns a dead letter that blocks some group of `queue` at the sending end.
+pub(crate) fn any_outgoing_blocker(
+    shared: &ManagerState,
+    queue: &QueueName,
+) -> Result<Option<Blocker>, StoreError> {
+    // The keys name the target as `QUEUE@MANAGER`, where the manager may be an earlier home.
+    first_blocker(shared, &format!("/{queue}@"))
+}
+
+/// Searches the rows whose keys start with `prefix` for a blocker.
+fn first_blocker(shared: &ManagerState, prefix: &str) -> Result<Option<Blocker>, StoreError> {
+    let mut after = prefix.to_owned();
     loop {
         let mut keys = shared.store.state_keys(NAMESPACE, Some(&after), PAGE)?;
-        keys.retain(|key| key.starts_with(&prefix));
+        keys.retain(|key| key.starts_with(prefix));
         for key in &keys {
             // A sender without the right to the queue must not be able to hold up its move.
             let blocker = Row::read(shared, key)?.blocker;

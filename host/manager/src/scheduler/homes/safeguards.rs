@@ -21,7 +21,7 @@ use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
-use crate::queues::channel::blocked_groups::any_blocker;
+use crate::queues::channel::blocked_groups::{any_blocker, any_outgoing_blocker};
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
@@ -200,6 +200,15 @@ pub(super) fn unmet_precautions(
              --reuse-state"
         )),
         Ok(_) => {}
+        Err(error) => unmet.push(error.to_string()),
+    }
+    // After the move, puts here no longer pass the channel that holds the group back.
+    match any_outgoing_blocker(&catalog.shared, &entry.name) {
+        Ok(Some(blocker)) => unmet.push(format!(
+            "redrive or discard dead letter {}, which blocks one of the queue's groups",
+            blocker.id
+        )),
+        Ok(None) => {}
         Err(error) => unmet.push(error.to_string()),
     }
     unmet

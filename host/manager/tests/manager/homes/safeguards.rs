@@ -194,6 +194,33 @@ fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
 }
 
 #[test]
+fn a_queue_does_not_move_to_a_sender_that_has_blocked_one_of_its_groups() {
+    let mut net = Net::new();
+    net.at[B].define("narrow", &[("max-message-length", "1")]);
+    net.at[C].put("narrow@b", "too long");
+    net.finish();
+    // This network refuses no request, so the test writes the row that a refusal would leave.
+    let letters = net.at[B].memory.earliest(&name(DEAD), 1, 1 << 20).unwrap();
+    let id = letters[0].message.header.id;
+    let writes = vec![StateWrite {
+        namespace: "oncue/blocked-groups".to_owned(),
+        key: "/q@a/g".to_owned(),
+        value: Some(serde_json::to_vec(&[id]).unwrap().into()),
+    }];
+    let unit = Unit {
+        writes,
+        ..Unit::default()
+    };
+    net.at[B].memory.commit(unit).wait().unwrap();
+    refused(net.order(A, to(B)), &id.to_string());
+    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
+    net.at[B]
+        .ask(handle.dead_letters().discard(&name(DEAD), &all))
+        .unwrap();
+    net.order(A, to(B)).unwrap();
+}
+
+#[test]
 fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for_it() {
     let mut net = Net::new();
     net.order(A, to(B)).unwrap();
