@@ -28,6 +28,8 @@ pub(crate) struct Checked {
     pub(crate) held: Vec<HeldMessage>,
     /// The result of each put in the unit.
     pub(crate) answers: Vec<PutAnswer>,
+    /// The size of the task record that the unit replaces, or 0.
+    pub(crate) replaced_task_bytes: u64,
 }
 
 /// The resource limits and other store-wide values that a unit of work is validated against.
@@ -171,9 +173,19 @@ impl Batch {
         )?;
         let held = lookup.held;
         self.check_room(index, unit, &answers, limits)?;
+        let replaced_task_bytes = match &unit.task {
+            Some(row) => self
+                .old_task_bytes(engine, index, row.id)
+                .map_err(stopped)?,
+            None => 0,
+        };
         self.load_groups(engine, index, unit, &held)
             .map_err(stopped)?;
-        Ok(Checked { held, answers })
+        Ok(Checked {
+            held,
+            answers,
+            replaced_task_bytes,
+        })
     }
 
     fn check_room(

@@ -190,9 +190,8 @@ impl Batch {
     /// Adds a validated unit of work to the batch. `encoded` holds any body rows that were encoded
     /// in advance.
     ///
-    /// # Errors
-    /// Fails if a stored task record cannot be read. If it is the record that the unit replaces,
-    /// nothing has been planned.
+    /// Planning cannot be undone, so it must not fail: the rows of a refused unit would be
+    /// committed. Every read that can refuse the unit belongs in [`Self::check`].
     pub(crate) fn plan(
         &mut self,
         engine: &Engine,
@@ -201,13 +200,7 @@ impl Batch {
         checked: Checked,
         uncommitted: Option<OwnerId>,
         encoded: Vec<Option<EncodedBody>>,
-    ) -> Result<Receipt, CommitError> {
-        let replaced = match &unit.task {
-            Some(row) => self
-                .old_task_bytes(engine, index, row.id)
-                .map_err(stopped)?,
-            None => 0,
-        };
+    ) -> Receipt {
         self.progress.commit += 1;
         let commit = self.progress.commit;
         for change in unit.records {
@@ -248,16 +241,15 @@ impl Batch {
             self.plan_state(write, Revision(commit));
         }
         if let Some(row) = unit.task {
-            self.plan_task(engine, index, row, replaced)
-                .map_err(stopped)?;
+            self.plan_task(engine, index, row, checked.replaced_task_bytes);
         }
         if let Some(keep) = unit.keep_tasks {
-            self.trim_tasks(engine, index, keep).map_err(stopped)?;
+            self.trim_tasks(engine, index, keep);
         }
-        Ok(Receipt {
+        Receipt {
             commit,
             puts: checked.answers,
-        })
+        }
     }
 
     /// Postpones planning a put whose message `owner` has already taken.

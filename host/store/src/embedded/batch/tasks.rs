@@ -39,7 +39,7 @@ impl Batch {
         index: &Index,
         row: TaskRow,
         replaced: u64,
-    ) -> Result<(), StoreError> {
+    ) {
         let key = layout::task(row.id);
         let encoded = seal(Space::Tasks, &key, &[&row.value]);
         self.set(Space::Tasks, key, Planned::Encoded(encoded));
@@ -51,21 +51,19 @@ impl Batch {
             bytes: TASK_ROWS_MAX_BYTES,
             from: 0,
         };
-        self.trim_tasks(engine, index, keep)
+        self.trim_tasks(engine, index, keep);
     }
 
     /// Plans the deletion of the oldest task records that exceed the size limit or precede the
     /// first id to keep. The size limit never deletes the last record.
-    pub(crate) fn trim_tasks(
-        &mut self,
-        engine: &Engine,
-        index: &Index,
-        keep: KeepTasks,
-    ) -> Result<(), StoreError> {
+    ///
+    /// If an old record cannot be read, nothing is deleted and a later unit tries again. Refusing
+    /// the unit instead would let one damaged record stop every task that fails.
+    pub(crate) fn trim_tasks(&mut self, engine: &Engine, index: &Index, keep: KeepTasks) {
         let progress = &self.progress;
         let mut excess = progress.task_bytes.saturating_sub(keep.bytes);
         if excess == 0 && progress.task_low >= keep.from {
-            return Ok(());
+            return;
         }
         let start = layout::task(progress.task_low);
         let below = layout::task(keep.from);
@@ -89,7 +87,10 @@ impl Batch {
                 is_last_known = true;
                 break;
             };
-            let (key, record) = row?;
+            let (key, record) = match row {
+                Ok(row) => row,
+                Err(error) => return tracing::warn!(%error, "cannot delete old task records"),
+            };
             is_past |= key >= below;
             if !planned_deletes.contains(&key) {
                 read_rows += 1;
@@ -114,6 +115,5 @@ impl Batch {
                 layout::first_number(&key).map_or(0, |id| id.saturating_add(1));
             self.delete(Space::Tasks, key);
         }
-        Ok(())
     }
 }

@@ -248,8 +248,7 @@ impl Committer {
             .collect();
         let removed = batch.removed.len();
         let planned = batch.check(engine, index, &unit, limits);
-        match planned
-            .and_then(|checked| batch.plan(engine, index, unit, checked, uncommitted, encoded))
+        match planned.map(|checked| batch.plan(engine, index, unit, checked, uncommitted, encoded))
         {
             Ok(receipt) => {
                 for sequence in settled {

@@ -1,14 +1,14 @@
 //! Tests with corrupted rows.
 
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::OwnerId;
+use oncue_core::unit_of_work::{KeepTasks, OwnerId, TaskRow, Unit};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::tables::Space;
 use oncue_store::{Store, StoreError, Take};
 
 use super::files::tamper;
 use super::{Embedded, StoreDir, open, options};
-use crate::rig::{Rig, ids, next, queue, remove};
+use crate::rig::{Rig, ids, next, queue, remove, settle};
 
 /// A closed store that has one queue.
 struct Closed {
@@ -62,6 +62,42 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
     // The damage was reported once, and does not block the other messages.
     assert_eq!(ids(&take(&store, &home.q).unwrap()), [put[0], put[2]]);
     assert_eq!(store.recovered().counts[0].1.depth(), 3);
+}
+
+#[test]
+fn a_damaged_task_record_does_not_fail_the_unit_that_would_delete_it() {
+    let task = |id, value: &'static str| {
+        let value = value.into();
+        Some(TaskRow { id, value })
+    };
+    let home = closed(options(), |rig, q| {
+        rig.put(q);
+        let unit = Unit {
+            task: task(1, "old record"),
+            ..Unit::default()
+        };
+        rig.commit(unit).unwrap();
+    });
+    tamper(&home.path, Space::Tasks, |row| {
+        let mut row = row.to_vec();
+        *row.last_mut()? ^= 0x20;
+        Some(Some(row))
+    });
+    let store = open(&home.path);
+    let id = take(&store, &home.q).unwrap()[0].header.id;
+    let unit = Unit {
+        owner: Some(OwnerId(1)),
+        settles: vec![settle(&home.q, id, remove())],
+        task: task(2, "new record"),
+        keep_tasks: Some(KeepTasks { bytes: 1, from: 0 }),
+        ..Unit::default()
+    };
+    store.commit(unit).wait().unwrap();
+    assert!(store.damage().is_some());
+    drop(store);
+    let store = open(&home.path);
+    assert_eq!(store.recovered().counts[0].1.depth(), 0);
+    assert_eq!(store.tasks(None, 1).unwrap()[0].0, 2);
 }
 
 #[test]
