@@ -1,5 +1,7 @@
 //! The simulator in every test run.
 
+mod canary_seeds;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::Command;
@@ -7,12 +9,11 @@ use std::process::Command;
 use oncue_sim::canaries::CANARIES;
 use oncue_sim::{Mode, Plan, Run, report, run, run_traced, scale};
 
+use self::canary_seeds::seed_that_catches;
+
 const FIXED_SEEDS: Range<u64> = 0..100;
 
 const FIXED_SHARED_SEEDS: Range<u64> = 0..40;
-
-/// Wide, because any change to the product changes which seeds catch a canary.
-const CANARY_SEEDS: Range<u64> = 0..1_000;
 
 /// A run that passes proves little unless these came about.
 const SITUATIONS: [&str; 18] = [
@@ -101,16 +102,6 @@ fn pass(mode: Mode, seed: u64) -> Run {
     run
 }
 
-fn first_to_catch(mode: Mode, canary: &'static str) -> Option<u64> {
-    // A fleet's runs are slow, so the search begins where it is short.
-    let mut seeds = CANARY_SEEDS.skip(match mode {
-        Mode::WORKERS => 14,
-        Mode::CHANNELS => 9,
-        _ => 0,
-    });
-    seeds.find(|seed| run(&mode.plan(*seed, Some(canary))).finding.is_some())
-}
-
 /// The exit code of `cargo sim`, and what it prints.
 fn sim(arguments: &str) -> (Option<i32>, String) {
     // Not `env!`: `.cargo/rustc-wrapper` runs in `sh`, which may drop variables with a dash.
@@ -173,7 +164,7 @@ fn the_seeds_that_once_failed_pass() {
 
 fn catch_all(mode: Mode) {
     let catch =
-        |canary| first_to_catch(mode, canary).unwrap_or_else(|| panic!("{canary} survives"));
+        |canary| seed_that_catches(mode, canary).unwrap_or_else(|| panic!("{canary} survives"));
     for seed in mode
         .canaries()
         .into_iter()
@@ -230,7 +221,7 @@ fn a_seed_repeats_exactly_and_another_differs() {
 
 #[test]
 fn a_failure_of_three_hosts_repeats_exactly_by_its_command() {
-    let seed = first_to_catch(Mode::ThreeHosts, "lost-lease-renewed").expect("it is caught");
+    let seed = seed_that_catches(Mode::ThreeHosts, "lost-lease-renewed").expect("it is caught");
     let (code, text) = sim(&format!(
         "--seed {seed} --canary lost-lease-renewed --trace"
     ));
@@ -252,7 +243,7 @@ fn a_failure_of_managers_with_workers_repeats_exactly_by_its_command() {
         "channel-repeat-committed",
     );
     let plan = mode.plan(
-        first_to_catch(mode, canary).expect("it is caught"),
+        seed_that_catches(mode, canary).expect("it is caught"),
         Some(canary),
     );
     let (code, text) = sim(&report::command(&plan).replace("cargo sim", "--trace"));
@@ -287,7 +278,7 @@ fn a_manager_pays_for_its_messages_and_nothing_for_idle_queues() {
 #[test]
 fn a_failure_is_shrunk_and_its_command_replays_it() {
     let canary = "failed-call-keeps-puts";
-    let seed = first_to_catch(Mode::OneHost, canary).expect("it is caught");
+    let seed = seed_that_catches(Mode::OneHost, canary).expect("it is caught");
     let (code, text) = sim(&format!("--seed {seed} --canary {canary}"));
     assert_eq!(code, Some(1), "{text}");
     assert!(text.starts_with(&format!("seed {seed}\n")), "{text}");
