@@ -125,6 +125,7 @@ impl Bench {
     fn new(managers: usize, workers: usize, queues: usize) -> Self {
         let (config, store) = (ManagerConfig::default(), EmbeddedOptions::default());
         let layout = Layout {
+            shared_stores: 0,
             managers,
             workers,
             worker_timeout: config.worker_timeout,

@@ -67,9 +67,12 @@ const WORKER_SITUATIONS: [&str; 8] = [
     "wrong guess",
 ];
 
-const CHANNEL_SITUATIONS: [&str; 19] = [
+const CHANNEL_SITUATIONS: [&str; 22] = [
     "circuit opened",
     "doubled by a reset",
+    "failover",
+    "failover during a move",
+    "failover with a batch in doubt",
     "gap",
     "group held behind a dead letter",
     "handled on a worker",

@@ -52,6 +52,7 @@ impl Process {
             clock: Arc::new(ManualClock::new(machine.clock.now())),
             disk: machine.disk.clone(),
             claimed: Arc::default(),
+            is_synchronous: false,
         };
         let identity = Identity {
             name: name_of(host),

@@ -27,6 +27,8 @@ pub(crate) struct Client {
     pub(crate) disk: SimulatedDisk,
     /// The epoch of its last claim that was answered.
     pub(crate) claimed: Arc<AtomicU64>,
+    /// Whether statements and pauses return at once, for a process that has no fibers.
+    pub(crate) is_synchronous: bool,
 }
 
 impl std::fmt::Debug for Client {
@@ -75,6 +77,9 @@ impl Line {
         let client = &self.client;
         if client.is_dead() {
             return Err(io::Error::other("the process is dead"));
+        }
+        if client.is_synchronous {
+            return Ok(client.server.lock().execute_at_once(effect));
         }
         let answer = Arc::new(Mutex::new(None));
         let kept = Arc::clone(&answer);
@@ -218,6 +223,10 @@ impl Connection for Line {
     }
 
     fn pause(&mut self, time: Duration) {
-        self.client.sleep((time.as_millis() as Millis).max(1));
+        let millis = (time.as_millis() as Millis).max(1);
+        match self.client.is_synchronous {
+            true => self.client.clock.advance(millis),
+            false => self.client.sleep(millis),
+        }
     }
 }

@@ -136,6 +136,11 @@ impl Server {
         reply
     }
 
+    fn execute_at_once<T>(&mut self, effect: impl FnOnce(&mut Tables) -> T) -> T {
+        self.tables.now = self.clock.now();
+        effect(&mut self.tables)
+    }
+
     fn spring_trap(&mut self, host: usize, statement: Statement, reply: &Reply) -> Option<Mishap> {
         let found = self.traps.iter().position(|it| it.statement == statement)?;
         let trap = &mut self.traps[found];

@@ -12,6 +12,8 @@ const ROWS: usize = 6;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tables {
+    /// Distinguishes the databases of one run, whose stores need different origins.
+    pub(crate) number: u32,
     pub(crate) lease: Lease,
     pub(crate) log: BTreeMap<u64, Arc<Entry<Vec<u8>>>>,
     pub(crate) base: Option<BaseSnapshot>,
@@ -37,7 +39,7 @@ impl Tables {
     pub(crate) fn look(&self) -> State {
         let last = self.log.values().next_back();
         State {
-            origin: 7,
+            origin: 7 + self.number,
             lease: self.lease.clone(),
             end: last.map_or(self.base.unwrap_or_default().position, |it| it.position),
             end_offset: last.map_or(0, |it| it.offset + it.batch.len() as u64),

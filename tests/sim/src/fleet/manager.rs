@@ -14,6 +14,7 @@ use oncue_store::embedded::EmbeddedStore;
 
 use super::network::Request;
 use super::seams::{Site, WatchedStore};
+use super::shared_store::{Ownership, SharedStore};
 use crate::host::drive;
 use crate::machine::Machine;
 use crate::plan::{Setup, Speeds, UNRESTRICTED};
@@ -24,6 +25,8 @@ pub(crate) struct ManagerProcess {
     /// Its disk does not answer.
     pub(crate) is_stalled: bool,
     watched: Arc<WatchedStore>,
+    /// `None` with a local store.
+    ownership: Option<Ownership>,
     speeds: Speeds,
     next_turn: Timestamp,
     fold_is_due: bool,
@@ -33,9 +36,18 @@ impl ManagerProcess {
     pub(super) fn start(
         site: Site,
         machine: &mut Machine,
+        shared_store: Option<&SharedStore>,
         (setup, seed): (&Setup, u64),
     ) -> Result<Self, Box<dyn Error>> {
-        let store = machine.open_store(setup, seed)?;
+        let (store, ownership) = match shared_store {
+            Some(shared) => {
+                // The last owner's heartbeat carries the messages that were in flight.
+                machine.in_flight.clear();
+                let (store, ownership) = shared.claim(machine, (setup, seed))?;
+                (store, Some(ownership))
+            }
+            None => (machine.open_store(setup, seed)?, None),
+        };
         let watched = Arc::new(WatchedStore {
             store,
             site: site.clone(),
@@ -47,6 +59,7 @@ impl ManagerProcess {
             seed: Some(seed),
             sweep_period: setup.sweep_period,
             left_in_flight: Some(std::mem::take(&mut machine.in_flight)),
+            member: ownership.as_ref().map(|it| Arc::clone(&it.member)),
             channel_link: Some(site.clone()),
             worker_timeout: site.layout.worker_timeout,
             ..ManagerConfig::default()
@@ -63,6 +76,7 @@ impl ManagerProcess {
             handle,
             is_stalled: false,
             watched,
+            ownership,
             speeds: setup.speeds,
             fold_is_due: false,
         })
@@ -112,16 +126,34 @@ impl ManagerProcess {
         self.spawn(|handle| request.serve(network, route(handle)));
     }
 
-    pub(super) fn until_next_turn(&self) -> Millis {
+    pub(super) fn advance(&self, millis: Millis) {
+        if let Some(ownership) = &self.ownership {
+            ownership.clock.advance(millis);
+        }
+    }
+
+    pub(super) fn until_next_timer(&self) -> Millis {
+        let turn = self.until_next_turn();
+        self.until_next_beat().map_or(turn, |beat| beat.min(turn))
+    }
+
+    fn until_next_turn(&self) -> Millis {
         self.next_turn.since(self.main_loop.now())
+    }
+
+    /// A stalled committer sends no heartbeats, so the lease lapses.
+    fn until_next_beat(&self) -> Option<Millis> {
+        let ownership = self.ownership.as_ref().filter(|_| !self.is_stalled);
+        ownership.map(Ownership::until_next_beat)
     }
 
     /// Moves loop, committer or fold. False if none has work, or the lot falls on a woken future.
     pub(super) fn make_a_move(&mut self, woken: usize, chance: &mut Rng) -> bool {
         let wants_turn = self.main_loop.wants_turn() || self.until_next_turn() == 0;
-        let has_units = self.watched.has_units.load(Ordering::Relaxed);
+        let has_work =
+            self.watched.has_units.load(Ordering::Relaxed) || self.until_next_beat() == Some(0);
         let turn = self.speeds.main_loop * usize::from(wants_turn);
-        let commit = turn + self.speeds.committer * usize::from(has_units && !self.is_stalled);
+        let commit = turn + self.speeds.committer * usize::from(has_work && !self.is_stalled);
         let fold = commit + self.speeds.fold * usize::from(self.fold_is_due && !self.is_stalled);
         if fold == 0 {
             return false;
@@ -143,6 +175,11 @@ impl ManagerProcess {
         let has_written = self.store().step_committer();
         self.watched.has_units.store(has_written, Ordering::Relaxed);
         self.fold_is_due |= has_written;
+        if let Some(ownership) = &mut self.ownership
+            && ownership.until_next_beat() == 0
+        {
+            ownership.beat(&self.watched.store);
+        }
     }
 
     pub(crate) fn guard_disk(&mut self) {

@@ -6,6 +6,7 @@ mod executor;
 mod manager;
 mod network;
 mod seams;
+mod shared_store;
 mod worker;
 
 use std::error::Error;
@@ -24,6 +25,7 @@ pub(crate) use self::executor::Task;
 pub(crate) use self::manager::ManagerProcess;
 use self::network::{Network, SharedNetwork};
 pub(crate) use self::seams::{Site, Workload};
+use self::shared_store::SharedStore;
 use crate::machine::Machine;
 use crate::plan::{Address, End, Layout, Setup};
 
@@ -38,21 +40,51 @@ enum Process {
 pub(crate) struct Node {
     pub(crate) machine: Machine,
     pub(crate) is_frozen: bool,
+    /// `None` for a worker, and for a manager with a local store.
+    pub(crate) shared_store: Option<SharedStore>,
     clock: Arc<TimerClock>,
     executor: Executor,
     process: Option<Process>,
 }
 
+fn skewed_machine(chance: &mut Rng) -> Machine {
+    let machine = Machine::new(chance.u64(..));
+    machine.clock.advance(chance.u64(..MAX_SKEW));
+    machine
+}
+
 impl Node {
-    fn new(chance: &mut Rng) -> Self {
-        let machine = Machine::new(chance.u64(..));
-        machine.clock.advance(chance.u64(..MAX_SKEW));
+    fn new(address: Address, layout: Layout, time: &Arc<ManualClock>, chance: &mut Rng) -> Self {
+        let machine = skewed_machine(chance);
+        let shared_store = (address < layout.shared_stores)
+            .then(|| SharedStore::new(address, skewed_machine(chance), time));
         Self {
             clock: TimerClock::over(&machine.clock),
             machine,
             is_frozen: false,
+            shared_store,
             executor: Executor::default(),
             process: None,
+        }
+    }
+
+    /// Moves to the other host of a shared store if a failover is due, and returns whether it did.
+    pub(crate) fn change_host(&mut self) -> bool {
+        let store = self.shared_store.as_mut();
+        let has_changed = store.is_some_and(|store| store.change_host(&mut self.machine));
+        if has_changed {
+            self.clock = TimerClock::over(&self.machine.clock);
+        }
+        has_changed
+    }
+
+    fn advance(&mut self, millis: Millis) {
+        self.clock.advance(millis);
+        if let Some(store) = &self.shared_store {
+            store.advance(millis);
+        }
+        if let Some(manager) = self.manager() {
+            manager.advance(millis);
         }
     }
 
@@ -129,8 +161,9 @@ impl Fleet {
         workload: Arc<dyn Workload>,
     ) -> Self {
         let mut chance = Rng::with_seed(seed);
+        let node = |address| Node::new(address, layout, &time, &mut chance);
         Self {
-            nodes: layout.machines().map(|_| Node::new(&mut chance)).collect(),
+            nodes: layout.machines().map(node).collect(),
             network: Arc::new(Network::new(chance.fork(), time.ran()).into()),
             chance,
             time,
@@ -163,7 +196,9 @@ impl Fleet {
         node.process = Some(match self.layout.is_worker(address) {
             true => Process::Worker(worker::start(site, setup)),
             false => {
-                Process::Manager(ManagerProcess::start(site, &mut node.machine, setup)?.into())
+                let shared = node.shared_store.as_ref();
+                let manager = ManagerProcess::start(site, &mut node.machine, shared, setup)?;
+                Process::Manager(manager.into())
             }
         });
         Ok(())
@@ -193,16 +228,14 @@ impl Fleet {
         let mut waits = Vec::from_iter(self.network.lock().arrivals().next());
         for node in self.nodes.iter_mut().filter(|node| !node.is_frozen) {
             waits.extend(node.clock.next_timer());
-            waits.extend(node.manager().map(|manager| manager.until_next_turn()));
+            waits.extend(node.manager().map(|manager| manager.until_next_timer()));
         }
         let millis = waits
             .into_iter()
             .fold(end.saturating_sub(self.now()), Millis::min);
         self.time.advance(millis);
         self.network.lock().now = self.now();
-        self.nodes
-            .iter()
-            .for_each(|node| node.clock.advance(millis));
+        self.nodes.iter_mut().for_each(|node| node.advance(millis));
     }
 
     pub(crate) fn kill_all(&mut self) {

@@ -36,6 +36,8 @@ pub(crate) struct Layout {
     pub(crate) managers: usize,
     /// In all. They are dealt out to the managers.
     pub(crate) workers: usize,
+    /// The number of managers, from the first, that have two hosts and a shared store.
+    pub(crate) shared_stores: usize,
     pub(crate) worker_timeout: Millis,
     /// A manager that has a worker runs no task itself.
     pub(crate) spares_hosts: bool,
@@ -123,6 +125,8 @@ pub(crate) enum Event {
         lasts: Millis,
     },
     Trouble(Address, Trouble, Millis),
+    /// Ends the owner of a shared store. Its other host takes over after that time.
+    Failover(Address, End, Millis),
     Drain(Address, bool),
     /// A new version of each component.
     Reload(Address),

@@ -52,9 +52,14 @@ impl Plan {
         possible.extend(WITH_WORKERS.iter().filter(|_| workers > 0));
         possible.extend(WITH_CHANNELS.iter().filter(|_| managers > 1));
         // Half of the runs combine all features. The others put more weight on a few.
-        let is_mixed = managers > 1 && Rng::with_seed(self.seed).fork().bool();
+        let mut kind_of_run = Rng::with_seed(self.seed).fork();
+        let is_mixed = managers > 1 && kind_of_run.bool();
         if is_mixed {
             possible.extend(mixed::KINDS);
+        }
+        if is_mixed && kind_of_run.bool() {
+            draw.layout.shared_stores = kind_of_run.usize(1..=managers);
+            possible.push(mixed::FAILOVERS);
         }
         if managers > 1 && (draw.rng.bool() || is_mixed) {
             possible.push(MOVES);
@@ -102,6 +107,7 @@ impl Draw {
             layout: Layout {
                 managers,
                 workers,
+                shared_stores: 0,
                 worker_timeout: WORKER_TIMEOUT,
                 spares_hosts: rng.u8(..4) > 0,
                 prefetch: [1, 4, 256, 256][rng.usize(..4)],

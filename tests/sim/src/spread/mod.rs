@@ -138,6 +138,7 @@ impl Spread {
                 }
             }
             Event::Trouble(at, trouble, lasts) => self.trouble(at, trouble, lasts),
+            Event::Failover(at, end, after) => self.fail_over(at, end, after),
             Event::Drain(machine, on) => self.drain(machine, on),
             Event::Reload(at) => self.reload(at, step.number),
             Event::Room(at, room) => self.leave_room(at, room),

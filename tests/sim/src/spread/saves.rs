@@ -3,6 +3,7 @@
 use oncue_manager::{ApiError, Handle};
 
 use super::Spread;
+use crate::database::Tables;
 use crate::machine::Machine;
 use crate::plan::{Address, End, Medium};
 use crate::run::Checked;
@@ -10,6 +11,8 @@ use crate::run::Checked;
 pub(super) enum Save {
     Backup(Vec<u8>),
     Copy(Machine),
+    /// A dump of a shared store's database. Like a copy, it keeps the store's origin.
+    Database(Box<Tables>),
 }
 
 fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
@@ -31,9 +34,12 @@ impl Spread {
         }
         // So that all which the ledger has seen submitted is in it.
         while self.fleet.manager(at).store().step_committer() {}
-        let save = match medium {
-            Medium::Backup => back_up(&self.fleet.manager(at).handle).map(Save::Backup),
-            Medium::Copy => Ok(Save::Copy(self.fleet.nodes[at].machine.copy())),
+        let shared_store = self.fleet.nodes[at].shared_store.as_ref();
+        let dump = shared_store.map(|store| Box::new(store.dump()));
+        let save = match (dump, medium) {
+            (Some(dump), _) => Ok(Save::Database(dump)),
+            (None, Medium::Backup) => back_up(&self.fleet.manager(at).handle).map(Save::Backup),
+            (None, Medium::Copy) => Ok(Save::Copy(self.fleet.nodes[at].machine.copy())),
         };
         let (save, waiting) = (self.expect(at, save)?, self.waiting_at(at)?);
         self.saves.insert(at, (save, moves));
@@ -60,8 +66,14 @@ impl Spread {
         }
         self.end(at, End::Kill);
         self.ledger.lock().restored(at);
-        let machine = &mut self.fleet.nodes[at].machine;
+        let node = &mut self.fleet.nodes[at];
+        let machine = &mut node.machine;
         match &self.saves[&at].0 {
+            Save::Database(dump) => {
+                let store = node.shared_store.as_mut().expect("its store is shared");
+                store.restore(Tables::clone(dump), machine, &mut self.fleet.chance);
+                self.start(at)
+            }
             Save::Copy(copy) => {
                 *machine = copy.copy();
                 self.start(at)

@@ -6,7 +6,7 @@ use oncue_store::{StopReason, Store};
 
 use super::Spread;
 use super::definitions::load_plugin;
-use crate::plan::{Address, End, GUARD_INTERVAL, HANDLED, Trouble, WORKER_TIMEOUT};
+use crate::plan::{Address, End, GUARD_INTERVAL, HANDLED, HOMED, Trouble, WORKER_TIMEOUT, name};
 use crate::run::Checked;
 
 /// After which a service manager starts a process that has ended by itself.
@@ -25,6 +25,11 @@ pub(super) enum Chore {
 impl Spread {
     /// On a sound disk: starts that fail are left to the simulation of one host.
     pub(super) fn start(&mut self, at: Address) -> Checked {
+        if self.fleet.nodes[at].change_host() {
+            let ledger = self.ledger.lock();
+            ledger.note(at, format_args!("fails over"));
+            ledger.reach("failover");
+        }
         self.ledger.lock().note(at, format_args!("starts"));
         self.fleet.nodes[at].machine.heal();
         let started = self.fleet.start(at);
@@ -66,6 +71,25 @@ impl Spread {
         if self.fleet.nodes[at].machine.disk.state().is_dead {
             self.restart(at, End::PowerCut, RESTART);
         }
+    }
+
+    /// Ends the owner of a shared store, if it runs, and has the other host start next.
+    pub(super) fn fail_over(&mut self, at: Address, end: End, after: Millis) {
+        let node = &mut self.fleet.nodes[at];
+        let store = node.shared_store.as_mut().expect("its store is shared");
+        store.is_failover_due = true;
+        let is_running = !node.is_frozen;
+        if let Some(manager) = node.manager().filter(|_| is_running) {
+            let (handle, ledger) = (&manager.handle, self.ledger.lock());
+            let (home, channels) = (handle.homes().get(&name(HOMED)), handle.channels().list());
+            if home.is_ok_and(|home| home.moving.is_some()) {
+                ledger.reach("failover during a move");
+            }
+            if channels.is_ok_and(|all| all.channels.iter().any(|it| it.in_doubt.is_some())) {
+                ledger.reach("failover with a batch in doubt");
+            }
+        }
+        self.trouble(at, Trouble::Down(end), after);
     }
 
     pub(super) fn trouble(&mut self, at: Address, trouble: Trouble, lasts: Millis) {
@@ -124,7 +148,9 @@ impl Spread {
         manager.guard_disk();
         match manager.store().status().stopped {
             None => {}
-            Some(StopReason::Full) => self.schedule(at, Chore::MendDisk, GUARD_INTERVAL),
+            Some(StopReason::Full | StopReason::Unconfirmed) => {
+                self.schedule(at, Chore::MendDisk, GUARD_INTERVAL);
+            }
             Some(_) => self.restart(at, End::Kill, 0),
         }
     }

@@ -1,6 +1,8 @@
-//! Steps of the runs that combine moves with restores, pauses, breakers, rollouts and redrives.
+//! Steps of the runs that combine moves with restores, pauses, breakers, rollouts, redrives and
+//! failovers.
 
 use super::{Draw, Kind, ROUTES};
+use crate::plan::End;
 use crate::plan::spread::{Event, HANDLED, HOMED};
 
 pub(super) const STEPS: usize = 100;
@@ -13,6 +15,9 @@ pub(super) const KINDS: [Kind; 6] = [
     (Draw::overflow, [1, 2, 3]),
     (Draw::move_past_outputs, [1, 2, 3]),
 ];
+
+/// Only for runs in which some manager has a shared store.
+pub(super) const FAILOVERS: Kind = (Draw::fail_over, [4, 6, 8]);
 
 impl Draw {
     /// Returns a route that leads through the queue with a home.
@@ -38,6 +43,17 @@ impl Draw {
         events.extend([self.put_along(route), Event::Move(self.manager())]);
         events.push(Event::Pass(300));
         events.extend(self.percent(80).then_some(Event::Unpause));
+        events
+    }
+
+    /// A failover between members of a group, often while the group's queue moves.
+    fn fail_over(&mut self) -> Vec<Event> {
+        let (route, at) = (self.route(), self.rng.usize(..self.layout.shared_stores));
+        let mut events = vec![self.put_group(route, 3)];
+        events.extend(self.rng.bool().then(|| Event::Move(self.manager())));
+        let end = self.pick(&[End::Stop, End::Kill, End::PowerCut]);
+        events.extend([self.moment(), Event::Failover(at, end, self.a_while())]);
+        events.extend([self.pass(), self.put_group(route, 2)]);
         events
     }
 
