@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use crate::canary::canary;
-use crate::definition::{QueueAttributes, Retry, Style, TriggerType};
+use crate::definition::{QueueAttributes, Retry, Style, TriggerType, Usage};
 use crate::message::{Attempts, DeadLetter, DeadLetterReason, Sequence};
 use crate::names::{ProcessName, QueueName};
 use crate::outcome::{CallEnd, Failure, Outcome};
@@ -253,8 +253,9 @@ pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
 
 /// Returns the move that keeps a dead letter of `queue` past its expiry and marks it as expired.
 ///
-/// A handler must not process an expired message. If `queue` has a handler, the message therefore
-/// moves to the dead-letter queue.
+/// Any other queue may get a handler or a consumer, which must not process an expired message, so
+/// the message moves to the dead-letter queue. On a transmission queue it stays, because only the
+/// receiver can open its envelope. The receiver then puts it on its own dead-letter queue.
 #[must_use]
 pub fn keep_expired(
     queue: &QueueName,
@@ -262,9 +263,9 @@ pub fn keep_expired(
     record: &DeadLetter,
     attempts: Attempts,
 ) -> Disposition {
-    let to = match attributes.process {
-        Some(_) => QueueName::dead_letter(),
-        None => queue.clone(),
+    let to = match attributes.usage {
+        Usage::Transmission => queue.clone(),
+        _ => QueueName::dead_letter(),
     };
     let record = DeadLetter {
         expired: true,

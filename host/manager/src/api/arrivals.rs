@@ -245,8 +245,8 @@ impl<'a> Arrivals<'a> {
         }
         let is_relayed = route.remote().is_some();
         let has_expired = put.dead_letter.as_ref().is_some_and(|it| it.expired);
-        if has_expired && !is_relayed && route.attributes.process.is_some() {
-            // The message is an expired dead letter, which must not reach a handler.
+        if has_expired && !is_relayed {
+            // The message is an expired dead letter, which no handler or consumer may get.
             (put.queue, put.due, put.key) = (QueueName::dead_letter(), None, None);
             return Ok(());
         }

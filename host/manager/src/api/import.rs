@@ -82,6 +82,7 @@ impl DeadLetters<'_> {
         let (mut puts, mut new) = (Vec::new(), Vec::new());
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
+            check_expiry_mark(queue, &letter)?;
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
             } else if self.has_original(queue, &letter, browsable)? {
@@ -176,4 +177,19 @@ impl DeadLetters<'_> {
             ..letter.record
         }));
     }
+}
+
+/// A dead letter that is marked as expired has no expiry left. On any queue but the dead-letter
+/// queue, a handler or consumer would process it.
+fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), ApiError> {
+    if !letter.record.expired || queue.is_dead_letter() {
+        return Ok(());
+    }
+    let text = format!(
+        "dead letter {} has expired and must not be processed on queue \"{queue}\"; import it to \
+         \"{}\"",
+        letter.id,
+        QueueName::dead_letter()
+    );
+    Err(ApiError::new(Code::InvalidParameter, text))
 }

@@ -1,11 +1,14 @@
 //! Dead letters that reach their expiry.
 
+use oncue_core::code::Code;
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::ManagerConfig;
-use oncue_manager::api::{DeadLetterFilter, DeadLettersDone};
+use oncue_manager::api::{DeadLetterFilter, DeadLettersDone, ExportedLetter, GetRequest};
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 
 use crate::rig::Rig;
+use crate::trigger_types::outside_get;
 use crate::values::name;
 
 const DEAD: &str = "oncue.dead-letter";
@@ -39,12 +42,12 @@ fn an_expired_dead_letter_stays_and_is_redriven_only_when_asked() {
         rig.plugin("q", &[], &[("q", &[("backout-queue", holder)])]);
         let id = reject(&mut rig);
         rig.advance(6_000);
-        let kept = rig.browse(holder).remove(0).message;
+        let kept = rig.browse(DEAD).remove(0).message;
         assert_eq!(kept.header.id.to_string(), id);
         assert!(kept.dead_letter.unwrap().expired);
-        let skipped = redrive(&mut rig, holder, false);
+        let skipped = redrive(&mut rig, DEAD, false);
         assert_eq!((skipped.done, skipped.expired), (0, 1));
-        assert_eq!(redrive(&mut rig, holder, true).done, 1);
+        assert_eq!(redrive(&mut rig, DEAD, true).done, 1);
         rig.advance(6_000);
         assert_eq!(rig.run_all(), ["parcel"]);
     }
@@ -61,6 +64,70 @@ fn the_handler_of_a_backout_queue_does_not_get_an_expired_dead_letter() {
     assert_eq!(rig.run_all(), [""; 0]);
     let record = rig.browse(DEAD).remove(0).message.dead_letter.unwrap();
     assert_eq!((record.queue, record.expired), (name("q"), true));
+}
+
+/// Returns a manager with an expired dead letter whose backout queue, "failed", has no handler.
+fn expired_on_a_backout_queue() -> Rig {
+    let mut rig = Rig::new();
+    rig.define("failed", &[("trigger", "none")]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    reject(&mut rig);
+    assert_eq!(rig.depth("failed"), 1);
+    rig.advance(6_000);
+    rig
+}
+
+#[test]
+fn a_consumer_of_a_backout_queue_does_not_get_an_expired_dead_letter() {
+    let mut rig = expired_on_a_backout_queue();
+    let request = GetRequest {
+        wait: 0,
+        ..outside_get("failed")
+    };
+    let handle = rig.handle.clone();
+    assert!(rig.ask(handle.leases().get(request)).unwrap().is_empty());
+    assert_eq!(rig.bodies(DEAD), ["parcel"]);
+}
+
+#[test]
+fn a_handler_that_is_bound_later_does_not_get_an_expired_dead_letter() {
+    let mut rig = expired_on_a_backout_queue();
+    rig.plugin("failed", &[], &[("failed", &[])]);
+    rig.define("failed", &[("trigger", "first")]);
+    rig.put("failed", "fresh");
+    assert_eq!(rig.run_all(), ["fresh"]);
+}
+
+#[test]
+fn an_expired_dead_letter_is_imported_only_to_the_dead_letter_queue() {
+    let kept = expired_on_a_backout_queue().browse(DEAD).remove(0).message;
+    let letter = ExportedLetter {
+        id: kept.header.id,
+        body: "parcel".into(),
+        options: PutOptions::default(),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: *kept.dead_letter.unwrap(),
+    };
+    let mut rig = Rig::new();
+    rig.plugin("failed", &[], &[("failed", &[])]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    let (handle, all) = (rig.handle.clone(), VisibleQueues::default());
+    let mut import = |queue| {
+        let (queue, letters) = (name(queue), vec![letter.clone()]);
+        let done = rig.ask(
+            handle
+                .dead_letters()
+                .import(&queue, letters, "", None, &all),
+        );
+        done.map(|done| done.imported).map_err(|error| error.code)
+    };
+    assert_eq!(import("failed"), Err(Code::InvalidParameter));
+    assert_eq!(import("q"), Err(Code::InvalidParameter));
+    assert_eq!(import(DEAD), Ok(1));
+    assert_eq!(redrive(&mut rig, DEAD, false).expired, 1);
+    assert_eq!(rig.run_all(), [""; 0]);
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn fail_all(rig: &mut Rig, end: fn() -> CallEnd) {
     }
 }
 
-fn reject() -> CallEnd {
+pub(crate) fn reject() -> CallEnd {
     CallEnd::Failed(Failure::Reject("no".to_owned()))
 }
 

@@ -49,7 +49,7 @@ pub(crate) enum Cause {
     /// Handled, acknowledged or removed.
     Done,
     Expired,
-    /// A dead letter expired: it stays, and loses its expiry.
+    /// A dead letter expired: it loses its expiry, and is kept on the dead-letter queue.
     Outlived,
     Failed,
     Rejected,
@@ -91,7 +91,11 @@ pub(crate) fn predict(before: Standing, cause: Cause, threshold: u32, now: Milli
         }
         Cause::Rejected => moved,
         Cause::Deferred => at(Place::Waiting(Wait::Defer, now + DEFERRAL)),
-        Cause::Freed | Cause::Outlived => at(Place::Free),
+        Cause::Freed => at(Place::Free),
+        Cause::Outlived => Standing {
+            queue: DEAD_LETTERS,
+            ..at(Place::Free)
+        },
         Cause::Leased(lease) => at(Place::Leased(lease, now + LEASE)),
         Cause::LeaseOver => charged(Place::Free),
         Cause::Interrupted { only_suspect } => Standing {

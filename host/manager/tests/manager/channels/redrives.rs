@@ -65,11 +65,12 @@ fn a_token_that_names_a_manager_sends_under_no_other_name() {
 
 #[test]
 fn a_dead_letter_that_expires_on_the_way_is_kept_and_reaches_no_handler() {
-    for (target, is_marked, holder) in [
-        ("orders", false, "orders"),
-        ("handled", false, DEAD),
-        ("handled", true, DEAD),
-        ("unknown", true, DEAD),
+    for (target, is_marked) in [
+        ("orders", false),
+        ("orders", true),
+        ("handled", false),
+        ("handled", true),
+        ("unknown", true),
     ] {
         let (mut paris, mut berlin) = pair();
         berlin.rig.plugin("handled", &[], &[("handled", &[])]);
@@ -84,7 +85,7 @@ fn a_dead_letter_that_expires_on_the_way_is_kept_and_reaches_no_handler() {
         carried.expiry = (!is_marked).then_some(0);
         berlin.receive(encode(&transfer).unwrap());
         let is_kept = |rig: &Rig| {
-            let mut letters = rig.browse(holder).into_iter();
+            let mut letters = rig.browse(DEAD).into_iter();
             letters.any(|it| it.message.dead_letter.is_some_and(|it| it.expired))
         };
         // The store commits the mark on a thread of its own.

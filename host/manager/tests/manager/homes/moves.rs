@@ -439,3 +439,26 @@ fn a_move_keeps_its_channel_and_a_cancel_that_hangs_names_the_way_out() {
         "the move of queue \"q\"",
     );
 }
+
+#[test]
+fn an_expired_dead_letter_does_not_reach_the_handler_at_the_new_home() {
+    let mut net = Net::new();
+    net.at[B].plugin("reader", &[], &[("q", &[])]);
+    net.at[A].plugin("in", &[], &[("in", &[("backout-queue", "q")])]);
+    for (body, expiry) in [("expired", Some(5_000)), ("fresh", None)] {
+        let options = PutOptions {
+            expiry,
+            ..PutOptions::default()
+        };
+        net.at[A].put_with("in", body, options);
+        while net.at[A].waiting() > 0 {
+            net.at[A].run(|_| crate::outages::reject());
+        }
+    }
+    assert_eq!(net.at[A].depth("q"), 2);
+    net.run(6);
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    assert_eq!(net.at[B].run_all(), ["fresh"]);
+    assert_eq!(net.at[A].bodies(DEAD), ["expired"]);
+}
