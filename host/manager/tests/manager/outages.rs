@@ -1,5 +1,6 @@
 //! An alarm for every outage: it is raised once, stays raised, reaches the alarm queue and the view
-//! that `oncue check` reads, and clears. Alarm settings have their defaults.
+//! that `oncue check` reads, and clears. Alarm settings have their defaults. The outages of
+//! channels and moves are in `homes::outages`.
 
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::ManagerConfig;
@@ -7,6 +8,7 @@ use oncue_manager::api::{DeadLetterFilter, GetRequest};
 use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::{Leased, QueueFilter};
+use oncue_store::StoreError;
 
 use crate::alarm_queues::{RECEIVES, told};
 use crate::rig::Rig;
@@ -28,10 +30,26 @@ fn served(attributes: Pairs<'_>) -> Rig {
     rig
 }
 
-fn pass(rig: &mut Rig, steps: usize, step: &mut impl FnMut(&mut Rig)) {
+/// The manager whose alarms are checked, with whatever must run beside it.
+pub(crate) trait Scene {
+    fn rig(&mut self) -> &mut Rig;
+    fn pass_time(&mut self, millis: u64);
+}
+
+impl Scene for Rig {
+    fn rig(&mut self) -> &mut Rig {
+        self
+    }
+
+    fn pass_time(&mut self, millis: u64) {
+        self.advance(millis);
+    }
+}
+
+fn pass<S: Scene>(scene: &mut S, steps: usize, step: &mut impl FnMut(&mut S)) {
     for _ in 0..steps {
-        step(rig);
-        rig.advance(STEP);
+        step(scene);
+        scene.pass_time(STEP);
     }
 }
 
@@ -41,31 +59,34 @@ fn active(rig: &Rig, alarm: &str) -> u64 {
     count.unwrap().active
 }
 
-/// Checks the life of an alarm about `subject`. `step` keeps the outage going, and `fix` ends it.
+/// Checks the life of an alarm about `subject`, which is empty for the host. `step` keeps the
+/// outage going, and `fix` ends it.
 #[track_caller]
-pub(crate) fn check_outage(
-    rig: &mut Rig,
+pub(crate) fn check_outage<S: Scene>(
+    scene: &mut S,
     (alarm, subject): (&str, &str),
-    mut step: impl FnMut(&mut Rig),
-    fix: impl FnOnce(&mut Rig),
+    mut step: impl FnMut(&mut S),
+    fix: impl FnOnce(&mut S),
 ) {
     let notices = |rig: &Rig| {
         let ending = format!(" {alarm} {subject}");
         let lines = told(rig).into_iter();
-        let states = lines.filter_map(|line| Some(line.strip_suffix(&ending)?.to_owned()));
-        states.collect::<Vec<_>>()
+        let state = |line: String| Some(line.strip_suffix(ending.trim_end())?.to_owned());
+        lines.filter_map(state).collect::<Vec<_>>()
     };
-    rig.define("mail", RECEIVES);
+    scene.rig().define("mail", RECEIVES);
     for _ in 0..2 {
-        pass(rig, STEPS, &mut step);
+        pass(scene, STEPS, &mut step);
+        let rig = scene.rig();
         assert_eq!(notices(rig), ["raised"], "{:?}", told(rig));
         assert_eq!(active(rig, alarm), 1);
         if let Some(queue) = rig.alarm(alarm).unwrap().queue {
             assert!(rig.queue(queue.as_str()).alarms.contains(&alarm));
         }
     }
-    fix(rig);
-    pass(rig, STEPS, &mut |rig| drop(rig.run_all()));
+    fix(scene);
+    pass(scene, STEPS, &mut |scene| drop(scene.rig().run_all()));
+    let rig = scene.rig();
     assert_eq!(notices(rig), ["raised", "cleared"], "{:?}", told(rig));
     assert_eq!(active(rig, alarm), 0);
 }
@@ -332,6 +353,85 @@ fn old_dead_letters_of_another_queue_hide_no_new_ones() {
     pass(&mut rig, 5, &mut |rig| drop(rig.run_all()));
     assert_eq!(rig.queue("q").alarms, [""; 0]);
     assert_eq!(rig.queue("old").alarms, ["queue-dead-letters"]);
+}
+
+#[test]
+fn a_parked_message_raises_an_alarm() {
+    // Only the dead-letter queue has nowhere to send a failed message.
+    let mut rig = Rig::new();
+    rig.plugin("q", &[], &[]);
+    rig.define(DEAD, &[("trigger", "first"), ("process", "q")]);
+    rig.put(DEAD, "m");
+    fail_all(&mut rig, reject);
+    check_outage(
+        &mut rig,
+        ("parked-message", DEAD),
+        |_| {},
+        |rig| {
+            rig.define("failed", &[("trigger", "none")]);
+            rig.define(DEAD, &[("backout-queue", "failed")]);
+        },
+    );
+    assert_eq!(rig.bodies("failed"), ["m"]);
+}
+
+const EVERY_MINUTE: (&str, &str) = ("schedule", "* * * * *");
+
+#[test]
+fn a_schedule_whose_puts_are_refused_raises_an_alarm() {
+    for (attribute, broken, fixed) in [("put", "disabled", "enabled"), ("max-depth", "1", "100")] {
+        let mut rig = Rig::new();
+        rig.define(
+            "q",
+            &[EVERY_MINUTE, ("trigger", "none"), (attribute, broken)],
+        );
+        let fix = |rig: &mut Rig| rig.define("q", &[(attribute, fixed)]);
+        check_outage(&mut rig, ("schedule-refused", "q"), |_| {}, fix);
+        assert!(rig.depth("q") > 5);
+    }
+}
+
+#[test]
+fn a_schedule_that_nothing_serves_raises_an_alarm() {
+    let mut rig = Rig::new();
+    rig.define("q", &[EVERY_MINUTE]);
+    let fix = |rig: &mut Rig| rig.plugin("q", &[], &[("q", &[])]);
+    check_outage(&mut rig, ("schedule-unserved", "q"), |_| {}, fix);
+}
+
+#[test]
+fn a_full_disk_shows_in_check_and_in_the_metrics_and_reaches_the_alarm_queue_afterwards() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("mail", RECEIVES);
+    store.set_full(true);
+    rig.settle();
+    let since = rig.alarm("store-stopped").unwrap().since;
+    pass(&mut rig, 2 * STEPS, &mut |rig| {
+        assert_eq!(rig.alarm("store-stopped").unwrap().since, since);
+        assert_eq!(active(rig, "store-stopped"), 1);
+    });
+    assert_eq!(told(&rig), [""; 0]);
+    store.set_full(false);
+    pass(&mut rig, 2, &mut |_| {});
+    assert_eq!(
+        told(&rig),
+        ["raised store-stopped", "cleared store-stopped"]
+    );
+    let counts = rig.handle.alarms().counts();
+    assert_eq!(counts.iter().map(|count| count.active).sum::<u64>(), 0);
+}
+
+#[test]
+fn a_damaged_store_raises_an_alarm_until_the_host_restarts() {
+    let (mut rig, store) = Rig::faulty();
+    store.fail_reads(Some(StoreError::Corrupt("a row".to_owned())));
+    rig.advance(STEP);
+    store.fail_reads(None);
+    let restart = |rig: &mut Rig| {
+        let old = std::mem::replace(rig, Rig::new());
+        *rig = old.reopen(ManagerConfig::default(), Vec::new());
+    };
+    check_outage(&mut rig, ("store-damaged", ""), |_| {}, restart);
 }
 
 #[test]

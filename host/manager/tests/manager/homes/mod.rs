@@ -2,6 +2,7 @@
 
 mod away;
 mod moves;
+mod outages;
 mod requests;
 mod safeguards;
 

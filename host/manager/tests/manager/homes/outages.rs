@@ -1,0 +1,110 @@
+//! The whole life of the alarms for channels and moves, as seen at manager A.
+
+use oncue_manager::contract::channel::ResetChoice;
+use oncue_manager::contract::home::MoveOrder;
+
+use super::{A, B, Net, to};
+use crate::outages::{Scene, check_outage};
+use crate::rig::Rig;
+
+/// The transmission queue of the channel from A to B.
+const TO_B: &str = "to.b";
+
+impl Scene for Net {
+    fn rig(&mut self) -> &mut Rig {
+        &mut self.at[A]
+    }
+
+    /// Only the last half second is stepped, which is enough for an exchange.
+    fn pass_time(&mut self, millis: u64) {
+        self.at.iter_mut().for_each(|rig| rig.advance(millis - 500));
+        (0..5).for_each(|_| self.step());
+    }
+}
+
+/// Returns managers whose channel from A to B has delivered a message.
+fn connected() -> Net {
+    let mut net = Net::new();
+    net.at[B].define("orders", &[("trigger", "none")]);
+    net.at[A].put("orders@b", "first");
+    net.finish();
+    net
+}
+
+fn force_home(net: &mut Net, site: usize, home: usize) {
+    let order = MoveOrder {
+        force: true,
+        ..to(home)
+    };
+    net.order(site, order).unwrap();
+}
+
+#[test]
+fn a_channel_that_cannot_reach_its_receiver_raises_an_alarm() {
+    let mut net = connected();
+    net.cut = Some((A, B));
+    net.at[A].put("orders@b", "second");
+    let fix = |net: &mut Net| net.cut = None;
+    check_outage(&mut net, ("channel-retrying", TO_B), |_| {}, fix);
+    assert_eq!(net.at[B].bodies("orders"), ["first", "second"]);
+}
+
+#[test]
+fn a_channel_whose_receiver_has_lost_its_store_raises_an_alarm() {
+    let mut net = connected();
+    net.at[B] = Net::new().at.remove(B);
+    net.at[B].define("orders", &[("trigger", "none")]);
+    net.at[A].put("orders@b", "second");
+    let reset = |net: &mut Net| {
+        let (handle, channel) = (net.at[A].handle.clone(), to(B).to);
+        let reset = handle.channels().reset(channel, ResetChoice::Resend);
+        net.at[A].ask(reset).unwrap();
+    };
+    check_outage(&mut net, ("channel-stopped", TO_B), |_| {}, reset);
+    assert_eq!(net.at[B].bodies("orders"), ["second"]);
+}
+
+#[test]
+fn a_channel_that_was_stopped_and_forgotten_raises_an_alarm() {
+    let mut net = connected();
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.channels().stop(to(B).to)).unwrap();
+    net.at[A].put("orders@b", "second");
+    let start = |net: &mut Net| {
+        net.at[A].ask(handle.channels().start(to(B).to)).unwrap();
+    };
+    check_outage(&mut net, ("oldest-waiting", TO_B), |_| {}, start);
+    assert_eq!(net.at[B].bodies("orders"), ["first", "second"]);
+}
+
+#[test]
+fn a_move_that_cannot_reach_the_new_home_raises_an_alarm() {
+    let mut net = Net::new();
+    let bodies = net.fill(3);
+    net.order(A, to(B)).unwrap();
+    net.cut = Some((A, B));
+    let fix = |net: &mut Net| net.cut = None;
+    check_outage(&mut net, ("move-stalled", "q"), |_| {}, fix);
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
+
+#[test]
+fn a_queue_with_two_homes_raises_an_alarm() {
+    let mut net = Net::new();
+    force_home(&mut net, B, B);
+    let fix = |net: &mut Net| force_home(net, B, A);
+    check_outage(&mut net, ("home-disputed", "q"), |_| {}, fix);
+}
+
+#[test]
+fn a_dispute_stays_raised_while_the_other_home_cannot_be_asked() {
+    let mut net = Net::new();
+    force_home(&mut net, B, B);
+    let cut_once_raised = |net: &mut Net| {
+        net.cut = net.at[A].alarm("home-disputed").map(|_| (A, B));
+    };
+    check_outage(&mut net, ("home-disputed", "q"), cut_once_raised, |net| {
+        net.cut = None;
+        force_home(net, B, A);
+    });
+}
