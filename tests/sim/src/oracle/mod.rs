@@ -97,11 +97,13 @@ impl Oracle {
             let entry = self.messages.remove(sequence);
             let mut entry = entry.ok_or("a message is settled that is not there")?;
             if let Some(standing) = *fate {
-                if standing.queue != entry.standing.queue {
+                let has_expired = effects.outlived.contains(sequence);
+                // An expired dead letter keeps its record when it moves.
+                if standing.queue != entry.standing.queue && !has_expired {
                     entry.came_from = entry.standing.queue;
                     entry.is_dead_letter = entry.came_from != DEAD_LETTERS;
                 }
-                entry.is_outlived |= effects.outlived.contains(sequence);
+                entry.is_outlived |= has_expired;
                 self.messages.insert(*sequence, Entry { standing, ..entry });
             }
         }
