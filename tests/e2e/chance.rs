@@ -1,6 +1,6 @@
-//! Chance that can be repeated: a seed from `ONCUE_SEED`, or a new one, printed.
+//! Reproducible randomness. The seed comes from `ONCUE_SEED`, or is generated and printed.
 
-/// A source of chance for a test; its seed is shown when the test fails.
+/// Returns a random number generator for a test. The seed is shown if the test fails.
 pub fn chance(test: &str) -> fastrand::Rng {
     let given = std::env::var("ONCUE_SEED").ok();
     let seed = match given.map(|text| text.parse::<u64>()) {
@@ -11,12 +11,12 @@ pub fn chance(test: &str) -> fastrand::Rng {
     fastrand::Rng::with_seed(seed)
 }
 
-/// How often a host is killed: `ONCUE_KILLS`, or 15.
+/// Returns how many times a test should kill its host: `ONCUE_KILLS`, or 15 by default.
 pub fn kills() -> u32 {
     number_from("ONCUE_KILLS", 15)
 }
 
-/// The number in an environment variable, or the usual one.
+/// Parses a number from an environment variable, or returns `usual` if the variable is not set.
 pub fn number_from(variable: &str, usual: u32) -> u32 {
     std::env::var(variable).map_or(usual, |text| {
         text.parse().expect("the variable is a number")

@@ -1,5 +1,5 @@
-//! `oncue run` and `oncue test`: samples at work with no host, golden cases, and faults that find
-//! what a plain run does not.
+//! Tests of `oncue run` and `oncue test`: running samples without a host, golden cases, and fault
+//! injection.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +13,7 @@ mod faults;
 mod runs;
 mod slips;
 
-/// What a command said.
+/// The exit code and output of a command.
 struct Said {
     code: i32,
     out: String,
@@ -26,7 +26,7 @@ impl Said {
         read.unwrap_or_else(|error| panic!("{error}: {}{}", self.out, self.err))
     }
 
-    /// Demands the exit code and words of what was said.
+    /// Asserts that the command exited with `code` and printed all of `words`.
     fn is(&self, code: i32, words: &[&str]) -> &Self {
         let Self { out, err, .. } = self;
         assert_eq!(self.code, code, "{out}{err}");
@@ -38,7 +38,7 @@ impl Said {
     }
 }
 
-/// Runs the command line with no host, with one cache of compiled samples for all tests.
+/// Runs `oncue` without a host. All tests share one cache of compiled samples.
 fn oncue(arguments: &[&str]) -> Said {
     oncue_with(Path::new(env!("CARGO_TARGET_TMPDIR")), arguments)
 }
@@ -46,7 +46,7 @@ fn oncue(arguments: &[&str]) -> Said {
 fn oncue_with(cache: &Path, arguments: &[&str]) -> Said {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
-        // Nothing listens there: nobody is to ask.
+        // Nothing listens at this URL, so any attempt to contact a host fails.
         .env("ONCUE_URL", crate::closed_port::url())
         .env("XDG_CACHE_HOME", cache)
         .output()
@@ -59,7 +59,7 @@ fn oncue_with(cache: &Path, arguments: &[&str]) -> Said {
     }
 }
 
-/// A folder with cases.
+/// A temporary folder of golden cases.
 struct Cases(tempfile::TempDir);
 
 impl Cases {
@@ -88,7 +88,7 @@ impl Cases {
         serde_json::from_str(&text).expect("JSON")
     }
 
-    /// Tests a sample with these cases.
+    /// Runs `oncue test` on the sample `name` with these cases.
     fn test(&self, name: &str, more: &[&str]) -> Said {
         let folder = self.0.path().to_str().expect("a path");
         let mut arguments = vec!["test", sample(name).component, "--case", folder];
@@ -97,7 +97,7 @@ impl Cases {
     }
 }
 
-/// Texts of messages for a sample.
+/// Builds a case's JSON list of messages from text bodies.
 fn texts(bodies: &[&str]) -> Value {
     bodies.iter().map(|body| json!({ "text": body })).collect()
 }

@@ -1,5 +1,5 @@
-//! The real binary as a child process on port zero, with directories of its own, and a small HTTP
-//! client to it.
+//! Runs the real binary as a child process on a free port, with its own directories, and provides a
+//! small HTTP client for it.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::wait::until;
 
-/// Directories that outlive a host: what a restart finds again.
+/// A host's temporary directories, which persist across its restarts.
 pub struct Dirs {
     directory: tempfile::TempDir,
 }
@@ -20,7 +20,7 @@ impl Dirs {
         Self::within(&std::env::temp_dir())
     }
 
-    /// The same on another disk.
+    /// Creates the directories inside `folder`, which may be on another disk.
     pub fn within(folder: &Path) -> Self {
         let directory = tempfile::tempdir_in(folder).expect("a temporary directory");
         let home = Self { directory };
@@ -40,7 +40,7 @@ impl Dirs {
         self.directory.path()
     }
 
-    /// Copies a sample into the plugins directory, manifest and all.
+    /// Copies a sample and its manifest into the plugins directory.
     pub fn drop_sample(&self, sample: &oncue_artifacts::Artifact) {
         if let Some(manifest) = sample.manifest {
             self.copy(Path::new(manifest), &format!("{}.toml", sample.name));
@@ -51,25 +51,26 @@ impl Dirs {
         );
     }
 
-    /// Copies a file into the plugins directory under a name, whole at once.
+    /// Atomically copies a file into the plugins directory as `name`.
     pub fn copy(&self, from: &Path, name: &str) {
         let partial = self.plugins().join(format!(".{name}.partial"));
         std::fs::copy(from, &partial).expect("the file is copied");
         std::fs::rename(&partial, self.plugins().join(name)).expect("the file is renamed");
     }
 
-    /// Starts the host and waits until it serves.
+    /// Starts the host and waits until it is ready.
     pub fn start(&self) -> Host {
         self.start_with(&[], &[])
     }
 
-    /// The same with more flags and environment.
+    /// Starts the host with additional flags and environment variables, and waits until it is
+    /// ready.
     pub fn start_with(&self, flags: &[&str], environment: &[(&str, &str)]) -> Host {
         self.try_start(flags, environment)
             .unwrap_or_else(|log| panic!("no start:\n{log}"))
     }
 
-    /// The command that starts the host.
+    /// Builds the command that starts the host.
     pub fn command(&self, flags: &[&str], environment: &[(&str, &str)]) -> Command {
         let binary = env!("CARGO_BIN_EXE_oncue");
         if environment
@@ -96,15 +97,15 @@ impl Dirs {
         command
     }
 
-    /// Starts the host; its log when it ends before it serves.
+    /// Starts the host. Returns its log as the error if it exits before it is ready.
     pub fn try_start(&self, flags: &[&str], environment: &[(&str, &str)]) -> Result<Host, String> {
         Host::of(self.command(flags, environment))
     }
 }
 
 impl Host {
-    /// The host that a command is, once it serves: its first line on stdout names its address.
-    /// Its log when it ends before.
+    /// Runs `command` and waits for the ready line on stdout, which contains the host's address.
+    /// Returns the host's log as the error if it exits first.
     pub fn of(mut command: Command) -> Result<Self, String> {
         let mut child = command
             .stdin(Stdio::null())
@@ -158,7 +159,7 @@ impl Host {
     }
 }
 
-/// The log of a host that has ended: all of it, when its reader has let go of it.
+/// Returns the complete log of an exited host, after waiting for the reader thread to finish.
 fn whole(log: &Arc<Mutex<String>>) -> String {
     until("the end of the log", || Arc::strong_count(log) == 1);
     log.lock().expect("log").clone()
@@ -186,7 +187,7 @@ impl Answer {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The answer, which must have this status.
+    /// Asserts that the response has this status, and returns the response.
     pub fn expect(self, status: u16) -> Self {
         let text = String::from_utf8_lossy(&self.body);
         assert_eq!(self.status, status, "{text}");
@@ -204,7 +205,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// One request; a failed connection is an error.
+    /// Sends one request. Returns an error if the connection fails.
     pub fn request(
         &self,
         method: &str,
@@ -251,7 +252,7 @@ impl Host {
             .expect("the host answers")
     }
 
-    /// Makes a queue.
+    /// Defines a queue with the given attributes.
     pub fn define(&self, queue: &str, attributes: Value) {
         let answer = self.send_json("PUT", &format!("/v1/queues/{queue}"), &attributes);
         assert!(
@@ -261,7 +262,7 @@ impl Host {
         );
     }
 
-    /// Puts a message; answers its id.
+    /// Puts a message and returns its id.
     pub fn put(&self, queue: &str, body: &[u8]) -> String {
         self.put_with(queue, &[], body)
     }
@@ -287,7 +288,7 @@ impl Host {
         self.queue(queue)["depth"].as_u64().expect("a depth")
     }
 
-    /// The code of the reason that holds a queue.
+    /// Returns the reason code that explains the queue's current state.
     pub fn reason(&self, queue: &str) -> String {
         self.queue(queue)["reason"]
             .as_str()
@@ -295,7 +296,7 @@ impl Host {
             .to_owned()
     }
 
-    /// All messages of a queue, browsed.
+    /// Returns all messages of a queue without removing them.
     pub fn browse(&self, queue: &str) -> Vec<Value> {
         let mut found = Vec::new();
         let mut cursor = String::new();
@@ -314,7 +315,7 @@ impl Host {
         panic!("the browse has no end");
     }
 
-    /// Bodies of a queue's messages, as text.
+    /// Returns the bodies of a queue's messages as text.
     pub fn bodies(&self, queue: &str) -> Vec<String> {
         let ids = self.browse(queue);
         ids.iter()
@@ -343,7 +344,7 @@ impl Host {
         self.get(&path).expect(200).json()
     }
 
-    /// Task records of a queue, newest first.
+    /// Returns a queue's task records, newest first.
     pub fn tasks(&self, queue: &str) -> Vec<Value> {
         let answer = self
             .get(&format!("/v1/tasks?queue={queue}"))
@@ -352,7 +353,7 @@ impl Host {
         answer.as_array().expect("a list").clone()
     }
 
-    /// What the ledger has reserved: nothing, when nothing runs.
+    /// Returns the resources reserved for tasks, which are zero when no task is running.
     pub fn reserved(&self) -> Value {
         self.get("/v1/ledger").expect(200).json()["reserved"].clone()
     }
@@ -361,7 +362,7 @@ impl Host {
         self.log.lock().expect("log").clone()
     }
 
-    /// What it has printed on stdout.
+    /// Returns everything that the host has printed to stdout.
     pub fn out(&self) -> String {
         self.out.lock().expect("output").clone()
     }
@@ -370,7 +371,7 @@ impl Host {
         self.child.id()
     }
 
-    /// Resident memory in bytes.
+    /// Returns the host's resident memory, in bytes.
     pub fn resident(&self) -> u64 {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.id()));
         let text = text.unwrap_or_default();
@@ -385,7 +386,7 @@ impl Host {
         kib.unwrap_or(0) * 1024
     }
 
-    /// Ends it as a power switch would end the process: kill -9.
+    /// Kills the host with `SIGKILL`.
     pub fn kill(mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -400,7 +401,7 @@ impl Host {
         assert!(status.success());
     }
 
-    /// Ends it with SIGTERM and waits for its end; answers the exit code.
+    /// Stops the host with `SIGTERM`, waits for it to exit, and returns the exit code.
     pub fn stop(mut self) -> i32 {
         self.signal("TERM");
         self.child
@@ -410,11 +411,12 @@ impl Host {
             .unwrap_or(-1)
     }
 
-    /// Stops all its threads where they are, and waits until none is in the midst of a system call.
+    /// Suspends the host with `SIGSTOP`, and waits until all its threads have left their system
+    /// calls.
     pub fn freeze(&self) {
         self.signal("STOP");
         let tasks = format!("/proc/{}/task", self.id());
-        // The state stands behind the name, which ends with a parenthesis.
+        // The state follows the name, which ends with a parenthesis.
         let stopped = |stat: &str| {
             stat.rsplit_once(") ")
                 .is_some_and(|(_, s)| s.starts_with('T'))
@@ -427,13 +429,13 @@ impl Host {
         });
     }
 
-    /// Waits for the end that a signal has asked for; answers the exit code and the log.
+    /// Waits for the host to exit after a signal. Returns the exit code and the log.
     pub fn wait(mut self) -> (i32, String) {
         let status = self.child.wait().expect("the host ends");
         (status.code().unwrap_or(-1), whole(&self.log))
     }
 
-    /// True while the process runs.
+    /// Returns whether the host process is still running.
     pub fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("the child is ours").is_none()
     }
@@ -453,7 +455,7 @@ impl Drop for Host {
     }
 }
 
-/// Runs the command line against a host; answers exit code, standard output, standard error.
+/// Runs an `oncue` command against a host. Returns the exit code, stdout and stderr.
 pub fn oncue(host: &Host, arguments: &[&str]) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)

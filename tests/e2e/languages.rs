@@ -1,7 +1,7 @@
-//! Handlers in other languages than Rust, in a real host: the samples of `sample-plugins/languages`
-//! all do the work of `route-orders` and are judged by the same golden cases; what fails in them
-//! leaves a record that its author can read. And the templates of `oncue new`, from nothing to a
-//! committed message.
+//! Tests of handlers in languages other than Rust, on a real host. The samples in
+//! `sample-plugins/languages` all implement `route-orders`, and must pass the same golden cases.
+//! Their failures must leave a readable task record. The templates of `oncue new` are tested from
+//! project creation to a committed message.
 
 mod cases;
 mod failures;

@@ -1,5 +1,5 @@
-//! The test's own ledger: what was offered to a host and what the host said to it, held against
-//! what is on its queues at the end. It believes no counter of the host's.
+//! An independent record of every put and the host's response to it. At the end of a test, the
+//! record is compared with the queues' contents. It does not rely on the host's own counters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -11,37 +11,38 @@ use serde_json::{Value, json};
 use crate::host::{Dirs, Host};
 use crate::wait::{holds_within, until};
 
-/// Threads that put at the same time.
+/// The number of threads that put concurrently.
 const PUTTERS: u64 = 4;
 
-/// Puts of one thread in one spell of load, at most.
+/// The maximum number of puts per thread in one period of load.
 const PUTS_MAX: u64 = 20_000;
 
-/// Messages on one page of a browse.
+/// The number of messages per page when browsing a queue.
 const PAGE: u32 = 1_000;
 
-/// What a host said to one put.
+/// The host's response to one put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Said {
-    /// It is durable, under this id.
+    /// The put was acknowledged as durable, with this message id.
     Yes(String),
-    /// Nothing, or that it does not know: there once, or not at all.
+    /// There was no response, or the outcome was in doubt. The message may exist at most once.
     Unknown,
-    /// No, with this code: it must not be there.
+    /// The put was refused with this error code, so the message must not exist.
     No(String),
 }
 
-/// All puts of a test, by a number of the test's own.
+/// A record of all puts of a test, keyed by a sequence number.
 ///
-/// Odd ones go to `echo`, which puts each to `echo.out` under the message's id; even ones go to
-/// `running-total`, which keeps a sum in its state and puts each new sum to `totals`.
+/// Odd numbers go to `echo`, which copies each message to `echo.out` with its id as the correlation
+/// id. Even numbers go to `running-total`, which keeps a sum in its state and puts each new sum to
+/// `totals`.
 #[derive(Debug, Default)]
 pub struct Ledger {
     puts: Mutex<BTreeMap<u64, Said>>,
     next: AtomicU64,
 }
 
-/// How many puts were acknowledged, refused, and neither.
+/// The numbers of puts that were acknowledged, refused, or left in doubt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub acknowledged: usize,
@@ -58,7 +59,7 @@ fn queue_of(number: u64) -> &'static str {
 }
 
 impl Ledger {
-    /// A home with the two samples, their queues, and both plugins compiled.
+    /// Deploys and compiles the two samples in `home`, and defines their queues.
     pub fn prepare(home: &Dirs) {
         let samples = oncue_artifacts::ALL.iter();
         for sample in samples.filter(|s| ["echo", "running-total"].contains(&s.name)) {
@@ -69,13 +70,13 @@ impl Ledger {
         host.define("totals", json!({"trigger": "none"}));
         host.wait_for_plugin("echo", "ready");
         host.wait_for_plugin("running-total", "ready");
-        // An operator's change, which must outlive all that follows.
+        // This operator's change must survive everything that follows.
         host.send_json("PATCH", "/v1/queues/echo", &json!({"max-tasks": 3}))
             .expect(200);
         assert_eq!(host.stop(), 0);
     }
 
-    /// Puts from several threads, while `meanwhile` runs; ends when it does, or when the host does.
+    /// Puts from several threads until `meanwhile` returns or the host exits.
     pub fn load(&self, host: &Host, meanwhile: impl FnOnce()) {
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -87,7 +88,7 @@ impl Ledger {
         });
     }
 
-    /// The same for a time.
+    /// Puts from several threads for `time`, and then calls `end` while the load is still running.
     pub fn load_for(&self, host: &Host, time: Duration, end: impl FnOnce()) {
         self.load(host, || {
             holds_within(time, || false);
@@ -103,7 +104,7 @@ impl Ledger {
         }
     }
 
-    /// One put; what the host said. `None`: nothing, the connection is gone.
+    /// Makes one put and returns the host's response, or `None` if the connection was lost.
     pub fn put(&self, host: &Host) -> Option<Result<(), Value>> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let body = json!({"kind": "all", "amount": 1, "number": number}).to_string();
@@ -141,7 +142,7 @@ impl Ledger {
         counts
     }
 
-    /// Codes of the refusals.
+    /// Returns the distinct error codes of the refused puts.
     pub fn refusals(&self) -> BTreeSet<String> {
         let puts = self.puts.lock().expect("ledger");
         let codes = puts.values().filter_map(|said| match said {
@@ -151,7 +152,7 @@ impl Ledger {
         codes.collect()
     }
 
-    /// Lets a host handle all that is left, ends it by `kill -9`, and judges what the next one has.
+    /// Starts a host and lets it drain its queues, then kills it and verifies the restarted host.
     pub fn drain_and_judge(&self, home: &Dirs) {
         let host = home.start();
         drain(&host);
@@ -161,7 +162,7 @@ impl Ledger {
         assert_eq!(host.stop(), 0);
     }
 
-    /// Holds the ledger against the queues. Nothing may be in process.
+    /// Compares the ledger with the queues. No message may be in flight.
     pub fn judge(&self, host: &Host) {
         let dead = browse(host, "oncue.dead-letter");
         assert!(
@@ -184,7 +185,7 @@ impl Ledger {
         );
     }
 
-    /// One echo of each acknowledged put; of the unknown ones, at most one each.
+    /// Checks that each acknowledged put has exactly one echo, and each put in doubt at most one.
     fn judge_echoes(&self, echoes: &[Value]) {
         let mut found: BTreeMap<&str, u32> = BTreeMap::new();
         for echo in echoes {
@@ -212,7 +213,8 @@ impl Ledger {
         );
     }
 
-    /// The sums are 1, 2, 3 ... without a gap or a repeat: state and output are of one unit.
+    /// Checks that the sums are 1, 2, 3 and so on without gaps or repeats, which shows that state
+    /// and output are committed together.
     fn judge_totals(&self, host: &Host) {
         let (mut least, mut most) = (0, 0);
         for (number, said) in self.puts.lock().expect("ledger").iter() {
@@ -227,7 +229,7 @@ impl Ledger {
             (least..=most).contains(&count),
             "{count} of {least} to {most} totals"
         );
-        // One more, so that the state itself is seen and not only what was put.
+        // Send one more order, to check the stored state as well as the earlier output.
         host.put("running-total", br#"{"kind": "all", "amount": 0}"#);
         host.wait_for_depth("totals", count + 1);
         let last = browse(host, "totals").pop().expect("a total");
@@ -243,7 +245,7 @@ impl Ledger {
     }
 }
 
-/// Waits until nothing is left to do.
+/// Waits until both handlers have drained their queues.
 pub fn drain(host: &Host) {
     for queue in ["echo", "running-total"] {
         host.wait_for_depth(queue, 0);
@@ -251,7 +253,7 @@ pub fn drain(host: &Host) {
     until("the end of all tasks", || host.reserved()["slots"] == 0);
 }
 
-/// All messages of a queue, by long pages.
+/// Returns all messages of a queue, using large pages.
 pub fn browse(host: &Host, queue: &str) -> Vec<Value> {
     let mut found = Vec::new();
     let mut cursor = String::new();

@@ -1,4 +1,5 @@
-//! End-to-end tests: the real binary, real components, real files. One binary, one module a theme.
+//! End-to-end tests with the real binary, real components and real files. Each module covers one
+//! topic.
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 #![expect(

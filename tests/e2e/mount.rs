@@ -1,15 +1,14 @@
-//! A small disk of a test's own: an ext4 file system in a file. It can be filled, and its power can
-//! be cut.
+//! A small ext4 file system in a file, which a test can fill up or cut the power to.
 //!
 //! Mounting needs root and loop devices.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// `EXT4_IOC_SHUTDOWN`: from now on nothing reaches the disk.
+/// The ioctl `EXT4_IOC_SHUTDOWN`, after which no write reaches the disk.
 const SHUTDOWN: rustix::ioctl::Opcode = rustix::ioctl::opcode::read::<u32>(b'X', 125);
 
-/// Its argument: not even what the journal of the file system has gathered.
+/// The argument of [`SHUTDOWN`] that also discards the file system's unwritten journal.
 const WITHOUT_FLUSHING: u32 = 2;
 
 /// A mounted disk.
@@ -38,7 +37,7 @@ impl Disk {
         self.directory.path().join("image")
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> PathBuf {
         self.directory.path().join("disk")
     }
@@ -54,18 +53,18 @@ impl Disk {
         run(Command::new("umount").arg(self.path()))
     }
 
-    /// All that was written until now is on the disk.
+    /// Flushes all earlier writes to the disk.
     pub fn sync(&self) {
         run(Command::new("sync").arg("-f").arg(self.path())).expect("sync");
     }
 
-    /// The power goes: what was not synced is gone, and every write and sync from now on fails.
+    /// Simulates a power cut. Unsynced data is lost, and every later write and sync fails.
     ///
-    /// Freeze the host first: a sync that is under way during the cut may return as if it were
-    /// done, though it is not (seen with Linux 6.18). After a real cut nobody hears of it.
+    /// Freeze the host first. A sync in progress may falsely report success (seen on Linux 6.18),
+    /// and after a real power cut no process would see that result.
     ///
-    /// What had been handed to the loop device stays, flushed or not: a drive that loses its own
-    /// cache is not simulated.
+    /// Data that has reached the loop device is kept even if it was not flushed, so the loss of a
+    /// drive's own cache is not simulated.
     pub fn cut_power(&self) {
         let root = std::fs::File::open(self.path()).expect("the root of the disk");
         #[expect(unsafe_code, reason = "an ioctl; rustix has none that is safe for it")]
@@ -77,31 +76,31 @@ impl Disk {
         cut.expect("the file system is shut down");
     }
 
-    /// The power is back. Nobody may have a file open.
+    /// Remounts the disk after a power cut. No file on it may be open.
     pub fn restore_power(&self) {
         self.detach().expect("unmounted");
         self.attach().expect("mounted again");
     }
 
-    /// From now on it can only be read; false when it is in use by a writer.
+    /// Remounts the disk read-only. Panics if a file is open for writing.
     pub fn make_read_only(&self) {
         let options = ["-o", "remount,ro"];
         run(Command::new("mount").args(options).arg(self.path())).expect("read-only");
     }
 
-    /// It can be written again.
+    /// Remounts the disk as writable.
     pub fn make_writable(&self) {
         let options = ["-o", "remount,rw"];
         run(Command::new("mount").args(options).arg(self.path())).expect("writable");
     }
 
-    /// Bytes free.
+    /// Returns the free space, in bytes.
     pub fn free(&self) -> u64 {
         let found = rustix::fs::statvfs(self.path()).expect("statvfs");
         found.f_bavail.saturating_mul(found.f_frsize)
     }
 
-    /// A file that leaves only so many bytes free.
+    /// Creates a file that leaves only `left` bytes free, and returns its path.
     pub fn fill_but(&self, left: u64) -> PathBuf {
         let path = self.path().join("filler");
         let file = std::fs::File::create(&path).expect("the filler");
@@ -114,7 +113,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // A process that is just ending may still have it.
+        // Unmount lazily, because an exiting process may still use the disk.
         let _ = run(Command::new("umount").arg("-l").arg(self.path()));
     }
 }
@@ -132,7 +131,7 @@ fn run(command: &mut Command) -> Result<(), String> {
     ))
 }
 
-/// All files under a directory with their bytes.
+/// Returns the path and content of every file under `directory`.
 pub fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     let mut folders = vec![directory.to_owned()];

@@ -1,4 +1,4 @@
-//! The plugins directory of a real host: files come, change and go, and the right version serves.
+//! Tests that a real host serves the right plugin version as files are added, changed and removed.
 
 mod bad_files;
 mod cache;
@@ -26,11 +26,11 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{outcome_of, sample};
 
-/// The manifest of a plugin that serves the queue `p` and may put to `out`'s queue.
+/// The manifest of a plugin that serves the queue `p` and may put to `echo.out`.
 pub(crate) const MANIFEST: &str =
     "[process.grants]\nput = [\"echo.out\"]\n\n[queue.p]\ntrigger = \"first\"\n";
 
-/// The sample `echo` with a custom section: as good as the sample, of another digest.
+/// Returns the `echo` sample with a custom section that gives each `number` a different digest.
 pub(crate) fn version(number: u8) -> Vec<u8> {
     let mut bytes = std::fs::read(sample("echo").component).expect("the sample is read");
     bytes.extend([0, 9, 7]);
@@ -39,7 +39,7 @@ pub(crate) fn version(number: u8) -> Vec<u8> {
     bytes
 }
 
-/// The digest by which a host knows a component.
+/// Returns the digest by which a host identifies a component.
 pub(crate) fn digest(component: &[u8]) -> String {
     let mut text = String::new();
     for byte in Sha256::digest(component) {
@@ -48,7 +48,7 @@ pub(crate) fn digest(component: &[u8]) -> String {
     text
 }
 
-/// A home with version 1 of the plugin `p`, and its host, ready.
+/// Starts a host that serves version 1 of the plugin `p`.
 fn host_with_version_1() -> (Dirs, Host) {
     let home = Dirs::new();
     home.write("p.toml", MANIFEST);
@@ -59,7 +59,7 @@ fn host_with_version_1() -> (Dirs, Host) {
     (home, host)
 }
 
-/// Waits until a plugin is ready with this component, and demands that it handles a message.
+/// Waits until a plugin is ready with this component, and asserts that it handles a message.
 pub(crate) fn serves(host: &Host, plugin: &str, component: &[u8]) {
     let wanted = digest(component);
     until(&format!("{plugin} to be ready with {wanted}"), || {
@@ -69,7 +69,7 @@ pub(crate) fn serves(host: &Host, plugin: &str, component: &[u8]) {
     handles(host, plugin, component);
 }
 
-/// Demands that the next message is handled, by this component.
+/// Puts a message, and asserts that this component handles it.
 pub(crate) fn handles(host: &Host, queue: &str, component: &[u8]) {
     let id = host.put(queue, b"hello");
     let record = host.record_of(queue, &id);
@@ -77,7 +77,7 @@ pub(crate) fn handles(host: &Host, queue: &str, component: &[u8]) {
     assert_eq!(record["digest"], digest(component).as_str(), "{record}");
 }
 
-/// What the host says of a plugin; null when it knows none.
+/// Returns the host's status for a plugin, or null if the plugin is unknown.
 pub(crate) fn plugin_view(host: &Host, plugin: &str) -> Value {
     let answer = host.get(&format!("/v1/plugins/{plugin}"));
     if answer.status == 404 {
@@ -87,13 +87,13 @@ pub(crate) fn plugin_view(host: &Host, plugin: &str) -> Value {
     }
 }
 
-/// Waits until a plugin is quarantined; answers the reason.
+/// Waits until a plugin is quarantined, and returns the reason.
 pub(crate) fn quarantined(host: &Host, plugin: &str) -> String {
     let view = host.wait_for_plugin(plugin, "quarantined");
     view["reason"].as_str().expect("a reason").to_owned()
 }
 
-/// A file of `tests/fixtures`.
+/// Reads a file from `tests/fixtures`.
 fn fixture(name: &str) -> Vec<u8> {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/fixtures")

@@ -1,14 +1,14 @@
-//! Waiting for a condition, with a bound: the one place where an end-to-end test may pause.
+//! Polls for a condition with a timeout. This is the only place where an end-to-end test may sleep.
 
 use std::time::{Duration, Instant};
 
-/// Far beyond what any condition takes on a busy machine: reaching it means it will not come.
+/// The timeout for a condition, which is far longer than any condition takes on a busy machine.
 const BOUND: Duration = Duration::from_secs(120);
 
-/// Between two looks.
+/// The interval at which a condition is polled.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits until `condition` holds.
+/// Waits until `condition` returns true, and fails the test if that takes too long.
 pub fn until(what: &str, condition: impl FnMut() -> bool) {
     assert!(
         holds_within(BOUND, condition),
@@ -16,7 +16,7 @@ pub fn until(what: &str, condition: impl FnMut() -> bool) {
     );
 }
 
-/// True when `condition` held within `bound`.
+/// Returns whether `condition` became true within `bound`.
 pub fn holds_within(bound: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {

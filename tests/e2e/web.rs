@@ -1,24 +1,24 @@
-//! A small web server on loopback that answers as the path asks it to, also badly.
+//! A small loopback web server. The request path selects the response, including faulty ones.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
-/// Bytes of one piece of an answer without end.
+/// The size of each chunk of an endless response, in bytes.
 const PIECE: usize = 64 << 10;
 
-/// What the server has seen.
+/// A record of the requests that the server has received.
 #[derive(Default)]
 pub struct RequestLog {
-    /// Lines such as `GET /hello`, and the body.
+    /// Each request's method and path, such as `GET /hello`, with its body.
     requests: Mutex<Vec<(String, String)>>,
-    /// Requests to `/hold` that are not answered yet, and whether they may be.
+    /// The number of pending requests to `/hold`, and whether they have been released.
     held: Mutex<(usize, bool)>,
     released: Condvar,
-    /// The most of them at a time.
+    /// The highest number of requests to `/hold` that were pending at once.
     most_held: AtomicUsize,
-    /// Connections that the other side has closed before it had an answer.
+    /// The number of connections that the client closed before it received a response.
     pub given_up: AtomicUsize,
 }
 
@@ -37,7 +37,7 @@ impl Web {
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let shared = Arc::clone(&shared);
-                // An answer that cannot be written is what some tests are about.
+                // Ignore write errors, which some tests cause deliberately.
                 std::thread::spawn(move || drop(serve(stream, &shared)));
             }
         });
@@ -48,12 +48,12 @@ impl Web {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// The requests so far, each `METHOD PATH` with its body.
+    /// Returns the requests received so far, each as `METHOD PATH` with its body.
     pub fn requests(&self) -> Vec<(String, String)> {
         self.seen.requests.lock().unwrap().clone()
     }
 
-    /// The most requests to `/hold` that were open at a time.
+    /// Returns the highest number of requests to `/hold` that were pending at once.
     pub fn most_held(&self) -> usize {
         self.seen.most_held.load(Ordering::SeqCst)
     }
@@ -62,7 +62,7 @@ impl Web {
         self.seen.held.lock().unwrap().0
     }
 
-    /// Lets the requests to `/hold` be answered, those to come too.
+    /// Lets the server respond to all current and future requests to `/hold`.
     pub fn release(&self) {
         self.seen.held.lock().unwrap().1 = true;
         self.seen.released.notify_all();
@@ -121,7 +121,7 @@ fn serve(stream: TcpStream, seen: &RequestLog) -> std::io::Result<()> {
     }
 }
 
-/// Keeps a request open until all of them are released.
+/// Blocks a request until the held requests are released.
 fn hold(seen: &RequestLog) {
     let mut held = seen.held.lock().unwrap();
     held.0 += 1;
@@ -129,7 +129,7 @@ fn hold(seen: &RequestLog) {
     while !held.1 {
         held = seen.released.wait(held).unwrap();
     }
-    // Before the answer is out: nobody can have its place yet.
+    // Decrement before responding, so that the client's next request cannot be counted too.
     held.0 -= 1;
 }
 
@@ -140,7 +140,7 @@ fn wait_for_end(reader: &mut impl Read, seen: &RequestLog) -> std::io::Result<()
     ended.map(drop)
 }
 
-/// A request's body, by its length or in chunks.
+/// Reads a request body, which either has a content length or is chunked.
 fn read_body(reader: &mut impl BufRead) -> std::io::Result<Vec<u8>> {
     let (mut length, mut chunked) = (0, false);
     loop {

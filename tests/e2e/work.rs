@@ -1,5 +1,5 @@
-//! What a host did with a message, found out as an operator would: task records, dead letters,
-//! `explain`. And samples dropped with a changed manifest.
+//! Helpers that find out what happened to a message as an operator would, from task records, dead
+//! letters and `explain`. Also deploys samples with modified manifests.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use crate::host::{Dirs, Host};
 use crate::wait::until;
 
-/// Most records that one answer lists.
+/// The maximum number of task records in one response.
 const MAX_RECORDS: u32 = 1000;
 
-/// Where messages go that nobody could handle.
+/// The name of the default dead-letter queue.
 pub const DEAD_LETTERS: &str = "oncue.dead-letter";
 
-/// The sample of this name.
+/// Returns the sample with this name.
 pub fn sample(name: &str) -> &'static Artifact {
     let mut samples = oncue_artifacts::ALL.iter();
     samples
@@ -23,7 +23,7 @@ pub fn sample(name: &str) -> &'static Artifact {
         .unwrap_or_else(|| panic!("no sample {name:?}"))
 }
 
-/// The text of a sample's manifest, with texts replaced; each must be there.
+/// Returns a sample's manifest with `changes` applied. Each text to replace must occur in it.
 pub fn manifest(sample: &Artifact, changes: &[(&str, &str)]) -> String {
     let path = sample.manifest.expect("the sample has a manifest");
     let mut text = std::fs::read_to_string(path).expect("the manifest is read");
@@ -35,7 +35,7 @@ pub fn manifest(sample: &Artifact, changes: &[(&str, &str)]) -> String {
 }
 
 impl Dirs {
-    /// Runs a command on the data directory; answers its exit code and all that it printed.
+    /// Runs a command on the data directory, and returns its exit code and combined output.
     pub fn offline(&self, arguments: &[&str]) -> (i32, String) {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_oncue"));
         let output = command
@@ -51,14 +51,14 @@ impl Dirs {
         )
     }
 
-    /// Writes a file into the plugins directory, whole at once.
+    /// Atomically writes a file into the plugins directory.
     pub fn write(&self, name: &str, text: impl AsRef<[u8]>) {
         let partial = self.plugins().join(format!(".{name}.partial"));
         std::fs::write(&partial, text).expect("the file is written");
         std::fs::rename(&partial, self.plugins().join(name)).expect("the file is renamed");
     }
 
-    /// Drops a sample under another name, with texts in its manifest replaced.
+    /// Deploys a sample as `name`, with `changes` applied to its manifest.
     pub fn drop_as(&self, name: &str, sample: &Artifact, changes: &[(&str, &str)]) {
         self.write(&format!("{name}.toml"), manifest(sample, changes));
         self.copy(Path::new(sample.component), &format!("{name}.wasm"));
@@ -71,12 +71,12 @@ impl Dirs {
 }
 
 impl Host {
-    /// A queue that nothing serves.
+    /// Defines a queue without a trigger.
     pub fn define_plain(&self, queue: &str) {
         self.define(queue, json!({"trigger": "none"}));
     }
 
-    /// Puts messages in one unit of work: they are there together. Answers their ids.
+    /// Puts several messages in one unit of work, and returns their ids.
     pub fn put_together(&self, queue: &str, bodies: &[&str]) -> Vec<String> {
         let puts: Vec<Value> = bodies
             .iter()
@@ -94,7 +94,7 @@ impl Host {
             .collect()
     }
 
-    /// The newest task records of a queue, oldest first.
+    /// Returns a queue's most recent task records, oldest first.
     pub fn records(&self, queue: &str) -> Vec<Value> {
         let path = format!("/v1/tasks?queue={queue}&max={MAX_RECORDS}");
         let answer = self.get(&path).expect(200).json();
@@ -103,7 +103,7 @@ impl Host {
         records
     }
 
-    /// The record of the first task that had a message, once that task has ended.
+    /// Waits for the first task that received `message` to end, and returns its record.
     pub fn record_of(&self, queue: &str, message: &str) -> Value {
         let mut found = Value::Null;
         until(
@@ -118,7 +118,7 @@ impl Host {
         found
     }
 
-    /// The record of the first task of a queue that has ended and is newer than `after`.
+    /// Waits for a task with an id above `after` to end, and returns the first such record.
     pub fn ended_after(&self, queue: &str, after: u64) -> Value {
         let mut found = Value::Null;
         until(&format!("a task of {queue} after {after} to end"), || {
@@ -132,7 +132,7 @@ impl Host {
         found
     }
 
-    /// The dead-letter header of a message, once it has one.
+    /// Waits until `message` is dead-lettered, and returns its dead-letter header.
     pub fn dead_letter(&self, message: &str) -> Value {
         let mut found = Value::Null;
         until(&format!("{message} in the dead-letter queue"), || {
@@ -144,7 +144,7 @@ impl Host {
         found
     }
 
-    /// Everything that decides whether a queue triggers.
+    /// Returns the host's explanation of whether a queue triggers.
     pub fn explain(&self, queue: &str) -> Value {
         self.get(&format!("/v1/queues/{queue}/explain"))
             .expect(200)
@@ -172,7 +172,7 @@ impl Host {
         );
     }
 
-    /// Waits until nothing runs and all that was reserved has been returned.
+    /// Waits until no task is running and all reserved resources have been released.
     pub fn wait_for_capacity(&self) {
         let nothing = json!({"slots": 0, "memory": 0, "fuel": 0});
         until("the ledger to be back to capacity", || {
@@ -180,7 +180,7 @@ impl Host {
         });
     }
 
-    /// One message of a queue, not removed.
+    /// Returns one message of a queue without removing it.
     pub fn message(&self, queue: &str, id: &str) -> Value {
         let found = self
             .browse(queue)
@@ -190,18 +190,18 @@ impl Host {
     }
 }
 
-/// The number of a record's task.
+/// Returns the task id of a task record.
 pub fn task(record: &Value) -> u64 {
     record["id"].as_u64().expect("a task has a number")
 }
 
-/// True when a record tells of a message.
+/// Returns whether a task record lists `message`.
 pub fn has(record: &Value, message: &str) -> bool {
     let messages = record["messages"].as_array().expect("messages");
     messages.iter().any(|noted| noted["id"] == message)
 }
 
-/// How a message ended in a record's task; empty when the record does not tell.
+/// Returns the outcome of `message` in a task record, or an empty string if it has none.
 pub fn outcome_of<'a>(record: &'a Value, message: &str) -> &'a str {
     let messages = record["messages"].as_array().expect("messages");
     let noted = messages.iter().rfind(|noted| noted["id"] == message);
@@ -210,7 +210,7 @@ pub fn outcome_of<'a>(record: &'a Value, message: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// How the messages of a record's task ended, in the order in which that was known.
+/// Returns the outcomes of the messages in a task record, in the order in which they were decided.
 pub fn outcomes(record: &Value) -> Vec<&str> {
     let messages = record["messages"].as_array().expect("messages").iter();
     messages

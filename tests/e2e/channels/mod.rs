@@ -1,4 +1,4 @@
-//! Queue managers that send to each other, over TLS and with tokens.
+//! Tests of channels between queue managers, with TLS and tokens.
 
 mod definitions;
 mod homes;

@@ -1,4 +1,4 @@
-//! A queue manager as others meet it: with a name, TLS, tokens and secrets.
+//! A test queue manager with the name, TLS certificate, tokens and secrets that channels need.
 
 use std::ops::Deref;
 use std::process::Command;
@@ -11,13 +11,14 @@ use crate::auth::{certificate, run, token, trusting};
 use crate::host::{Dirs, Host};
 use crate::wait::until;
 
-/// Stands for its host, whose requests bear the administrator's token unless they have another.
+/// A named queue manager, which dereferences to its running host. Requests carry the
+/// administrator's token unless they set another.
 pub struct Site {
     host: Option<Host>,
     pub home: Dirs,
     pub name: String,
     pub admin: String,
-    /// The same port at every start after the first.
+    /// The listen address, which stays the same across restarts.
     listen: String,
 }
 
@@ -30,7 +31,7 @@ impl Deref for Site {
 }
 
 impl Site {
-    /// Its files, with no host yet.
+    /// Creates the site's files without starting a host.
     pub fn new(name: &str) -> Self {
         let home = Dirs::new();
         certificate(home.path(), "tls");
@@ -50,7 +51,7 @@ impl Site {
         site
     }
 
-    /// Kills the host, if one runs, and starts one with these further flags.
+    /// Kills the host if it is running, and starts a new one with the additional `flags`.
     pub fn restart(&mut self, flags: &[&str]) {
         self.kill();
         until("the site's port to be free", || {
@@ -70,7 +71,7 @@ impl Site {
         });
     }
 
-    /// Takes a host that was started over the site's files.
+    /// Takes ownership of a host that the caller started on the site's files.
     pub fn adopt(&mut self, mut host: Host) {
         let bearer = http::HeaderValue::try_from(format!("Bearer {}", self.admin)).unwrap();
         let sign = move |mut request: http::Request<SendBody<'_>>, next: MiddlewareNext<'_>| {
@@ -97,7 +98,8 @@ impl Site {
         self.home.path().join("tls.pem").display().to_string()
     }
 
-    /// Makes a token with these arguments of `token create`; an application's unless they differ.
+    /// Creates a token, passing `rights` to `token create`. The default role is that of an
+    /// application.
     pub fn token_for(&self, name: &str, rights: &[&str]) -> String {
         let mut arguments = [&[name], rights].concat();
         if !rights.contains(&"--role") {
@@ -112,12 +114,12 @@ impl Site {
         std::fs::rename(partial, self.home.path().join("secrets").join(name)).unwrap();
     }
 
-    /// Defines a channel to `other`, whose token may transfer to all its queues.
+    /// Defines a channel to `other`, with a token that may transfer to all of its queues.
     pub fn connect(&self, other: &Self) {
         self.connect_with(other, &other.url, &["--transfer", "*"]);
     }
 
-    /// The same by way of a URL, with these arguments for `token create`.
+    /// Defines a channel to `other` at `url`, with a token that has the given `rights`.
     pub fn connect_with(&self, other: &Self, url: &str, rights: &[&str]) {
         self.set_secret(&other.name, &other.token_for(&self.name, rights));
         let attributes = json!({
@@ -141,7 +143,8 @@ impl Site {
         view
     }
 
-    /// Runs a command line, its words between blanks, as the administrator in the site's folder.
+    /// Runs an `oncue` command as the administrator in the site's folder. `line` is split at
+    /// spaces.
     pub fn oncue(&self, line: &str) -> (i32, String, String) {
         let environment = [
             ("ONCUE_URL", &*format!("https://{}", self.listen)),
@@ -155,7 +158,7 @@ impl Site {
         )
     }
 
-    /// Holds a command to its exit code and to words that it prints.
+    /// Runs a command, and asserts that it exits with `code` and prints `wanted`.
     #[track_caller]
     pub fn says(&self, line: &str, code: i32, wanted: &str) {
         let (ended, out, talk) = self.oncue(line);

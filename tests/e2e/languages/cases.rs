@@ -1,6 +1,5 @@
-//! The golden cases of `sample-plugins/cases`, played in a real host: messages in; outcomes,
-//! reasons and puts out. What `oncue test` does without a host, with the store, the triggers and
-//! the task records in between.
+//! Runs the golden cases of `sample-plugins/cases` on a real host, and checks the outcomes, reasons
+//! and puts. Unlike `oncue test`, this also exercises the store, the triggers and the task records.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,13 +14,13 @@ use crate::host::Host;
 use crate::wait::until;
 use crate::work::outcome_of;
 
-/// A quarter of the default limits: the most that a usual message may take in any language, so
-/// that nobody has to set limits before the first one.
+/// The most fuel that a typical message may use in any language. It is a quarter of the default
+/// limit, so that a first handler works without configuring limits.
 pub const MOST_FUEL: u64 = 10_000_000_000 / 4;
-/// The same for memory, in bytes.
+/// The most memory that a typical message may use, in bytes. It is a quarter of the default limit.
 pub const MOST_MEMORY: u64 = (64 << 20) / 4;
 
-/// The longest body that is a usual one, in bytes.
+/// The maximum body length of a typical message, in bytes.
 const USUAL: usize = 64 << 10;
 
 /// A golden case.
@@ -31,18 +30,18 @@ pub struct Case {
     expected: Value,
 }
 
-/// The folder of a sample's shared cases.
+/// Returns the folder of a sample's shared cases.
 pub fn suite(sample: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sample-plugins/cases");
     folder.join(sample)
 }
 
-/// The shared cases of a sample, by name. There are some.
+/// Returns a sample's shared cases, sorted by name. Panics if there are none.
 pub fn shared(sample: &str) -> Vec<Case> {
     within(&suite(sample))
 }
 
-/// The cases of a folder, by name. There are some.
+/// Returns the cases in `folder`, sorted by name. Panics if there are none.
 pub fn within(folder: &Path) -> Vec<Case> {
     let mut cases: Vec<Case> = fs::read_dir(folder)
         .expect("the cases")
@@ -65,9 +64,9 @@ fn read(path: &Path) -> Value {
 }
 
 impl Case {
-    /// Puts the case's messages, one after another, and demands what is expected of each. The
-    /// queues that it puts to are made first, and empty again afterwards. Every usual message stays
-    /// within `most_memory` bytes.
+    /// Puts the case's messages in order, and checks the expected result of each. The output queues
+    /// are created first and emptied afterwards. A typical message must use at most `most_memory`
+    /// bytes.
     pub fn play(&self, host: &Host, most_memory: u64) {
         let name = self.folder.display();
         let queue = self.input["queue"].as_str().expect("a queue");
@@ -80,7 +79,7 @@ impl Case {
         assert_eq!(messages.len(), expected.len(), "{name}");
         for (message, expected) in messages.iter().zip(expected) {
             let id = self.put(host, queue, message);
-            // A failure is told with its own commit, its cost when the task has ended.
+            // A failure is recorded when it commits, but the cost only when the task ends.
             let mut record = Value::Null;
             until("the record of a task that has ended", || {
                 record = host.record_of(queue, &id);
@@ -125,7 +124,7 @@ impl Case {
         answer["puts"][0]["id"].as_str().expect("an id").to_owned()
     }
 
-    /// Demands that a queue has these messages and no others, in this order.
+    /// Asserts that a queue contains exactly the `wanted` messages, in order.
     fn check(&self, host: &Host, queue: &str, wanted: &[&Value]) {
         let name = self.folder.display();
         let found = host.browse(queue);
@@ -148,7 +147,7 @@ impl Case {
         }
     }
 
-    /// A body in any of the ways to write one.
+    /// Returns a message body from any of the forms that a case file allows.
     fn body(&self, holder: &Value) -> Vec<u8> {
         if let Some(text) = holder["text"].as_str() {
             return text.into();
@@ -161,8 +160,8 @@ impl Case {
     }
 }
 
-/// Demands that a task of one message left most of the default limits unused. Both figures are
-/// exact.
+/// Asserts that a one-message task stayed within [`MOST_FUEL`] and `most_memory`. Both costs are
+/// deterministic.
 fn within_its_part(record: &Value, most_memory: u64) {
     let cost = |name: &str| record["cost"][name].as_u64().expect("a cost");
     let (fuel, memory) = (cost("fuel"), cost("peak-memory"));
@@ -173,7 +172,7 @@ fn within_its_part(record: &Value, most_memory: u64) {
     );
 }
 
-/// The queues of some puts, each once.
+/// Returns the distinct destination queues of `puts`.
 fn outputs(puts: &[Value]) -> Vec<&str> {
     let mut names: Vec<&str> = puts
         .iter()

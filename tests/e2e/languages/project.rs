@@ -1,8 +1,8 @@
-//! Builds a handler project as its `oncue-project.toml` says, once for each content.
+//! Builds a handler project with the command in its `oncue-project.toml`, and caches the result.
 //!
-//! The build runs in a copy, so that the repository stays as it is; the copy is kept below the
-//! target directory and used again for as long as the project, the interfaces and the tools are
-//! the same. The tools are those that `.ci/guest-tools` installs.
+//! The build runs in a copy below the target directory, so the repository is not modified. The copy
+//! is reused while the project, the interfaces and the tools are unchanged. `.ci/guest-tools`
+//! installs the tools.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -18,14 +18,14 @@ use sha2::{Digest as _, Sha256};
 use crate::host::{Dirs, Host};
 use crate::wait::holds_within;
 
-/// Files that a project's folder may hold, its interfaces counted: a folder beyond this holds what
-/// a build by hand left there.
+/// The maximum number of files in a project, including its interfaces. A folder with more files
+/// contains leftovers from a manual build.
 const MAX_FILES: usize = 500;
 
-/// Far beyond what the largest component takes to compile: it is some ten seconds of both cores.
+/// The timeout for compiling a component. The largest takes tens of seconds on two cores.
 const COMPILING: Duration = Duration::from_secs(600);
 
-/// What a build by hand leaves beside its sources.
+/// The names of build outputs that a manual build leaves among the sources.
 const LEFT_BY_A_BUILD: &[&str] = &[
     "node_modules",
     "out",
@@ -35,14 +35,14 @@ const LEFT_BY_A_BUILD: &[&str] = &[
     "target",
 ];
 
-/// One build at a time: a compiler takes all the cores there are.
+/// A lock that serialises builds, because each compiler uses all cores.
 static BUILDING: Mutex<()> = Mutex::new(());
 
-/// A project that was built.
+/// A handler project that has been built.
 pub struct Project {
-    /// Its plugin's name.
+    /// The name of the project's plugin.
     pub name: String,
-    /// The copy that it was built in.
+    /// The copy of the project in which the build ran.
     pub folder: PathBuf,
     pub component: PathBuf,
     pub manifest: PathBuf,
@@ -55,7 +55,7 @@ impl Project {
         home.copy(&self.component, &format!("{}.wasm", self.name));
     }
 
-    /// `oncue test` with these cases.
+    /// Builds the command that runs `oncue test` on the plugin with the given cases.
     pub fn test(&self, cases: &Path) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
         command
@@ -63,18 +63,19 @@ impl Project {
             .arg(&self.component)
             .arg("--case")
             .arg(cases);
-        // Compiled once for all runs of the tests.
+        // The cache of compiled code is shared by all test runs.
         command.env("XDG_CACHE_HOME", guests().join("cache"));
         command.stdin(Stdio::null());
         command
     }
 
-    /// Runs golden cases with no host; all must pass.
+    /// Runs golden cases without a host, and asserts that all pass.
     pub fn passes(&self, cases: &Path) {
         self.succeeds(&mut self.test(cases));
     }
 
-    /// The same with the code that a host has compiled, which for Python takes most of a minute.
+    /// Like [`Self::passes`], but reuses a host's compiled code, because compiling Python takes
+    /// most of a minute.
     pub fn passes_with_cache_of(&self, home: &Dirs, cases: &Path) {
         let place = tempfile::tempdir().expect("a temporary directory");
         let cache = place.path().join("oncue");
@@ -96,8 +97,7 @@ impl Project {
     }
 }
 
-/// Waits until a plugin is ready that a machine under load compiles for minutes; answers the host's
-/// view of it.
+/// Waits until a large plugin is ready, which can take minutes under load. Returns its status.
 pub fn large_plugin(host: &Host, name: &str) -> Value {
     let path = format!("/v1/plugins/{name}");
     let is_settled = || {
@@ -116,7 +116,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// `PATH` with the guests' tools first, then the command itself.
+/// Returns a `PATH` that starts with the guest toolchains and the folder of the `oncue` binary.
 pub fn search_path() -> String {
     let bin = root().join("target/guest-tools/bin");
     let own = Path::new(env!("CARGO_BIN_EXE_oncue")).parent();
@@ -142,7 +142,7 @@ pub fn build(folder: &str) -> Project {
     build_from(&source, &folder.replace('/', "-"))
 }
 
-/// Builds the project in any folder; `label` is how the copy is called.
+/// Builds the project in `source`. `label` names the cached copy.
 pub fn build_from(source: &Path, label: &str) -> Project {
     let settings = fs::read_to_string(source.join("oncue-project.toml")).expect("the project");
     let settings: toml::Table = settings.parse().expect("TOML");
@@ -168,7 +168,7 @@ pub fn build_from(source: &Path, label: &str) -> Project {
     project
 }
 
-/// Where built projects are kept.
+/// Returns the directory in which built projects are cached.
 fn guests() -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent();
     target
@@ -176,8 +176,8 @@ fn guests() -> PathBuf {
         .join("guests/languages")
 }
 
-/// Copies the files to a folder beside `place`, builds there, and moves it to `place` when it is
-/// whole: another run of the tests may look for it meanwhile.
+/// Builds the files in a temporary folder, and then renames it to `place`, so that a concurrent
+/// test run never sees a partial build.
 fn make(files: &[(PathBuf, Vec<u8>)], build: &str, place: &Path) {
     let partial = place.with_extension(format!("partial.{}", std::process::id()));
     let _ = fs::remove_dir_all(&partial);
@@ -186,7 +186,7 @@ fn make(files: &[(PathBuf, Vec<u8>)], build: &str, place: &Path) {
         .args(["-c", build])
         .current_dir(&partial)
         .env("PATH", search_path())
-        // Where the samples in Rust are built: a project in Rust finds its dependencies compiled.
+        // Share the Rust samples' target directory, where the dependencies are already compiled.
         .env(
             "CARGO_TARGET_DIR",
             guests().parent().expect("it lies in one"),
@@ -204,7 +204,7 @@ fn make(files: &[(PathBuf, Vec<u8>)], build: &str, place: &Path) {
     fs::rename(&partial, place).expect("the folder moves");
 }
 
-/// Makes a project with `oncue new` within `place`; answers its folder.
+/// Creates a project in `place` with `oncue new`, and returns its folder.
 pub fn new_project(place: &Path, name: &str, lang: &str) -> PathBuf {
     let folder = place.join(name);
     let status = Command::new(env!("CARGO_BIN_EXE_oncue"))
@@ -218,7 +218,7 @@ pub fn new_project(place: &Path, name: &str, lang: &str) -> PathBuf {
     folder
 }
 
-/// Copies the sources of a folder over those of a project.
+/// Copies the files in `source` into `project`, replacing files of the same name.
 pub fn copy_into(source: &Path, project: &Path) {
     write_all(&files(source), project);
 }
@@ -231,7 +231,7 @@ fn write_all(files: &[(PathBuf, Vec<u8>)], folder: &Path) {
     }
 }
 
-/// The sources of a project, links followed, sorted by path.
+/// Reads a project's source files, following symbolic links, sorted by path.
 fn files(source: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(folder) = folders.pop() {
@@ -256,7 +256,7 @@ fn files(source: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
-/// What a build depends on, in 16 digits: the sources, and the tools by their stamps.
+/// Returns a 16-digit hash of a build's inputs: the sources and the tools' version stamps.
 fn digest(files: &[(PathBuf, Vec<u8>)]) -> String {
     let mut hash = Sha256::new();
     let mut add = |bytes: &[u8]| {

@@ -1,5 +1,4 @@
-//! Workers and channels together, judged from the outside: under faults, across a network, and by
-//! what more machines bring.
+//! Black-box tests of workers and channels together: faults, separate networks, and scaling.
 
 mod cycles;
 mod main_job;
@@ -14,7 +13,7 @@ use serde_json::Value;
 use crate::host::Host;
 use crate::wait::until;
 
-/// What a host shows of a worker; null for one that it does not know.
+/// Returns a host's status for the worker `name`, or null if the worker is unknown.
 fn worker_view(host: &Host, name: &str) -> Value {
     let view = host.get("/v1/workers").expect(200).json();
     let mut workers = view["workers"].as_array().unwrap().iter();
@@ -24,7 +23,7 @@ fn worker_view(host: &Host, name: &str) -> Value {
         .unwrap_or_default()
 }
 
-/// Waits until a worker has its seat and has loaded so many plugins.
+/// Waits until a worker has joined and has loaded `plugins` plugins.
 fn wait_for_worker(host: &Host, name: &str, plugins: usize) {
     until(&format!("worker {name} to be ready"), || {
         let view = worker_view(host, name);

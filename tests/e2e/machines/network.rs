@@ -1,5 +1,5 @@
-//! Machines as network namespaces, joined by virtual cables. They have no name and no route to
-//! anything else, and end with their processes, so the real network is never touched.
+//! Simulates machines as network namespaces that are joined by veth pairs. The namespaces are
+//! unnamed, have no outside route and end with their processes, so the real network is not touched.
 //!
 //! This needs root.
 
@@ -19,7 +19,8 @@ pub fn require() {
 }
 
 pub struct Namespace {
-    /// Keeps it until its input closes, which it also does when the test is killed.
+    /// The process that keeps the namespace alive. It exits when its input closes, including when
+    /// the test is killed.
     holder: Child,
 }
 
@@ -31,7 +32,7 @@ impl Namespace {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        // Until it has spoken it may still be in the machine's own namespace.
+        // Until the process has printed something, it may still be in the original namespace.
         holder
             .stdout
             .as_mut()
@@ -41,7 +42,7 @@ impl Namespace {
         Self { holder }
     }
 
-    /// A program that runs in it, with arguments between blanks.
+    /// Builds a command that runs `program` in this namespace. `line` is split at spaces.
     pub fn command(&self, program: &str, line: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/proc/{}/ns/net", self.holder.id()));
@@ -54,7 +55,7 @@ impl Namespace {
         assert!(output.status.success(), "ip {line}: {output:?}");
     }
 
-    /// Lays a cable that has this name at both ends.
+    /// Connects this namespace to `other` with a veth pair that is named `cable` at both ends.
     pub fn connect(&self, cable: &str, other: &Self, [own, theirs]: [&str; 2]) {
         let there = other.holder.id();
         self.ip(&format!(

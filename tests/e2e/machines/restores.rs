@@ -1,5 +1,5 @@
-//! A queue manager goes back to a backup. The channel must stop before it has sent anything, say
-//! why, and go on after an operator's reset.
+//! Restores one end of a channel from a backup. The channel must stop before it sends anything,
+//! report the reason, and resume after an operator resets it.
 
 use serde_json::Value;
 
@@ -9,8 +9,8 @@ use crate::shared::proxy::Damage;
 use crate::work::DEAD_LETTERS;
 
 impl Scene {
-    /// The backup has orders that are delivered after it. The ledger shows if they are sent again,
-    /// or if new ones are taken for repeats.
+    /// Restores the sender from a backup whose orders have since been delivered. The ledger detects
+    /// if they are sent again, or if new orders are mistaken for duplicates.
     pub fn restore_sender(&mut self, orders: usize) {
         self.channel_line.partition(Damage::Cut);
         self.put(orders);
@@ -31,8 +31,8 @@ impl Scene {
             .expect(200);
     }
 
-    /// What arrived after the backup is gone, and the channel names those batches. Orders that
-    /// were handled after it are handled again, by workers that have outlived the old store.
+    /// Restores the receiver from a backup. The channel must report the later batches as lost.
+    /// Orders handled since the backup are handled again, by workers that kept running.
     pub fn restore_receiver(&mut self, orders: usize) {
         self.berlin.trigger("running-total", false);
         self.put(orders);
@@ -40,7 +40,7 @@ impl Scene {
         let received = self.received();
         self.berlin.says("backup saved --force", 0, "");
         self.berlin.trigger("running-total", true);
-        // No order of the ledger's, which would find it if it came again.
+        // This order is not in the ledger, so the final check fails if it is delivered again.
         self.paris.put("echo@berlin", br#"{"amount": 0}"#);
         self.wait_for_delivery();
         restore(&mut self.berlin);
@@ -56,13 +56,13 @@ impl Scene {
             .says("channel reset berlin --resend --yes", 0, "");
     }
 
-    /// The last batch that `berlin` has committed, and the messages of all.
+    /// Returns the last batch number and the total number of messages that `berlin` has received.
     fn received(&self) -> [Value; 2] {
         let view = self.berlin.get("/v1/channels").expect(200).json();
         ["last-batch", "messages"].map(|name| view["senders"][0][name].clone())
     }
 
-    /// Orders are put before the channel has stopped, and after.
+    /// Asserts that the channel stops with `cause`. Orders are put both before and after the stop.
     fn expect_stop(&self, cause: &str, words: &str) {
         self.put(2);
         let view = self.paris.wait_for_channel("berlin", "stopped");

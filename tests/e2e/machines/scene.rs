@@ -1,5 +1,5 @@
-//! Orders are put to `paris`, cross a channel to `berlin`, and are handled by its two workers.
-//! Each line has TLS, a token and a proxy that can break it.
+//! A test topology in which orders are put to `paris`, cross a channel to `berlin`, and are handled
+//! by its two workers. Each connection uses TLS and a token, and passes through a fault proxy.
 
 use std::slice;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::workers::{QUICK, drop_for_workers, shared_cache};
 
 pub const WORKERS: [&str; 2] = ["ada", "bob"];
 
-/// Of workers and of the channel. On a busy machine it also runs out unasked, without harm.
+/// The timeout for workers and the channel. It may expire on a busy machine, which is harmless.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 const EFFECTS: [&str; 2] = ["echo.out", "totals"];
@@ -48,7 +48,7 @@ impl Scene {
         for (handler, effects) in HANDLERS.into_iter().zip(EFFECTS) {
             berlin.define_plain(effects);
             berlin.wait_for_plugin(handler, "ready");
-            // So that both workers have tasks, and race for the sum.
+            // With two tasks, both workers are busy and compete to update the sum.
             berlin.alter(handler, &json!({"max-tasks": 2}));
         }
         let port = berlin.url.rsplit(':').next().unwrap().parse().unwrap();
@@ -109,7 +109,7 @@ impl Scene {
         });
     }
 
-    /// Everything must come back by itself, without a further put to wake it.
+    /// Waits until the system has recovered by itself, without a further put to wake it.
     pub fn wait_for_recovery(&mut self) {
         self.wait_for_delivery();
         for (worker, name) in self.workers.iter_mut().zip(WORKERS) {
@@ -127,9 +127,9 @@ impl Scene {
         }
     }
 
-    /// Judges what `berlin` has on its disk.
+    /// Checks the orders against the data that `berlin` has stored on disk.
     pub fn judge(mut self) {
-        // One more for each handler, so that the last sum shows the state.
+        // Send one more order per handler, so that the last sum reflects the stored state.
         self.put(HANDLERS.len());
         self.wait_for_recovery();
         self.berlin.wait_for_capacity();
@@ -139,7 +139,7 @@ impl Scene {
     }
 }
 
-/// Starts the host of a site, after killing one that runs.
+/// Starts a site's host, after killing it if it is running.
 pub fn start(site: &mut Site) {
     let timeout = format!("{TIMEOUT:?}");
     site.restart(

@@ -1,21 +1,21 @@
-//! Caps the processor time of child processes by stopping each that has used its share, as a
-//! cgroup's quota does. This needs no privilege.
+//! Limits the CPU time of child processes by suspending them when they have used their share. This
+//! works like a cgroup quota, but needs no privileges.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The unit of times in /proc, in seconds.
+/// The length of a clock tick in `/proc`, in seconds.
 const TICK: f64 = 0.01;
 
-/// The most that a process may save up while it is idle, in seconds.
+/// The maximum CPU time that an idle process may save up, in seconds.
 const MAX_CREDIT: f64 = 0.02;
 
-/// Must be dropped before its process is waited for.
+/// A CPU limit on one process. It must be dropped before the process is waited for.
 pub struct Throttle {
     process: Pid,
     cores: f64,
-    /// Seconds that it may still use.
+    /// The CPU time that the process may still use, in seconds.
     credit: f64,
     at_first: Duration,
     last: (Instant, Duration),
@@ -34,7 +34,7 @@ impl Throttle {
         }
     }
 
-    /// To be called many times a second.
+    /// Suspends or resumes the process according to its credit. Call this many times per second.
     pub fn adjust(&mut self) {
         let (now, used) = (Instant::now(), processor_time(self.process));
         let (then, used_then) = std::mem::replace(&mut self.last, (now, used));
@@ -59,7 +59,7 @@ impl Drop for Throttle {
     }
 }
 
-/// Of all its threads, the kernel's work for them included.
+/// Returns the user and system CPU time of all threads of a process.
 fn processor_time(process: Pid) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).unwrap();
     let behind_name = stat.rsplit_once(") ").unwrap().1.split(' ');

@@ -1,5 +1,5 @@
-//! The programs: one case each, named as the sample. What a run means for its message, and that
-//! each of its ends can be read in the task's record.
+//! One test case per command-style sample, named after the sample. The cases check how each kind of
+//! exit affects the message, and how it appears in the task record.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
-/// A host with one program in it, and the queue that its output goes to.
+/// Starts a host with one command-style sample, and defines its output queue.
 fn host_with(name: &str, output: &str) -> (Dirs, Host) {
     let home = Dirs::new();
     home.drop_sample(sample(name));
@@ -35,7 +35,7 @@ pub(super) fn route_orders_command() {
     );
     host.wait_for_depth("invoices", 2);
     assert_eq!(host.browse("invoices")[1]["correlation-id"], "c-7");
-    // What is no order goes at once, whatever attempts are left.
+    // An invalid order is dead-lettered at once, regardless of the remaining attempts.
     let wrong = host.put("orders", b"no order");
     let letter = host.dead_letter(&wrong);
     assert_eq!(letter["reason"], "rejected", "{letter}");
@@ -53,7 +53,7 @@ pub(super) fn shows_call() {
         ("oncue-priority", "4"),
         ("oncue-property-colour", "red"),
         ("oncue-property-x.trace-id", "t-1"),
-        // The putter's word against the operator's.
+        // The sender tries to override a value that the operator has set.
         ("oncue-property-region", "forged"),
     ];
     let body = vec![b'x'; 3 << 20];
@@ -92,7 +92,7 @@ pub(super) fn shows_call() {
     for line in wanted {
         assert!(told.contains(&line), "no {line:?} in {told:#?}");
     }
-    // Nothing of the host's own environment, and no variable without a value.
+    // The host's own environment must not leak, and unset values must have no variable.
     let mut names = told.iter().filter_map(|line| line.split_once('='));
     let foreign = names.find(|(name, _)| *name != "LOG" && !name.starts_with("ONCUE_"));
     assert_eq!(foreign, None);
@@ -102,8 +102,7 @@ pub(super) fn shows_call() {
     assert_eq!(record["cost"]["log-tail"], "told\n", "{record}");
 }
 
-/// Puts a message to the program that ends badly; demands the outcome of its record, and words of
-/// what the record says of it.
+/// Puts a message to `ends-badly`, and asserts that its record has `outcome` and contains `words`.
 fn ends(host: &Host, body: &[u8], outcome: &str, words: &[&str]) -> Value {
     let id = host.put("ends-badly", body);
     let record = host.record_of("ends-badly", &id);
@@ -139,7 +138,7 @@ pub(super) fn ends_badly() {
         assert_eq!(bodies.last().map(String::as_str), Some(output));
     };
     committed(b"zero", "on standard output\n");
-    // A success is one, whatever was written; and a body may be left unread.
+    // A successful exit commits regardless of the output, even if the body was not read.
     committed(b"ok oncue-reject: not meant", "on standard output\n");
     let long = [&b"unread "[..], &vec![b'x'; 5 << 20]].concat();
     committed(&long, "done\n");
@@ -152,7 +151,7 @@ pub(super) fn ends_badly() {
         "retry",
         &["no \u{fffd} stock"],
     );
-    // The next message's reason is its own.
+    // The next message must not inherit the previous message's reason.
     ends(&host, b"three", "retry", &[nothing]);
     let record = ends(&host, b"three closed today", "retry", &["closed today"]);
     let tail = record["cost"]["log-tail"].as_str().expect("a tail");
@@ -190,7 +189,7 @@ pub(super) fn ends_badly() {
     floods(&host);
 }
 
-/// Output past what its queue takes; and an output that its queue has no room for.
+/// Checks output that exceeds the queue's length limit, and output to a full queue.
 fn floods(host: &Host) {
     let small = serde_json::json!({"max-message-length": "256 KiB", "trigger": "none"});
     host.define("ends-badly.out", small);
@@ -205,7 +204,7 @@ fn floods(host: &Host) {
     let tail = record["cost"]["log-tail"].as_str().expect("a tail");
     assert!(tail.contains("[queue-full]"), "{tail}");
     assert_eq!(host.message("ends-badly", &id)["backout-count"], 0);
-    // With room again it is handled, with no attempt charged.
+    // Once the queue has room, the message is handled without a failed attempt being counted.
     let roomy = serde_json::json!({"max-depth": full + 1, "trigger": "none"});
     host.define("ends-badly.out", roomy);
     until("the deferred message to be handled", || {
@@ -224,7 +223,7 @@ pub(super) fn speaks_drafts() {
     let record = host.record_of("speaks-drafts", &id);
     let log = "WARN plain: no version\nCRITICAL a version\n";
     assert_eq!(record["cost"]["log-tail"], log, "{record}");
-    // Again, with more keys than a page has from the first time.
+    // The first message left more keys than fit on one page.
     host.put("speaks-drafts", b"second");
     host.wait_for_depth("speaks-drafts.out", 2);
     let told = host.bodies("speaks-drafts.out").remove(1);

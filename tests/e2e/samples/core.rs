@@ -1,4 +1,4 @@
-//! The core modules: dropped as a compiler made them, adapted by the host.
+//! Test cases for core modules, which are deployed as compiled and converted by the host.
 
 use crate::host::Dirs;
 use crate::work::sample;

@@ -1,4 +1,4 @@
-//! The hostile samples: one case each, named as the sample.
+//! One test case per hostile sample, named after the sample.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, outcomes, sample, task};
 
-/// A host with one sample in it, and the plain queues that it may put to.
+/// Starts a host with one sample, and defines the queues that it may put to.
 fn host_with(name: &str) -> (Dirs, Host) {
     let home = Dirs::new();
     home.drop_sample(sample(name));
@@ -16,7 +16,8 @@ fn host_with(name: &str) -> (Dirs, Host) {
     (home, host)
 }
 
-/// Puts a message to a sample; demands its outcome and words of its detail; answers the record.
+/// Puts a message to a sample, and asserts the outcome and that the detail contains `words`.
+/// Returns the task record.
 fn ends(host: &Host, name: &str, body: &[u8], outcome: &str, words: &[&str]) -> Value {
     let id = host.put(name, body);
     let record = host.record_of(name, &id);
@@ -33,7 +34,7 @@ fn ends(host: &Host, name: &str, body: &[u8], outcome: &str, words: &[&str]) -> 
         assert!(detail.contains(word), "{name}: no {word:?} in {detail:?}");
     }
     if outcome != "committed" {
-        // The manifests have a threshold of 1: charged once, it goes with its reason.
+        // The manifests set a backout threshold of 1, so one failure dead-letters the message.
         let letter = host.dead_letter(&id);
         assert_eq!(
             (&letter["outcome"], letter["queue"].as_str()),
@@ -46,7 +47,7 @@ fn ends(host: &Host, name: &str, body: &[u8], outcome: &str, words: &[&str]) -> 
     record
 }
 
-/// A fresh host, one message, one end.
+/// Starts a new host, puts one message, and asserts its outcome.
 fn check(name: &str, outcome: &str, words: &[&str]) -> Value {
     let (_home, host) = host_with(name);
     let record = ends(&host, name, b"hello", outcome, words);
@@ -186,7 +187,7 @@ pub(super) fn backs_out() {
     let records = host.records("backs-out");
     let attempts: Vec<&str> = records.iter().flat_map(outcomes).collect();
     assert_eq!(attempts, ["retry"; 3]);
-    // The queue goes on behind it.
+    // The queue continues with the next message.
     let next = host.put("backs-out", b"next");
     host.dead_letter(&next);
     host.wait_for_capacity();
@@ -210,7 +211,7 @@ pub(super) fn writes_to_itself() {
         "{records:?}"
     );
     let handled: usize = records.iter().map(|record| outcomes(record).len()).sum();
-    // The first and one for each of the sixteen hops that the queue allows.
+    // The original message, and one for each of the sixteen hops that the queue allows.
     assert_eq!(handled, 17);
 }
 
@@ -224,10 +225,11 @@ pub(super) fn reaches_out() {
     assert!(lines.contains(&"environment: 0 variables"), "{report}");
 }
 
-/// A trigger-style sample that never gets: the message waits, the queue backs off and says so.
+/// Checks a trigger-style sample that never gets a message. The message stays, and the queue
+/// reports that it is backing off.
 fn never_gets(name: &str, outcome: &str) {
     let home = Dirs::new();
-    // Long enough to be looked at.
+    // Make the backoff long enough to observe.
     let slow = ("max = \"10ms\"", "max = \"1h\"");
     home.drop_as(
         name,
@@ -255,7 +257,7 @@ fn never_gets(name: &str, outcome: &str) {
             is_off || !host.records(name).iter().all(|record| task(record) <= seen)
         });
     }
-    // Each wait is longer than the one before, and no message is charged for it.
+    // The delays increase, and no failed attempt is counted against the message.
     assert!(delays.len() >= 3, "{delays:?}");
     assert!(delays.first() < delays.last(), "{delays:?}");
     assert_eq!(host.message(name, &id)["backout-count"], 0);
@@ -269,7 +271,7 @@ pub(super) fn traps_before_get() {
 pub(super) fn commits_half() {
     let (_home, host) = host_with("commits-half");
     ends(&host, "commits-half", b"to and fro", "committed", &[]);
-    // As long as nothing goes wrong.
+    // Without faults, both halves arrive.
     assert_eq!(host.bodies("commits-half.out"), ["to an", "d fro"]);
 }
 
@@ -277,7 +279,8 @@ pub(super) fn idle() {
     never_gets("idle", "no-progress");
 }
 
-/// Refused at load: the sentence, with the file's name; the queue of its name says why it waits.
+/// Asserts that the host refuses to load a sample with an error that names the file, and that the
+/// queue of the same name explains why it waits.
 fn refused(name: &str, words: &[&str]) {
     let home = Dirs::new();
     home.drop_sample(sample(name));

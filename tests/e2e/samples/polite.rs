@@ -1,4 +1,4 @@
-//! The polite samples: one case each, named as the sample.
+//! One test case per well-behaved sample, named after the sample.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{outcomes, sample};
 
-/// A host with one sample in it, and the plain queues that it puts to.
+/// Starts a host with one sample, and defines its output queues.
 fn host_with(name: &str, outputs: &[&str]) -> (Dirs, Host) {
     let home = Dirs::new();
     home.drop_sample(sample(name));
@@ -36,7 +36,7 @@ pub(super) fn echo() {
     assert_eq!(echoed["content-type"], "text/x-greeting");
     assert_eq!(echoed["properties"], json!({"colour": "red"}));
     assert_eq!(host.bodies("echo.out"), ["hello"]);
-    // Another reply-to than the granted one is refused, and the message kept.
+    // A put to a reply-to queue that is not granted is refused, and the message is kept.
     let refused = host.put_with("echo", &[("oncue-reply-to", "elsewhere")], b"hello");
     let record = host.record_of("echo", &refused);
     assert_eq!(record["outcome"], "retry");
@@ -71,7 +71,7 @@ pub(super) fn route_orders() {
     assert_eq!(host.bodies("invoices"), [invoice]);
     assert_eq!(host.bodies("audit.refund"), [refund]);
 
-    // What can never succeed is rejected at the first attempt, with the handler's reason.
+    // An invalid order is rejected at the first attempt, with the handler's reason.
     for (body, why) in [
         ("not JSON", "not an order"),
         (
@@ -93,7 +93,7 @@ pub(super) fn route_orders() {
         assert_eq!(letter["attempts"], 1, "{letter}");
         assert!(letter["detail"].as_str().unwrap().contains(why), "{letter}");
     }
-    // What may succeed later is tried as often as the queue says.
+    // A temporary failure is retried up to the queue's backout threshold.
     let id = host.put("orders", br#"{"order":"o-5","kind":"nowhere","amount":1}"#);
     let letter = host.dead_letter(&id);
     assert_eq!(
@@ -135,7 +135,7 @@ pub(super) fn running_total() {
         host.bodies("totals")
             .contains(&r#"{"kind":"tea","total":12}"#.to_owned())
     );
-    // And it outlives the host.
+    // The state survives a restart.
     assert_eq!(host.stop(), 0);
     let host = home.start();
     host.wait_for_plugin("running-total", "ready");
@@ -160,7 +160,7 @@ pub(super) fn batch_settle() {
     let ids = host.put_together("batch-settle", &texts);
     host.wait_for_depth("settled", 10);
     assert_eq!(sorted(host.bodies("settled")), bodies);
-    // One durable write for the puts and one for all ten messages, and none for each of them.
+    // Expect one durable write for the puts and one for the whole batch of ten.
     let record = host.record_of("batch-settle", &ids[9]);
     assert_eq!(outcomes(&record), ["committed"; 10]);
     let made = commits() - before;
@@ -170,7 +170,7 @@ pub(super) fn batch_settle() {
 pub(super) fn request_reply() {
     let (_home, host) = host_with("request-reply", &["quotes", "quoted"]);
     let id = host.put("request-reply", b"a ton of tea");
-    // The other handler is the test: it gets the question and puts the answer where it is wanted.
+    // The test plays the other handler: it gets the request and puts the reply.
     let question = host.post("/v1/queues/quotes/get?wait=60s", b"").expect(200);
     assert_eq!(question.body, b"a ton of tea");
     let header = |name: &str| question.header(name).unwrap_or_else(|| panic!("no {name}"));
@@ -199,7 +199,7 @@ pub(super) fn drain() {
             .iter()
             .all(|record| record["outcome"] == "committed")
     });
-    // It was started for all of them, not for each.
+    // One task handles many messages.
     let records = host.records("drain");
     let committed: u64 = records
         .iter()
@@ -232,7 +232,7 @@ pub(super) fn call_costs() {
             .expect(200);
     }
     assert_eq!(lists[0].len(), 20, "{lists:#?}");
-    // Fuel is exact: what is written in the authors' page stays true from run to run.
+    // Fuel is deterministic, so the figures in the manual can be checked exactly.
     assert_eq!(lists[0], lists[1]);
     let page = include_str!("../../../host/docs/handlers/what-a-call-costs.md");
     for (call, fuel) in &lists[0] {
@@ -249,7 +249,7 @@ pub(super) fn call_costs() {
     }
 }
 
-/// The calls that were measured, and the fuel of each.
+/// Parses the sample's log into the name and fuel of each measured call.
 fn fuel_of_calls(log: &str) -> Vec<(String, u64)> {
     let line = |line: &str| {
         let (call, costs) = line.split_once(": ")?;

@@ -1,8 +1,8 @@
-//! A PostgreSQL of a test's own, on a free port of 127.0.0.1. It ends with the test.
+//! A private PostgreSQL server for one test, on a free port of 127.0.0.1.
 //!
-//! The programs come from the folder in `ONCUE_POSTGRES`, from target/postgres/bin or from the
-//! `PATH`. Without them a test fails.
-//! For root they must lie where other users can reach them, which `.ci/tools` sees to.
+//! The programs are looked up in `ONCUE_POSTGRES`, `target/postgres/bin` and the `PATH`. A test
+//! fails without them. If the tests run as root, other users must be able to run the programs,
+//! which `.ci/tools` arranges.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
@@ -14,10 +14,10 @@ use std::sync::{LazyLock, Mutex};
 
 use crate::wait::until;
 
-/// The first version with `transaction_timeout`.
+/// The oldest supported PostgreSQL version, which is the first with `transaction_timeout`.
 const OLDEST: u32 = 17;
 
-/// Who runs the server for root, whom PostgreSQL refuses.
+/// The user id that runs the server if the tests run as root, because PostgreSQL refuses root.
 const NOBODY: u32 = 65534;
 
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'
@@ -32,7 +32,7 @@ wal_retrieve_retry_interval = 100ms
 /// Runs its arguments until standard input closes, which it also does when the test is killed.
 const UNTIL_INPUT_CLOSES: &str = r#"exec 3<&0; (read -r _ <&3; kill -QUIT $$) & exec "$@""#;
 
-/// The folder of the programs, and their version.
+/// The folder of the PostgreSQL programs and their major version, if they are installed.
 static INSTALLED: LazyLock<Option<(PathBuf, u32)>> = LazyLock::new(|| {
     let named = std::env::var_os("ONCUE_POSTGRES").map(PathBuf::from);
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/postgres/bin");
@@ -62,17 +62,17 @@ pub struct Database {
     server: Mutex<Option<Child>>,
     programs: &'static Path,
     directory: tempfile::TempDir,
-    /// Keeps the port from other tests while the server is down, as in `closed_port`.
+    /// Reserves the port while the server is down, in the same way as `closed_port`.
     _reserved: (TcpStream, TcpStream),
 }
 
 impl Database {
-    /// An empty server that accepts connections.
+    /// Starts an empty server, and waits until it accepts connections.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// The same with more lines in postgresql.conf.
+    /// Starts an empty server with `settings` added to `postgresql.conf`.
     pub fn start_with(settings: &[&str]) -> Self {
         let database = Self::without_data(programs());
         database.initialise();
@@ -97,7 +97,8 @@ impl Database {
         }
     }
 
-    /// `initdb` takes a second, so its result is kept under target/ and copied.
+    /// Creates the data directory. `initdb` takes a second, so its result is cached under
+    /// `target/`.
     fn initialise(&self) {
         let version = INSTALLED.as_ref().unwrap().1;
         let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("postgres-{version}"));
@@ -118,7 +119,7 @@ impl Database {
         fs::rename(partial, template).unwrap();
     }
 
-    /// The URL for `--store`. It has no query.
+    /// Returns the URL for `--store`, without a query string.
     pub fn url(&self) -> String {
         url_of(&[self.port])
     }
@@ -132,7 +133,7 @@ impl Database {
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Writes a file of the data directory, such as pg_hba.conf or a key, for the server alone.
+    /// Writes a file such as `pg_hba.conf` into the data directory, readable only by the server.
     pub fn write(&self, name: &str, text: &str) {
         let path = self.data().join(name);
         fs::write(&path, text).unwrap();
@@ -140,45 +141,46 @@ impl Database {
         give_to_server(&path);
     }
 
-    /// One of PostgreSQL's clients, pointed at this server.
+    /// Builds a command that runs the PostgreSQL client program `name` against this server.
     fn client(&self, name: &str) -> Command {
         let mut command = Command::new(programs().join(name));
         command.env_clear().args(["-w", "--dbname", &self.url()]);
         command
     }
 
-    /// Runs SQL; answers a line for each row, with `|` between the columns.
+    /// Runs SQL and returns one line per row, with `|` between the columns.
     pub fn psql(&self, sql: &str) -> String {
         let rows = run(self.client("psql").args(["-XAtq", "-c", sql]));
         rows.unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    /// Changes a setting that needs no restart. The value is spelt as `SHOW` spells it.
+    /// Changes a setting that needs no restart. `value` must be written as `SHOW` prints it.
     pub fn set(&self, name: &str, value: &str) {
         self.psql(&format!("ALTER SYSTEM SET {name} = '{value}'"));
         self.psql("SELECT pg_reload_conf()");
         until(name, || self.psql(&format!("SHOW {name}")) == value);
     }
 
-    /// Kills all sessions and the server: no checkpoint, and no word to a client.
+    /// Kills the server and all its sessions, without a checkpoint and without notifying clients.
     pub fn crash(&self) {
         let Some(mut server) = self.server.lock().unwrap().take() else {
             return;
         };
-        // The first process is left to end by itself, so that it frees the shared memory.
+        // The main process exits by itself, so that it frees the shared memory.
         let script = "kill -STOP $0; kill -KILL $(ps -o pid= --ppid $0)
                       kill -QUIT $0; kill -CONT $0";
         let _ = run(Command::new("sh").args(["-c", script, &server.id().to_string()]));
         let _ = server.wait();
     }
 
-    /// Starts it on the same port and data, after a crash if it runs, and waits until it serves.
+    /// Starts the server with the same port and data, after crashing it if it is running, and waits
+    /// until it is ready.
     pub fn restart(&self) {
         self.crash();
         let path = self.directory.path().join("log");
         let log = File::options().create(true).append(true).open(path);
         let from = self.log().len();
-        // Recovery would sync a thousand files, which takes seconds and outlasts no crash here.
+        // Recovery would spend seconds syncing files, which only matters if the machine crashes.
         self.write("starting.conf", "fsync = off");
         let mut server = as_server(Path::new("/bin/sh"))
             .args(["-c", UNTIL_INPUT_CLOSES, "sh"])
@@ -199,7 +201,7 @@ impl Database {
         *self.server.lock().unwrap() = Some(server);
     }
 
-    /// A standby that commits do not wait for.
+    /// Starts an asynchronous standby of this server.
     pub fn standby(&self) -> Self {
         let standby = Self::without_data(programs());
         run(self
@@ -216,7 +218,7 @@ impl Database {
         standby
     }
 
-    /// A standby that every commit waits for.
+    /// Starts a synchronous standby of this server, which every commit waits for.
     pub fn synchronous_standby(&self) -> Self {
         let standby = self.standby();
         self.set("synchronous_standby_names", "*");
@@ -224,13 +226,13 @@ impl Database {
         standby
     }
 
-    /// Waits for a row of `pg_stat_replication`.
+    /// Waits until a row of `pg_stat_replication` satisfies the SQL `condition`.
     pub fn wait_for_standby(&self, condition: &str) {
         let sql = format!("SELECT 1 FROM pg_stat_replication WHERE {condition}");
         until(condition, || !self.psql(&sql).is_empty());
     }
 
-    /// Makes a standby a primary, whose commits wait for nobody.
+    /// Promotes this standby to a primary without synchronous standbys.
     pub fn promote(&self) {
         assert_eq!(self.psql("SELECT pg_promote(true, 120)"), "t");
     }
@@ -248,14 +250,14 @@ impl Drop for Database {
     }
 }
 
-/// The URL of whichever of these servers is the primary.
+/// Returns a URL that connects to whichever of these servers is the primary.
 pub fn url_of(ports: &[u16]) -> String {
     let hosts = ports.iter().map(|port| format!("127.0.0.1:{port}"));
     let hosts = hosts.collect::<Vec<_>>().join(",");
     format!("postgres://postgres@{hosts}/postgres")
 }
 
-/// Standard output, or else standard error.
+/// Runs a command, and returns its stdout on success or its stderr on failure.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();

@@ -1,4 +1,4 @@
-//! Several hosts on one store, in a real PostgreSQL.
+//! Tests of several hosts that share a store in a real PostgreSQL database.
 
 mod backup;
 mod broken_lines;

@@ -1,8 +1,9 @@
-//! A ledger of numbered orders, put through any host. Each effect names its order, so a put in
-//! doubt cannot hide one that was refused and stored.
+//! A ledger of numbered orders that can be put through any host. Each output identifies its order,
+//! so a put in doubt cannot mask a put that was refused but stored.
 //!
-//! Odd orders go to `echo`, which moves them on. Even ones go to `running-total`, which adds their
-//! number to a sum in its state and puts each sum: the steps between the sums are the orders.
+//! Odd orders go to `echo`, which forwards them. Even orders go to `running-total`, which adds
+//! their number to a stored sum and puts each sum. The differences between the sums identify the
+//! orders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -19,16 +20,16 @@ pub const HANDLERS: [&str; 2] = ["running-total", "echo"];
 
 #[derive(Default)]
 pub struct Orders {
-    /// What follows a queue's name in a put: `@` and a manager, or nothing.
+    /// The suffix for queue names in puts: `@MANAGER` for a remote queue, and otherwise empty.
     suffix: String,
     offered: AtomicU64,
-    /// With the message's id.
+    /// The message id of each acknowledged order, by order number.
     acknowledged: Mutex<BTreeMap<u64, String>>,
-    /// With the error's code.
+    /// The error code of each refused order, by order number.
     refused: Mutex<BTreeMap<u64, String>>,
 }
 
-/// Ends the load, also when the test fails.
+/// A guard that stops the load on drop, including when the test panics.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -38,7 +39,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 impl Orders {
-    /// Orders for the handlers of another queue manager than the one that they are put to.
+    /// Creates a ledger whose orders are addressed to queues of the remote manager `name`.
     pub fn for_manager(name: &str) -> Self {
         Self {
             suffix: format!("@{name}"),
@@ -46,7 +47,8 @@ impl Orders {
         }
     }
 
-    /// Whether the next order was acknowledged; none without an answer.
+    /// Puts the next order. Returns whether it was acknowledged, or `None` if there was no
+    /// response.
     fn put(&self, host: &Host) -> Option<bool> {
         let number = self.offered.fetch_add(1, Relaxed) + 1;
         let order = json!({"kind": "all", "amount": number, "note": "x".repeat(500)}).to_string();
@@ -87,16 +89,16 @@ impl Orders {
         until("more acknowledged puts", || acknowledged() >= wanted);
     }
 
-    /// Holds the answers against what the handlers have put. The host must stay the owner.
+    /// Compares the responses to the puts with the handlers' output. `host` must remain the owner.
     pub fn judge(&self, host: &Host) {
-        // One more for each handler, so that the last sum shows the state that this host has.
+        // Send one more order per handler, so that the last sum reflects this host's state.
         for _ in HANDLERS {
             self.put_until_acknowledged(host);
         }
         self.judge_effects(host);
     }
 
-    /// The same without further orders. All must have reached this host.
+    /// Like [`Self::judge`], but puts no further orders. All orders must have reached `host`.
     pub fn judge_effects(&self, host: &Host) {
         drain(host);
         assert_eq!(host.browse("oncue.dead-letter"), [] as [Value; 0]);
@@ -137,7 +139,7 @@ impl Orders {
     }
 }
 
-/// Gets all messages of a queue; answers a field of each body.
+/// Gets all messages of a queue, and returns the numeric `field` of each body.
 fn numbers(host: &Host, queue: &str, field: &str) -> Vec<u64> {
     let path = format!("/v1/queues/{queue}/get?max=1000&lease=1h");
     let mut found = Vec::new();

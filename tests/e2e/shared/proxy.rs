@@ -1,4 +1,4 @@
-//! A proxy in front of a test's server that breaks the line at a chosen message or byte.
+//! A fault proxy for a test's own server, which breaks connections at a chosen message or byte.
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Read, Write as _};
@@ -17,13 +17,14 @@ pub enum Way {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// Both ends see the line close.
+    /// Both ends see the connection close.
     Cut,
-    /// Neither end hears anything more, not even of the other's close, until [`Proxy::heal`].
+    /// Neither end receives anything more, not even the other's close, until [`Proxy::heal`].
     Swallowed,
 }
 
-/// Where a line breaks. A login is never swallowed, as each would take seconds.
+/// The point at which a connection breaks. Logins are never stalled, because each would take
+/// seconds to time out.
 #[derive(Clone, Copy, Debug)]
 pub enum Place {
     AfterMessages(usize),
@@ -42,25 +43,26 @@ pub struct Trap {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Protocol {
     Postgres,
-    /// Whatever one read brings counts as a message, and nothing as a login.
+    /// An unknown protocol. Each read counts as one message, and no login is recognised.
     Opaque,
 }
 
 #[derive(Default)]
 struct Plan {
     server: u16,
-    /// Each begins to count when the one before it has sprung.
+    /// The pending faults. Each starts counting when the previous one has fired.
     traps: VecDeque<Trap>,
-    /// What happens to every line.
+    /// The fault that applies to every connection, if the network is partitioned.
     partition: Option<Damage>,
-    /// While new lines are refused: how many were.
+    /// The number of connections refused so far, or `None` if new connections are accepted.
     refused: Option<usize>,
     healings: u64,
     is_dropped: bool,
 }
 
 impl Plan {
-    /// If the line breaks in this message: how many of its bytes pass, and what happens then.
+    /// Checks whether a fault fires in this message. If so, returns how many bytes pass first, and
+    /// the kind of fault.
     fn meet(&mut self, way: Way, message: &[u8], is_login: bool) -> Option<(usize, Damage)> {
         if let Some(damage) = self.partition {
             return Some((0, damage));
@@ -76,7 +78,7 @@ impl Plan {
     }
 }
 
-/// Answers the rest when that is less than `step`.
+/// Subtracts `step` from `left`. Returns the old value if it was less than `step`.
 fn count_down(left: &mut usize, step: usize) -> Option<usize> {
     let rest = (*left < step).then_some(*left);
     *left = left.saturating_sub(step);
@@ -95,12 +97,13 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// In front of PostgreSQL.
+    /// Starts a proxy for the PostgreSQL server on the port `database`.
     pub fn to(database: u16) -> Self {
         Self::new(database, Protocol::Postgres)
     }
 
-    /// In front of any server, with TLS or without.
+    /// Starts a proxy for the port `server` that does not parse the protocol, so it also works with
+    /// TLS.
     pub fn opaque(server: u16) -> Self {
         Self::new(server, Protocol::Opaque)
     }
@@ -132,7 +135,7 @@ impl Proxy {
         self.control.plan.lock().unwrap()
     }
 
-    /// For `--store`. It has a query.
+    /// Returns the URL for `--store`, which already has a query string.
     pub fn url(&self) -> String {
         url_of(&[self.port]) + "?sslmode=disable"
     }
@@ -145,7 +148,7 @@ impl Proxy {
         self.plan().traps.push_back(trap);
     }
 
-    /// Breaks six lines at random bytes, one after another, and waits for the last.
+    /// Breaks six connections in sequence at random bytes, and waits until the last has broken.
     pub fn break_lines(&self, chance: &mut fastrand::Rng) {
         for damage in [Damage::Cut, Damage::Cut, Damage::Swallowed] {
             for way in [Way::ToServer, Way::ToClient] {
@@ -172,8 +175,8 @@ impl Proxy {
         self.plan().refused > Some(0)
     }
 
-    /// Ends all faults. What was swallowed on its way to the server arrives there now, late.
-    /// True when all traps had sprung.
+    /// Clears all faults, and delivers the stalled data to the server late. Returns whether all
+    /// pending faults had fired.
     pub fn heal(&self) -> bool {
         let mut plan = self.plan();
         (plan.partition, plan.refused) = (None, None);
@@ -197,9 +200,9 @@ struct Line {
     client: TcpStream,
     server: TcpStream,
     control: Arc<Control>,
-    /// The client has prepared no statement yet.
+    /// Whether the client is still logging in, which lasts until it prepares a statement.
     is_login: AtomicBool,
-    /// The healings there had been when it was swallowed.
+    /// If the connection is stalled, the number of times that the proxy had been healed before.
     swallowed: Mutex<Option<u64>>,
 }
 
@@ -231,7 +234,7 @@ impl Line {
             Way::ToClient => (BufReader::new(&self.server), &self.client),
         };
         to.set_nodelay(true)?;
-        // A client's first message has no type.
+        // A client's first message has no type byte.
         let mut has_type = way == Way::ToClient;
         loop {
             let message = match protocol {
@@ -268,7 +271,7 @@ impl Line {
         (passing, Some(damage))
     }
 
-    /// If the line is swallowed, waits until the proxy is healed.
+    /// If the connection is stalled, waits until the proxy is healed.
     fn stall(&self) {
         let swallowed = *self.swallowed.lock().unwrap();
         let plan = self.control.plan.lock().unwrap();
@@ -277,7 +280,8 @@ impl Line {
     }
 }
 
-/// A type byte, a length that counts itself, and the rest.
+/// Reads one PostgreSQL message: an optional type byte, a length that includes itself, and the
+/// payload.
 fn read_message(from: &mut impl Read, has_type: bool) -> io::Result<Vec<u8>> {
     let start = usize::from(has_type);
     let mut message = vec![0; start + 4];

@@ -1,4 +1,4 @@
-//! A host's store without the host: the test makes each of its steps, on a real database.
+//! A shared store on a real database, without a host. The test performs each step manually.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,13 +14,13 @@ use oncue_store::{CommitError, Store as _};
 
 use crate::wait::until;
 
-/// What every unit writes, and nothing else in the log holds.
+/// The value that every test unit writes, and that occurs nowhere else in the log.
 pub const VALUE: &str = "a numbered unit";
 
 const NAMESPACE: &str = "units";
 
-/// The real seconds in which a lease passes by itself: a busy machine deposes nobody, and an owner
-/// whose test has failed still gives up.
+/// The real time in which a lease expires unless the test advances the clock, in seconds. It is
+/// long enough for a busy machine, but still lets the owner of a failed test give up.
 const LEASE_SECONDS: f64 = 60.0;
 
 #[derive(Debug)]
@@ -57,7 +57,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The timeouts of its statements are parts of `lease`, in real time.
+    /// Connects to the database at `url`. Statement timeouts are fractions of `lease`, in real
+    /// time.
     pub fn new(url: &str, lease: Duration) -> Self {
         let database = Postgres::new(url, lease).unwrap();
         database.prepare().unwrap();
@@ -67,13 +68,13 @@ impl Machine {
             member: member(&database, &clock),
             database,
             clock,
-            // Hundreds of openings would wait for a disk that is not what is tested.
+            // Use memory if possible, because hundreds of opens would otherwise wait for the disk.
             directory: (tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())).unwrap(),
             accept_loss: false,
         }
     }
 
-    /// A new process on the same copy.
+    /// Simulates a process restart that keeps the local copy of the store.
     pub fn restart(&mut self) {
         self.member = member(&self.database, &self.clock);
     }
@@ -89,7 +90,7 @@ impl Machine {
         Follower::open(self.directory.path(), self.member.clone(), options).unwrap()
     }
 
-    /// Outwaits the lease and claims it.
+    /// Advances the clock until the current lease has expired, and claims the lease.
     pub fn claim(&self, mut follower: Follower) -> Follower {
         until("the claim", || {
             *self.clock.skipped.lock().unwrap() += self.member.lease();
@@ -98,7 +99,7 @@ impl Machine {
         follower
     }
 
-    /// Claims as often as it takes to become the owner.
+    /// Claims the lease repeatedly until this host is the owner.
     pub fn take_over(&self, follower: Follower) -> EmbeddedStore {
         let (mut first, mut store) = (Some(follower), None);
         until("the take-over", || {
@@ -113,12 +114,12 @@ impl Machine {
         self.take_over(self.follow())
     }
 
-    /// Moves its stopwatch ahead.
+    /// Advances this host's monotonic clock by `time`.
     pub fn skip(&self, time: Duration) {
         *self.clock.skipped.lock().unwrap() += time;
     }
 
-    /// Renews the lease, so that the next statement is no beat.
+    /// Renews the lease now, so that the next statement is not a heartbeat.
     pub fn beat(&self, store: &EmbeddedStore) {
         *self.clock.skipped.lock().unwrap() += self.member.beat();
         store.step_committer();
@@ -136,7 +137,7 @@ fn member(database: &Postgres, clock: &Arc<SlowClock>) -> Arc<Member> {
     )
 }
 
-/// Steps a follower until its rows are those of an owner that has just beaten.
+/// Steps a follower until its rows equal those of an owner that has just sent a heartbeat.
 pub fn catch_up(follower: &mut Follower, owner: &EmbeddedStore) {
     let wanted = owner.digest().unwrap();
     until("a copy equal to the owner's", || {
@@ -159,7 +160,7 @@ pub fn commit(store: &EmbeddedStore, number: u64) -> Result<(), CommitError> {
     commit.try_answer().expect("one step answers").map(drop)
 }
 
-/// The numbers of the units that are in effect, in order.
+/// Returns the numbers of the committed units, in order.
 pub fn units(store: &EmbeddedStore) -> Vec<u64> {
     let keys = store.state_keys(NAMESPACE, None, 100_000).unwrap();
     keys.iter().map(|key| key.parse().unwrap()).collect()

@@ -1,5 +1,5 @@
-//! A wall clock of a host's own, by libfaketime. The monotonic clock stays true, as it does on a
-//! machine whose time is set wrongly.
+//! Gives a host a wrong wall clock, using libfaketime. The monotonic clock is unaffected, as on a
+//! real machine whose time is set wrongly.
 
 use std::process::Command;
 use std::sync::LazyLock;
@@ -8,7 +8,8 @@ use crate::host::{Dirs, Host};
 
 const FILE: &str = "clock";
 
-/// The command `faketime` would stay between test and host, and take the host's signals.
+/// The path of libfaketime. It is preloaded directly, because the `faketime` wrapper would
+/// intercept the signals meant for the host.
 static LIBRARY: LazyLock<String> = LazyLock::new(|| {
     let line = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
     let output = Command::new("faketime").args(line).output().ok();
@@ -17,14 +18,14 @@ static LIBRARY: LazyLock<String> = LazyLock::new(|| {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 });
 
-/// Sets how far ahead the clock is. A running host sees that within two seconds.
+/// Sets the clock `hours` ahead. A running host sees the change within two seconds.
 pub fn set(home: &Dirs, hours: i32) {
     let partial = home.path().join("clock.partial");
     std::fs::write(&partial, format!("{hours:+}h\n")).unwrap();
     std::fs::rename(partial, home.path().join(FILE)).unwrap();
 }
 
-/// Starts a host on the clock that was [`set`].
+/// Starts a host with the clock that [`set`] has configured.
 pub fn start(home: &Dirs, flags: &[&str]) -> Host {
     let file = home.path().join(FILE);
     let environment = [
@@ -35,7 +36,7 @@ pub fn start(home: &Dirs, flags: &[&str]) -> Host {
         ("NO_FAKE_STAT", "1"),
     ];
     let host = home.start_with(flags, &environment);
-    // The library has opened these, and would leave them behind at a kill.
+    // libfaketime creates these files, and would leave them behind when the host is killed.
     for name in ["faketime_shm", "sem.faketime_sem"] {
         let _ = std::fs::remove_file(format!("/dev/shm/{name}_{}", host.id()));
     }

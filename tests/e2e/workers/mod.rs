@@ -1,4 +1,4 @@
-//! Workers: the real binary at both ends, and real plugins.
+//! Tests of workers, with the real binary at both ends and real plugins.
 
 mod access;
 mod life;
@@ -11,12 +11,12 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{manifest, outcome_of, sample};
 
-/// Flags of a host that neither measures nor waits at its start.
+/// Flags that make a host start quickly, by skipping fuel calibration and most of the plugin wait.
 pub const QUICK: [&str; 4] = ["--fuel", "1000 G", "--plugin-settle", "10ms"];
 
 const ON_WORKERS: &str = "[process]\nruns-on = [\"worker\"]\n";
 
-/// Drops a sample that only workers may run.
+/// Deploys a sample that only workers may run.
 pub fn drop_for_workers(home: &Dirs, name: &str, changes: &[(&str, &str)]) {
     let text = manifest(sample(name), changes);
     let text = match text.contains("[process]\n") {
@@ -27,7 +27,8 @@ pub fn drop_for_workers(home: &Dirs, name: &str, changes: &[(&str, &str)]) {
     home.copy(sample(name).component.as_ref(), &format!("{name}.wasm"));
 }
 
-/// Makes `--cache` at the answered path the host's own, so that a test compiles each plugin once.
+/// Returns a path for a worker's `--cache` that links to the host's cache, so that each plugin is
+/// compiled only once.
 pub fn shared_cache(home: &Dirs) -> &str {
     let link = home.path().join("compiled");
     if !link.exists() {
@@ -36,7 +37,7 @@ pub fn shared_cache(home: &Dirs) -> &str {
     home.path().to_str().unwrap()
 }
 
-/// Puts a message and waits until a worker has committed it; answers the task's record.
+/// Puts a message, waits until a worker has committed it, and returns the task record.
 pub fn handled(host: &Host, queue: &str, body: &[u8]) -> Value {
     let id = host.put(queue, body);
     let record = host.record_of(queue, &id);

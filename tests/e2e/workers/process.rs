@@ -1,4 +1,4 @@
-//! `oncue worker` as a child process, with a directory of its own.
+//! Runs `oncue worker` as a child process with its own directory.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,16 +14,16 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// The command for a worker of the hosts at `urls`, which stand between commas.
+    /// Builds the command for a worker of the hosts in the comma-separated list `urls`.
     pub fn command(urls: &str, name: &str, flags: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
         command.args(["worker", "--of", urls, "--name", name]);
-        // With the fuel set, no start spends time on measuring it.
+        // Setting the fuel skips its calibration at start-up.
         command.args(flags).env("ONCUE_FUEL", "1000 G");
         command
     }
 
-    /// Runs a command that is a worker, and waits for nothing.
+    /// Starts a worker with `command`, without waiting for it to join.
     pub fn spawn(command: &mut Command) -> Self {
         let home = Dirs::new();
         let file = |name: &str| File::create(home.path().join(name)).unwrap();
@@ -43,7 +43,7 @@ impl Worker {
         Self::spawn(&mut Self::command(urls, name, flags)).ready()
     }
 
-    /// Waits until it has joined.
+    /// Waits until the worker has joined a host.
     pub fn ready(mut self) -> Self {
         until("the worker to join", || {
             assert!(self.is_running(), "the worker has ended");
@@ -52,7 +52,7 @@ impl Worker {
         self
     }
 
-    /// Holds its output, and its cache unless `--cache` names another.
+    /// Returns the directory with the worker's output and, unless `--cache` was given, its cache.
     pub fn path(&self) -> &Path {
         self.home.path()
     }
@@ -85,13 +85,13 @@ impl Worker {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// Waits for its end; answers the exit code and the log.
+    /// Waits for the worker to exit, and returns the exit code and the log.
     pub fn wait(mut self) -> (i32, String) {
         until("the worker to end", || !self.is_running());
         (self.child.wait().unwrap().code().unwrap_or(-1), self.log())
     }
 
-    /// Ends it with SIGTERM; answers the exit code.
+    /// Stops the worker with `SIGTERM`, and returns the exit code.
     pub fn stop(self) -> i32 {
         self.signal("TERM");
         self.wait().0
