@@ -1,4 +1,4 @@
-//! Alarms and schedules of the real binary: over HTTP, on the command line, over a kill.
+//! Alarms and schedules, through HTTP and the command line, and across a kill.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Commands that wait for work on a whole queue, against a mock host that takes its time.
+//! Commands that wait for an operation on a whole queue, tested against a slow mock host.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,6 +1,6 @@
-//! The console in a real browser: a walk from a bad plugin to a message that is handled after all,
-//! and a look at every page at the width of a desk and of a phone. The walk itself is
-//! `tests/browser/walk.mjs`; here are the host and what it drops.
+//! Tests the console in a real browser. One walkthrough leads from a faulty plugin to a handled
+//! message, and every page is checked at desktop and phone widths. The browser steps are in
+//! `tests/browser/walk.mjs`; this file sets up the host and its plugins.
 
 use std::path::Path;
 use std::process::Command;

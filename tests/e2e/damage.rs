@@ -1,7 +1,8 @@
-//! Each file of a data directory is damaged in each way. The host then has all that it had, or says
-//! that it has not; `verify` agrees, and `repair` leaves a store that serves.
+//! Damages each file of a data directory in several ways. The host must then either have all its
+//! data or report the loss. `verify` must agree, and `repair` must leave a working store.
 //!
-//! A usual run tries a sample; `ONCUE_DAMAGES=9999 cargo test --test e2e damage::` tries all.
+//! A normal run tries a sample. `ONCUE_DAMAGES=9999 cargo test --test e2e damage::` tries all
+//! cases.
 
 use std::collections::BTreeMap;
 use std::fs;

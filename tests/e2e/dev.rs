@@ -1,5 +1,5 @@
-//! `oncue dev`: a project is built, served and built again as its files change, and its author sees
-//! what its handler does. The build is a copy, so no toolchain is needed.
+//! `oncue dev` builds and serves a project, rebuilds it when its files change, and shows the
+//! handler's activity. The build command only copies a file, so no toolchain is needed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,7 @@
-//! The served OpenAPI document, tried by schemathesis: requests that fit it and requests that do
-//! not, against a host with queues, a dead letter and plugins. No answer is a server error, and
-//! none is one that the document does not name. A client that is generated from the document can
-//! put, get and acknowledge.
+//! Tests the served OpenAPI document with schemathesis, which sends valid and invalid requests to a
+//! host with queues, a dead letter and plugins. No response may be a server error or be missing
+//! from the document. A client generated from the document must be able to put, get and
+//! acknowledge.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

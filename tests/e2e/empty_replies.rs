@@ -1,4 +1,4 @@
-//! A handler that succeeds with nothing to say still answers whoever waits for its reply.
+//! A handler that succeeds without output still sends a reply to a waiting requester.
 
 use crate::host::Dirs;
 use crate::work::{outcome_of, sample};

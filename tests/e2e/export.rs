@@ -1,5 +1,4 @@
-//! A failed task of a running host becomes a golden case: what was sent, what was read, how it
-//! ended.
+//! Exporting a failed task as a golden case, with its messages, its reads and its outcome.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The real cargo with this repository's `.cargo`, on a tiny package and a bare machine.
+//! Runs cargo with this repository's `.cargo` folder on a tiny package, as on a fresh machine.
 
 use std::fs;
 use std::process::Command;

@@ -1,7 +1,7 @@
-//! The hostile samples again and again, beside a polite queue with steady puts: the polite queue is
-//! served all the time, what was reserved is returned, and the host does not grow.
+//! Runs the hostile samples repeatedly next to a well-behaved queue under steady load. That queue
+//! must always be served, reserved resources must be released, and memory must not grow.
 //!
-//! `ONCUE_RUNS=1000 cargo test --test e2e hostile` runs them longer than a usual run does.
+//! For a longer run, use `ONCUE_RUNS=1000 cargo test --test e2e hostile`.
 
 use serde_json::json;
 

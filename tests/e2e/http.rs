@@ -1,5 +1,5 @@
-//! Handlers and HTTP, both ways: requests under a grant, and messages as requests. Each sample's
-//! usual case is in `samples`.
+//! Handlers and HTTP: outgoing requests under a grant, and messages delivered as requests. The
+//! basic case for each sample is in `samples`.
 
 use std::sync::atomic::Ordering;
 

@@ -1,5 +1,5 @@
-//! `kill -9` under load and in the midst of a task: what was acknowledged is handled once in
-//! effect, and what was in flight is known.
+//! `kill -9` under load and in the middle of a task. Each acknowledged message must take effect
+//! exactly once, and the restarted host must know which messages were in flight.
 
 use std::path::Path;
 use std::time::Duration;

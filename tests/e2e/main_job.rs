@@ -1,4 +1,4 @@
-//! The main job, from the outside: a put, a trigger, a handler in the sandbox, its effects.
+//! The core workflow: a put triggers a handler in the sandbox, and its effects are committed.
 
 use serde_json::json;
 

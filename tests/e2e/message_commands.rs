@@ -1,4 +1,4 @@
-//! Finding and repairing messages from the command line, and bodies on their way in and out.
+//! Finding and repairing messages from the command line, and how bodies are read and printed.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Metrics against an outside ledger: what the test itself put, and what it found afterwards.
+//! Compares the host's metrics with the test's own count of messages put and handled.
 
 use serde_json::json;
 

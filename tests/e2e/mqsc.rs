@@ -1,4 +1,4 @@
-//! MQSC in the forms in which queue managers and editors write it.
+//! MQSC scripts in the formats that queue managers export and editors save.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! The commands by which a host is operated: dead letters, logs, definitions as files, MQSC,
-//! checks. The real binary against a real host; every command that prints data prints JSON.
+//! Operator commands against a real host: dead letters, logs, definitions files, MQSC and checks.
+//! Every command that prints data can print it as JSON.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;

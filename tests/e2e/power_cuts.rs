@@ -1,6 +1,7 @@
-//! The host dies at each durable step of the store, in every other turn with its machine.
+//! Kills the host at each durable step of the store, with a simulated power cut every second time.
 //!
-//! `ONCUE_KILLS=1000 cargo test --test e2e power_cuts -- --ignored --nocapture` is the long run.
+//! For a long run, use `ONCUE_KILLS=1000 cargo test --test e2e power_cuts -- --ignored
+//! --nocapture`.
 
 use std::time::Duration;
 

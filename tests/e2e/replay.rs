@@ -1,4 +1,4 @@
-//! `oncue replay`: failures of a real host, run again by the real command.
+//! `oncue replay` reproduces failures that were recorded on a real host.
 
 use std::fs;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! What a restart finds again, and what it must not find.
+//! Which data survives a restart, and which must not.
 
 mod data_dir;
 pub mod panics;

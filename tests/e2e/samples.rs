@@ -1,5 +1,6 @@
-//! Every sample plugin in a real host: the polite ones do their job, the hostile ones end as their
-//! manifest and `sample-plugins/README.md` say. A sample without a case here does not compile.
+//! Runs every sample plugin on a real host. The well-behaved samples must work, and the hostile
+//! ones must end as their manifests and `sample-plugins/README.md` describe. A sample without a
+//! test case here is a compile error.
 
 mod command;
 mod core;

@@ -1,5 +1,5 @@
-//! What a handler can do to a host and to the other queues: nothing. The limits of real tasks from
-//! the outside, and what is undone when one is met. Each sample's own end is in `samples`.
+//! Checks that a handler cannot harm the host or other queues. Covers the limits of real tasks, and
+//! the rollback when a limit is hit. The outcome of each sample is tested in `samples`.
 
 use serde_json::{Value, json};
 

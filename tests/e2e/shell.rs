@@ -1,4 +1,4 @@
-//! The command line among its neighbours: pipes, terminals, completion, habits from other tools.
+//! The command line in a shell: pipes, terminals, completion, and conventions from other tools.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

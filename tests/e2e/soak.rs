@@ -1,8 +1,8 @@
-//! Random load with reloads, traps, restarts and a disk that fills and empties. Sums must agree,
-//! and what the host holds must stay flat.
+//! Runs a random load with reloads, traps, restarts and a disk that fills and empties. Totals must
+//! match, and the host's resource usage must not grow.
 //!
 //! `ONCUE_SOAK=3600 cargo test --test e2e soak -- --ignored --nocapture` runs for an hour. A
-//! restart would hide a leak, so one process lives through the middle three fifths.
+//! restart would hide a leak, so one process runs for the middle three fifths of the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

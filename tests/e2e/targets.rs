@@ -1,4 +1,4 @@
-//! An outage as an operator meets it: a real handler, the command line, metrics, the console.
+//! An outage of a real handler's target, as shown by the command line, metrics and the console.
 
 use serde_json::json;
 

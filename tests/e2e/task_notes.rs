@@ -1,4 +1,4 @@
-//! What the sandbox does not have, and how a program exited, are said in the task's record.
+//! A task record reports features that the sandbox lacks, and how a program exited.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Files as people save them, and files that are not what the command expects.
+//! Text files in the encodings that editors save, and files of the wrong kind for a command.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! A host that runs as a user of its own, and commands that others run on its directory.
+//! A host that runs as a dedicated user, and commands that other users run on its directory.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};

@@ -1,4 +1,4 @@
-//! Channels from files and scripts.
+//! Defining channels in definitions files and MQSC scripts.
 
 use super::site::Site;
 use crate::closed_port;

@@ -1,4 +1,4 @@
-//! Clients at a manager that is not the home of their queue.
+//! Clients that use a queue through a manager that is not the queue's home.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

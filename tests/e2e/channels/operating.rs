@@ -1,4 +1,4 @@
-//! A channel in trouble, as an operator meets it.
+//! How an operator diagnoses and fixes a failing channel.
 
 use super::site::Site;
 use crate::host::Dirs;

@@ -1,4 +1,4 @@
-//! Golden cases: passed, told apart, blessed, reported.
+//! Golden cases: passing, showing differences, updating expected results, and reports.
 
 use super::*;
 

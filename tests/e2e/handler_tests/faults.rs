@@ -1,4 +1,4 @@
-//! A handler with a bug that no plain run shows: only the faults find it.
+//! Fault injection finds a handler bug that a normal run does not reveal.
 
 use super::*;
 

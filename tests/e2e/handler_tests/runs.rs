@@ -1,4 +1,4 @@
-//! One-shot runs: what is shown, and how they end.
+//! The output and exit codes of `oncue run`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! An author's slips that `oncue test` finds before a host does.
+//! Common authoring mistakes that `oncue test` finds before deployment.
 
 use super::*;
 

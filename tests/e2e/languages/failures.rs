@@ -1,5 +1,5 @@
-//! How handlers of other languages fail, and what their authors find of it in `oncue task show`:
-//! the language's own words, and where it happened as far as the language says.
+//! How handler failures in each language appear in `oncue task show`: the language's own error
+//! message, and the source location if the language provides one.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The kits of `oncue new` behave alike in every language. A handler of `tests/fixtures/kits` is
-//! built in a fresh project and judged by `oncue test`, with the golden cases beside it.
+//! The kits of `oncue new` behave the same in every language. Each handler in `tests/fixtures/kits`
+//! is built in a fresh project and checked with `oncue test` against the golden cases there.
 //! JavaScript and TypeScript share one kit.
 
 use std::fs;

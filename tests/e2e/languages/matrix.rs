@@ -1,6 +1,6 @@
-//! What authors do, in every language of a template, with one right outcome each. A handler of
-//! `tests/fixtures/matrix` is copied into a project of `oncue new`, a dependency is added as the
-//! language does it, and the project's own command builds it. A message names the case.
+//! Checks that common operations have the same outcome in every template language. Each handler in
+//! `tests/fixtures/matrix` is copied into a project from `oncue new`, gets a dependency in the
+//! language's usual way, and is built by the project's own command. The message selects the case.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,4 @@
-//! The samples in compiled languages: built, and judged by their golden cases both without a host
-//! and in one.
+//! Builds the samples in compiled languages, and runs their golden cases with and without a host.
 
 use std::path::Path;
 

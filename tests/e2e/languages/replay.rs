@@ -1,5 +1,5 @@
-//! A failure that depends on a random number, the clock and an HTTP response, replayed. The
-//! components are those of the matrix.
+//! Replays a failure that depends on a random number, the clock and an HTTP response. The
+//! components are the same as in `matrix`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The samples in JavaScript, TypeScript and Python: built, dropped, judged by the shared cases.
+//! Builds and deploys the JavaScript, TypeScript and Python samples, and runs the shared cases.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! The templates of `oncue new`, as an author meets them: new, build, test, drop, put, committed.
+//! Takes each template of `oncue new` through creation, build, test, deployment and a first
+//! message.
 
 use std::process::{Command, Stdio};
 

@@ -1,5 +1,6 @@
-//! Two queue managers and two workers under load meet each fault once, or `ONCUE_CYCLES` faults in
-//! all. Kills and freezes come when a line has stalled at a random byte, so they hit open work.
+//! Injects each kind of fault once, or `ONCUE_CYCLES` faults in total, into two queue managers and
+//! two workers under load. Kills and freezes occur while a connection is stalled at a random byte,
+//! so that they interrupt work in flight.
 
 use std::slice;
 use std::time::Instant;

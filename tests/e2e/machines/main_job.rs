@@ -1,5 +1,5 @@
-//! The README's main job on three machines, by the command line alone. The application talks to
-//! `paris`, the plugins are dropped at `berlin`, and a worker runs them.
+//! Runs the README's example on three machines, using only the command line. The application talks
+//! to `paris`, the plugins are deployed on `berlin`, and a worker runs them.
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! What more workers bring, and what a message costs in round trips. The tests assert counts only.
-//! For figures, on a quiet machine:
+//! Measures how throughput grows with more workers, and the round trips per message. The tests
+//! assert only counts. To see timings, run this on an idle machine:
 //!
 //! `ONCUE_MEASURE=1 cargo test --test e2e machines::scaling -- --nocapture --test-threads 1`
 

@@ -1,4 +1,4 @@
-//! Bad files over good ones, and beside them.
+//! Invalid plugin files that replace valid ones, or are added next to them.
 
 use super::{
     MANIFEST, digest, fixture, handles, host_with_version_1, plugin_view, quarantined, serves,

@@ -1,4 +1,4 @@
-//! The compile cache: any fault of it is a miss and a warning.
+//! Any fault in the compile cache results in a cache miss and a warning.
 
 use std::fs;
 use std::path::{Path, PathBuf};

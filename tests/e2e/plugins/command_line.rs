@@ -1,4 +1,4 @@
-//! `oncue plugin check` and `oncue plugin inspect`: exit codes and sentences, with no host.
+//! The exit codes and output of `oncue plugin check` and `oncue plugin inspect`, without a host.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

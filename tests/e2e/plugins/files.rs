@@ -1,4 +1,4 @@
-//! Every way in which a file gets into the directory, and out of it.
+//! The different ways of adding a file to the plugins directory, and of removing it.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! What waits for a component, and what happens when it is there: nothing else is needed.
+//! Queues that wait for a missing component, and resume by themselves when it is deployed.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Core modules: dropped in as compilers emit them, and made components on the command line.
+//! Core modules, deployed as compiled or converted to components on the command line.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

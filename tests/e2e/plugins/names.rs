@@ -1,4 +1,4 @@
-//! Files whose names no plugin can have.
+//! Files whose names are not valid plugin names.
 
 use std::ffi::OsStr;
 use std::fs;

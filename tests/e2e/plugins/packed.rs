@@ -1,4 +1,4 @@
-//! Plugins of one file: packed, dropped, with a manifest beside and without.
+//! Single-file plugins with an embedded manifest, deployed with and without a separate manifest.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Back to the version before, until the file changes.
+//! Rolling a plugin back to its previous version, which stays in effect until the file changes.
 
 use super::{
     MANIFEST, digest, handles, host_with_version_1, plugin_view, quarantined, serves, version,

@@ -1,4 +1,4 @@
-//! Plugins of the same bytes are plugins of their own.
+//! Two plugins with identical components remain independent of each other.
 
 use serde_json::{Value, json};
 

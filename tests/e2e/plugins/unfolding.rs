@@ -1,4 +1,4 @@
-//! Small components whose types unfold to many times their size.
+//! Small components whose types expand to many times the file's size.
 
 use super::quarantined;
 use crate::host::{Dirs, Host};

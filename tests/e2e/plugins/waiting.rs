@@ -1,4 +1,4 @@
-//! Commands that follow a copy into the plugins directory at once.
+//! Commands that run immediately after a file is copied into the plugins directory.
 
 use std::fs::{self, File};
 use std::io::Write as _;

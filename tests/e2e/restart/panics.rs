@@ -1,4 +1,4 @@
-//! A host whose output cannot be written, and one that loses a thread.
+//! A host that cannot write its output, and a host in which a thread panics.
 
 use std::fs::File;
 use std::process::{Child, Stdio};

@@ -1,5 +1,4 @@
-//! The samples that are written against the interfaces of other hosts: one case each, named as the
-//! sample.
+//! One test case per sample written for another runtime's interfaces, named after the sample.
 
 use serde_json::{Value, json};
 

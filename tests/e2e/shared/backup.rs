@@ -1,4 +1,4 @@
-//! From one host into a shared store, and back.
+//! Moving data from a single host into a shared store and back, using backups.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! The line to the database breaks at each protocol message of an append, a claim and a settling;
-//! with `ONCUE_EVERY_BYTE=1`, at each byte.
+//! Breaks the database connection at each protocol message of an append, a lease claim and the
+//! resolution of a commit in doubt. With `ONCUE_EVERY_BYTE=1`, breaks it at each byte.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a host asks of a database, and what it says when that is not so.
+//! A host's requirements for its database, and the errors when they are not met.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;

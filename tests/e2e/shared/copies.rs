@@ -1,4 +1,4 @@
-//! Copies, bases and pruning, with real tables on a real database.
+//! Local copies, base snapshots and log pruning, with real tables and a real database.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Three hosts under load meet each fault once, or `ONCUE_CYCLES` faults in all. One clock is an
-//! hour ahead and one an hour behind. `--nocapture` shows how long each fault held up a put.
+//! Injects each kind of fault once, or `ONCUE_CYCLES` faults in total, into three hosts under load.
+//! One clock is an hour ahead and one is an hour behind. `--nocapture` shows how long each fault
+//! delayed a put.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A database without room.
+//! A database that has run out of disk space.
 
 use super::database::Database;
 use super::hosts;

@@ -1,4 +1,4 @@
-//! Planned changes of owner: `oncue handover`, SIGTERM, an upgrade host by host.
+//! Planned changes of owner: `oncue handover`, SIGTERM and a rolling upgrade.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;

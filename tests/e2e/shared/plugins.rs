@@ -1,4 +1,4 @@
-//! Plugins and definitions reach all hosts, and outlive the one that they came from.
+//! Plugins and definitions reach all hosts, and survive the loss of the host that introduced them.
 
 use std::fs::{self, File, Permissions};
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! A database that warns, rejects writes, or cannot hold what it is sent.
+//! A database that sends warnings, rejects writes, or cannot store the data sent to it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Something changes between a forwarded put and its repeat.
+//! A forwarded put is retried after the conditions have changed.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The database fails over to a standby that lacks something.
+//! The database fails over to a standby that is missing recent commits.
 
 use std::time::Duration;
 

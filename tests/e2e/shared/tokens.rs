@@ -1,4 +1,4 @@
-//! Tokens and sessions hold on all hosts.
+//! Tokens and console sessions are valid on all hosts.
 
 use std::fs;
 

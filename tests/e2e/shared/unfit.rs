@@ -1,4 +1,4 @@
-//! A host that would not serve properly is shown as unfit, and keeps the store only while it must.
+//! A host that cannot serve properly is reported as unfit, and hands the store over when it can.
 
 use std::fs;
 

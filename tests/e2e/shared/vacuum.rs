@@ -1,4 +1,4 @@
-//! The space of the pruned log is used again, or an alarm says that it is not.
+//! The database reuses the space of the pruned log, or the host raises an alarm.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What an operator sees of the hosts: command line, console, metrics, alarms and doctor.
+//! How the hosts' status appears in the command line, console, metrics, alarms and `oncue doctor`.
 
 use super::database::Database;
 use super::hosts::{self, join, wait_for_followers};

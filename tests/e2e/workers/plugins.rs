@@ -1,4 +1,4 @@
-//! What a worker loads, and that unchanged plugins do there what they do on a host.
+//! Which plugins a worker loads, and that they behave there as they do on a host.
 
 use std::fs;
 
