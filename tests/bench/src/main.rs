@@ -1,6 +1,11 @@
-//! The benchmarks: `cargo bench-oncue SCENARIO|all [--quick] [--rounds N] [--only PART] [--json
-//! FILE] [--chart FILE]`. Each result is printed as `figure <scenario>.<name> <value> <unit>`, and
-//! each comparison with a target as `verdict ...`. See this package's README.
+//! The benchmarks. See the README of this package for the scenarios and the method.
+//!
+//! ```text
+//! cargo bench-oncue SCENARIO|all [--quick] [--rounds N] [--only PART] [--json FILE] [--chart FILE]
+//! ```
+//!
+//! Each result is printed as `figure <scenario>.<name> <value> <unit>`, and each comparison with a
+//! target as `verdict ...`.
 //!
 //! Timings are noisy, so compare only figures from the same run. Figures from a debug build are
 //! meaningless; the cargo alias builds in release mode.

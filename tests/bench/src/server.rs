@@ -13,6 +13,7 @@ use anyhow::Context as _;
 
 /// The timeout for a process to become ready.
 pub(crate) const START_TIME: Duration = Duration::from_secs(60);
+/// The timeout for a process to exit before it is killed.
 const STOP_TIME: Duration = Duration::from_secs(20);
 
 /// The interval at which a stopping process is polled.
@@ -20,6 +21,7 @@ const LOOK: Duration = Duration::from_millis(5);
 
 /// The text that precedes the address in the host's ready line.
 const READY: &str = "oncue: ready on http://";
+/// The maximum length of the host's ready line, in bytes.
 const MAX_LINE: u64 = 8 << 10;
 
 /// A child process that is stopped on drop.

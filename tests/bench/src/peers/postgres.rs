@@ -21,6 +21,7 @@ const USER: &str = "postgres";
 
 /// The number of concurrent consumers.
 const WORKERS: usize = 32;
+/// How long a consumer waits after it finds the queue empty.
 const PAUSE: Duration = Duration::from_micros(500);
 
 const TABLES: &str = "create table kept (id bigserial primary key, body bytea not null);

@@ -23,10 +23,12 @@ const FIELD: &str = "body";
 
 /// The timeout for a request.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a read blocks while the stream is empty, in milliseconds.
 const WAIT_MS: usize = 1000;
 
 /// The maximum number of stream entries per read.
 const READ: usize = 32;
+/// The number of concurrent consumers.
 const READERS: usize = 4;
 
 pub(crate) struct Redis {

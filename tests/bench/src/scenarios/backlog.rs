@@ -26,7 +26,9 @@ const QUICK: usize = 200_000;
 
 /// The number of queues over which the backlog is spread.
 const QUEUES: usize = 1_000;
+/// The length of a message body, in bytes.
 const LENGTH: usize = 1_024;
+/// The number of puts in one unit of work.
 const UNIT: usize = 200;
 const CONNECTIONS: usize = 16;
 

@@ -33,6 +33,7 @@ const FULL: &[usize] = &[1_000, 10_000, 100_000];
 
 /// The number of connections that define queues concurrently.
 const CONNECTIONS: usize = 32;
+/// The number of queue definitions in flight at once on the in-process manager.
 const DEFINING: usize = 1_000;
 
 /// The pause before a measurement, so that earlier work has finished. It exceeds two sweeps.
@@ -43,6 +44,7 @@ const WATCHED: Duration = Duration::from_secs(3);
 
 /// The number of messages in one latency measurement. They are spaced to span two sweeps.
 const MESSAGES: usize = 2_000;
+/// The interval between two messages of a latency measurement.
 const BETWEEN: Duration = Duration::from_millis(1);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {

@@ -34,6 +34,7 @@ const MESSAGE_BYTES: usize = 3 << 10;
 
 /// The size of each chunk of memory that is touched before a measurement, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
+/// The maximum amount of memory that is touched before a measurement, in bytes.
 const WARM_BYTES_MAX: usize = 2 << 30;
 
 /// The attributes of the measured queue.

@@ -19,10 +19,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 /// The number of messages that are measured before the plugin is replaced.
 const STEADY: usize = 500;
+/// How long the load continues after the plugin is replaced.
 const AFTER: Duration = Duration::from_millis(300);
 
 /// The number of plugin versions that a full run loads.
 const VERSIONS: u32 = 1_000;
+/// The number of versions after which the baseline memory usage is measured.
 const WARM: u32 = 100;
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
