@@ -1,6 +1,8 @@
 //! The examples that need only one host.
 
 use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
 
 use super::terminal::{Terminal, follow, transcript};
 use crate::host::Dirs;
@@ -22,6 +24,23 @@ fn check(page: &str, samples: &[&str]) {
     let host = home.start();
     let terminal = Terminal::new(home.path(), &host.url);
     follow(&transcript(page), &mut [("", terminal)]);
+}
+
+#[test]
+fn the_readme_example_echoes_its_message() {
+    let home = Dirs::new();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    symlink(
+        root.join("sample-plugins"),
+        home.path().join("sample-plugins"),
+    )
+    .unwrap();
+    symlink(target, home.path().join("target")).unwrap();
+    let host = home.start();
+    let terminal = Terminal::new(home.path(), &host.url);
+    let readme = include_str!("../../../README.md");
+    follow(&transcript(readme), &mut [("", terminal)]);
 }
 
 #[test]
