@@ -157,10 +157,11 @@ async fn errors_bring_up_no_queue_that_their_reader_does_not_see() {
             "/v1/queues/a",
             json!({"backout-queue": "b"}),
         );
-        assert_eq!(
-            circle.await.is(422).json().to_string().contains("salaries"),
-            sees
-        );
+        // The error names only the queue that the request gave, whoever reads it.
+        let problem = circle.await.is(422).json();
+        let detail = problem["detail"].as_str().expect("a detail");
+        assert!(detail.contains("\"b\""), "{detail}");
+        assert!(!problem.to_string().contains("salaries"), "{problem}");
     }
 }
 

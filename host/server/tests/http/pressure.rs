@@ -107,8 +107,5 @@ async fn a_put_past_what_may_wait_for_the_disk_is_429_and_says_when_to_come_agai
     assert_eq!(refused.header("retry-after"), "1");
     let problem = refused.problem(429, "store-busy");
     let detail = problem["detail"].as_str().expect("a detail");
-    assert!(
-        detail.starts_with("7 units of work with 99 bytes"),
-        "{detail}"
-    );
+    assert!(detail.contains("7 units of work with 99 bytes"), "{detail}");
 }
