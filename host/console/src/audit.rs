@@ -135,7 +135,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     entries.reverse();
     let now = viewer.now();
     page(&AuditPage {
-        frame: Frame::new(&viewer, PATH, &params).await?.still(),
+        frame: Frame::new(&viewer, PATH, &params).await?.without_refresh(),
         is_kept,
         rows: entries
             .iter()

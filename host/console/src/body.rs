@@ -16,7 +16,7 @@ const HEX_LINE: usize = 16;
 const MAX_JSON: u64 = 256 << 10;
 
 /// The maximum size of pretty-printed JSON in bytes. Longer output falls back to plain text.
-const MAX_SET_OUT: usize = 256 << 10;
+const MAX_PRETTY_BYTES: usize = 256 << 10;
 
 /// Returns how many leading bytes [`Body::read`] needs to display a body of `size` bytes.
 pub(super) fn wanted(size: u64) -> u64 {
@@ -45,7 +45,7 @@ impl Body {
         let text = text_of(bytes.get(..shown).unwrap_or_default(), shown as u64 == size);
         let json = || {
             is_whole
-                .then(|| std::str::from_utf8(bytes).ok().and_then(set_out))
+                .then(|| std::str::from_utf8(bytes).ok().and_then(pretty_print))
                 .flatten()
         };
         let (kind, text, shown) = match asked {
@@ -104,7 +104,7 @@ fn hex(bytes: &[u8]) -> (&'static str, String, usize) {
 
 /// Pretty-prints a JSON object or array, preserving key order and the spelling of values. Returns
 /// `None` for any other text, or if the output is too long.
-fn set_out(text: &str) -> Option<String> {
+fn pretty_print(text: &str) -> Option<String> {
     let trimmed = text.trim();
     if !trimmed.starts_with(['{', '[']) {
         return None;
@@ -114,7 +114,7 @@ fn set_out(text: &str) -> Option<String> {
     let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
     let mut rest = trimmed.chars().peekable();
     while let Some(c) = rest.next() {
-        if out.len() > MAX_SET_OUT {
+        if out.len() > MAX_PRETTY_BYTES {
             return None;
         }
         if is_text {

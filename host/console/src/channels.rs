@@ -73,7 +73,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 }
 
 /// Returns a redirect to the channels page if `queue` belongs to another queue manager.
-pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response> {
+pub(super) fn redirect_for(queue: &QueueName, viewer: &Viewer) -> Option<Response> {
     let manager = queue
         .manager()
         .filter(|_| viewer.may_open(Operation::ListChannels))?;
@@ -81,7 +81,7 @@ pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response>
 }
 
 /// Returns the name of the channel whose transmission queue is `queue`, if the caller may see it.
-pub(super) async fn emptying(
+pub(super) async fn channel_of(
     viewer: &Viewer,
     queue: &QueueName,
 ) -> Result<Option<String>, Problem> {
@@ -95,18 +95,18 @@ pub(super) async fn emptying(
 
 pub(super) async fn stop(viewer: Viewer, name: Named, _form: Form) -> PageResult {
     let done = viewer.channels().stop(&name?.0).await;
-    let said = done.map(|it| format!("Channel \"{}\" is stopped; its messages wait.", it.name));
-    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+    let notice = done.map(|it| format!("Channel \"{}\" is stopped; its messages wait.", it.name));
+    Ok(back(&viewer, PATH, notice.map_err(Into::into)))
 }
 
 pub(super) async fn start(viewer: Viewer, name: Named, _form: Form) -> PageResult {
     let done = viewer.channels().start(&name?.0).await;
-    let said = done.map(|it| format!("Channel \"{}\" is started.", it.name));
-    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+    let notice = done.map(|it| format!("Channel \"{}\" is started.", it.name));
+    Ok(back(&viewer, PATH, notice.map_err(Into::into)))
 }
 
 pub(super) async fn ping(viewer: Viewer, name: Named, _form: Form) -> PageResult {
-    let said = viewer.channels().ping(&name?.0).await.and_then(|view| {
+    let notice = viewer.channels().ping(&name?.0).await.and_then(|view| {
         let answered = format!("\"{}\" answered in {} ms", view.name, view.round_trip);
         match view.mismatch.as_ref().or(view.failing.first()) {
             None => Ok(answered + "."),
@@ -116,5 +116,5 @@ pub(super) async fn ping(viewer: Viewer, name: Named, _form: Form) -> PageResult
             )),
         }
     });
-    Ok(back(&viewer, PATH, said.map_err(Into::into)))
+    Ok(back(&viewer, PATH, notice.map_err(Into::into)))
 }

@@ -35,10 +35,10 @@ const PATH: &str = "/dead-letters";
 const ROWS: usize = 25;
 
 /// The maximum number of messages scanned for one page or export.
-const MAX_LOOKED_AT: usize = 10_000;
+const MAX_SCANNED: usize = 10_000;
 
 /// The number of dead letters read from the store per batch.
-const STEP: usize = 500;
+const BATCH: usize = 500;
 
 /// The number of export lines buffered for a slow client.
 const WAITING_LINES: usize = 2;
@@ -251,11 +251,11 @@ fn find(
     max: usize,
 ) -> Result<(Vec<Browsed>, Option<String>), PageError> {
     let mut found: Vec<Browsed> = Vec::new();
-    let mut looked_at = 0;
-    while looked_at < MAX_LOOKED_AT && found.len() < max {
+    let mut scanned = 0;
+    while scanned < MAX_SCANNED && found.len() < max {
         // Read no more than fits, so that the next page starts exactly where this one ends.
-        let part = reader.page(cursor, STEP.min(max - found.len()))?;
-        looked_at += part.messages.len();
+        let part = reader.page(cursor, BATCH.min(max - found.len()))?;
+        scanned += part.messages.len();
         cursor = part.next;
         found.extend(part.messages.into_iter().filter(|row| filter.wants(row)));
         if cursor.is_none() {
@@ -266,7 +266,10 @@ fn find(
 }
 
 /// Returns the dead letters that a form selects: the checked rows, or all that match the filter.
-fn meant(viewer: &Viewer, form: &Form) -> Result<(DeadLetterQuery, DeadLetterFilter), PageError> {
+fn selection(
+    viewer: &Viewer,
+    form: &Form,
+) -> Result<(DeadLetterQuery, DeadLetterFilter), PageError> {
     let asked = DeadLetterQuery::of(form)?;
     viewer.name_object(asked.queue.as_str());
     let mut filter = asked.filter();
@@ -291,13 +294,13 @@ pub(super) async fn redrive(
     let mark = if after.contains('?') { '&' } else { '?' };
     let after = format!("{after}{mark}redriven={}", viewer.now().0);
     let done = async {
-        let (asked, filter) = meant(&viewer, &form)?;
+        let (asked, filter) = selection(&viewer, &form)?;
         let client = client.map(|Extension(client)| client.0);
         let done = viewer
             .dead_letters()
             .redrive(&asked.queue, &filter, client)
             .await?;
-        Ok(said(done, "went back to where they came from"))
+        Ok(result_notice(done, "went back to where they came from"))
     };
     back(&viewer, &after, done.await)
 }
@@ -305,16 +308,16 @@ pub(super) async fn redrive(
 /// Permanently deletes the selected dead letters, if the user typed `discard` to confirm.
 pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
     let done = async {
-        let (asked, filter) = meant(&viewer, &form)?;
+        let (asked, filter) = selection(&viewer, &form)?;
         confirmed(&form, "discard")?;
         let done = viewer.dead_letters().discard(&asked.queue, &filter).await?;
-        Ok(said(done, "are discarded for good"))
+        Ok(result_notice(done, "are discarded for good"))
     };
     back(&viewer, &page_after(&form), done.await)
 }
 
 /// Returns the notice that reports the result of a redrive or discard.
-fn said(done: DeadLettersDone, what: &str) -> String {
+fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let stayed = match done.stayed {
         0 => String::new(),
         stayed => format!(
@@ -377,11 +380,11 @@ async fn write(
 ) -> Result<(), PageError> {
     let filter = asked.filter();
     let mut cursor = None;
-    let mut looked_at = 0;
-    while looked_at < MAX_LOOKED_AT {
+    let mut scanned = 0;
+    while scanned < MAX_SCANNED {
         let (reader, from) = (reader.clone(), cursor);
-        let part = off_the_loop(move || reader.page(from, STEP)).await??;
-        looked_at += part.messages.len();
+        let part = off_the_loop(move || reader.page(from, BATCH)).await??;
+        scanned += part.messages.len();
         for row in part.messages.iter().filter(|row| filter.wants(row)) {
             let place = MessageContext {
                 queue: &asked.queue,

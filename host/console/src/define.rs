@@ -50,14 +50,14 @@ fn written(value: &Raw) -> String {
 }
 
 /// Returns the attributes that an operator has set, excluding manifest values and defaults.
-fn overlay(view: &QueueView) -> Vec<(String, Raw)> {
+fn operator_values(view: &QueueView) -> Vec<(String, Raw)> {
     let entries = view.attributes.entries().into_iter();
     let set = entries.filter(|(name, _)| view.origins.get(*name) == Some(&Origin::Operator));
     set.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn attribute_fields(known: Option<&QueueView>, form: &Params) -> Vec<Field> {
-    let set = Raw::Table(known.map(overlay).unwrap_or_default());
+    let set = Raw::Table(known.map(operator_values).unwrap_or_default());
     let attributes = known
         .map(|view| view.attributes.clone())
         .unwrap_or_default();
@@ -134,7 +134,7 @@ impl Draft {
     /// Returns the operator-set attributes after the form's edits. Unedited attributes are kept.
     fn layer(&self) -> Result<QueuePatch, Vec<Fault>> {
         let known = self.known.as_ref();
-        let mut kept = known.map(overlay).unwrap_or_default();
+        let mut kept = known.map(operator_values).unwrap_or_default();
         let mut flags = Vec::new();
         let fields = &self.editor.fields[1..];
         let mut changed = fields.iter().filter(|field| field.typed.is_some());
@@ -167,7 +167,7 @@ impl Draft {
     }
 
     /// Runs the dry run and stores the resulting changes in the form for display.
-    async fn look(
+    async fn dry_run(
         &mut self,
         viewer: &Viewer,
     ) -> Result<(QueueName, QueuePatch, Vec<DefinitionChange>), PageError> {
@@ -207,7 +207,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
 
 pub(super) async fn preview(viewer: Viewer, form: Form) -> PageResult {
     let mut draft = Draft::of(&viewer, &form).await?;
-    match draft.look(&viewer).await {
+    match draft.dry_run(&viewer).await {
         Ok(_) => page(&draft.editor),
         Err(error) => draft.editor.refused(&error),
     }
@@ -219,7 +219,7 @@ pub(super) async fn apply(viewer: Viewer, form: Form) -> PageResult {
     let name = format::brief(draft.editor.text("name"), 128);
 
     let applied = async {
-        let (queue, layer, changes) = draft.look(&viewer).await?;
+        let (queue, layer, changes) = draft.dry_run(&viewer).await?;
         draft.editor.check_agreed(&form)?;
         Ok::<_, PageError>(
             viewer

@@ -111,7 +111,7 @@ pub(super) struct Editor {
 impl Editor {
     pub(super) fn new(frame: Frame, title: String, action: &'static str) -> Self {
         Self {
-            frame: frame.still(),
+            frame: frame.without_refresh(),
             title,
             action,
             intro: "",

@@ -14,7 +14,7 @@ pub(super) struct Flow {
     pub(super) nodes: Vec<Node>,
     pub(super) edges: Vec<Edge>,
     /// A text description of the highlighted path, used as the caption and by screen readers.
-    pub(super) said: String,
+    pub(super) caption: String,
     pub(super) width: i32,
     pub(super) height: i32,
 }
@@ -50,12 +50,12 @@ pub(super) struct Edge {
     pub(super) path: String,
     pub(super) lit: bool,
     /// The arrow's label, if it has one.
-    pub(super) label: Option<Word>,
+    pub(super) label: Option<Label>,
 }
 
 /// The text and position of an arrow's label.
 #[derive(Debug)]
-pub(super) struct Word {
+pub(super) struct Label {
     pub(super) text: &'static str,
     pub(super) x: i32,
     pub(super) y: i32,
@@ -64,7 +64,7 @@ pub(super) struct Word {
 }
 
 /// The flowchart's boxes, as (step, column, row, CSS class, text lines).
-const PLACES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
+const NODES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
     (
         Step::CheckRule,
         0,
@@ -160,7 +160,7 @@ const PLACES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
 ];
 
 /// The flowchart's main arrows, as (from, to, label).
-const WAYS: [(Step, Step, &str); 14] = [
+const EDGES: [(Step, Step, &str); 14] = [
     (Step::CheckRule, Step::CheckMaxTasks, "yes"),
     (Step::CheckMaxTasks, Step::CompleteTrigger, "yes"),
     (Step::CheckRule, Step::NextQueue, "no"),
@@ -188,7 +188,7 @@ pub(super) fn flow(trace: &[u8]) -> Flow {
     // Highlighted arrows are drawn last, so they appear on top.
     edges.sort_by_key(|edge| edge.lit);
     let numbers: Vec<String> = trace.iter().map(ToString::to_string).collect();
-    let said = if trace.is_empty() {
+    let caption = if trace.is_empty() {
         "No trigger of this queue since the host started.".to_owned()
     } else {
         format!("Steps of the last trigger: {}.", numbers.join(", "))
@@ -196,14 +196,14 @@ pub(super) fn flow(trace: &[u8]) -> Flow {
     Flow {
         nodes,
         edges,
-        said,
+        caption,
         width: 12 + 8 * BOX.0 + 7 * GAP,
         height: 316,
     }
 }
 
 fn nodes(trace: &[u8]) -> Vec<Node> {
-    PLACES
+    NODES
         .iter()
         .map(|(step, column, row, kind, lines)| Node {
             step: step.number(),
@@ -226,10 +226,10 @@ fn edges(nodes: &[Node], trace: &[u8]) -> Vec<Edge> {
         trace.windows(2).any(|steps| steps == pair)
     };
     let mut edges = Vec::new();
-    for (from, to, word) in WAYS {
+    for (from, to, word) in EDGES {
         if let (Some(a), Some(b)) = (find(nodes, from), find(nodes, to)) {
-            let (path, place) = way(a, b);
-            let label = (!word.is_empty()).then_some(Word {
+            let (path, place) = edge_path(a, b);
+            let label = (!word.is_empty()).then_some(Label {
                 text: word,
                 x: place.0,
                 y: place.1,
@@ -252,7 +252,7 @@ fn edges(nodes: &[Node], trace: &[u8]) -> Vec<Edge> {
                 b.middle() - 10 + height,
                 b.y - 2
             );
-            let label = (from == Step::FindProcess).then_some(Word {
+            let label = (from == Step::FindProcess).then_some(Label {
                 text: "held",
                 x: a.middle() + 8,
                 y: top - 5,
@@ -273,7 +273,7 @@ fn find(nodes: &[Node], step: Step) -> Option<&Node> {
 }
 
 /// Returns the SVG path of the arrow between two boxes, and the position of its label.
-fn way(a: &Node, b: &Node) -> (String, (i32, i32)) {
+fn edge_path(a: &Node, b: &Node) -> (String, (i32, i32)) {
     let beside = a.y + a.height / 2;
     if a.y == b.y {
         let (start, end) = (a.x + a.width, b.x - 2);

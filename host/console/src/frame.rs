@@ -154,7 +154,7 @@ impl Frame {
     }
 
     /// Turns off live updates, so that the page does not change while it is being used.
-    pub(super) fn still(self) -> Self {
+    pub(super) fn without_refresh(self) -> Self {
         Self {
             is_live: false,
             ..self

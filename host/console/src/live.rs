@@ -15,11 +15,11 @@ use super::page::PageError;
 use super::viewer::Viewer;
 
 /// The minimum interval between two events sent to a page.
-const PACE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of polls without a change after which an event is sent anyway, so that the ages shown
 /// on the page stay current.
-const LOOKS: u32 = 5;
+const MAX_QUIET_POLLS: u32 = 5;
 
 /// Opens the server-sent event stream for a page.
 pub(super) async fn watch(viewer: Viewer) -> Result<Response, PageError> {
@@ -47,7 +47,7 @@ async fn emit_changes(
 ) {
     let mut commits = viewer.host().commits();
     let mut quiet = 0;
-    let mut clock = tokio::time::interval(PACE);
+    let mut clock = tokio::time::interval(POLL_INTERVAL);
     clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         clock.tick().await;
@@ -55,7 +55,7 @@ async fn emit_changes(
         let changed = events.skip_pending() | (committed != commits);
         commits = committed;
         quiet = if changed { 0 } else { quiet + 1 };
-        let due = changed || quiet % LOOKS == 0;
+        let due = changed || quiet % MAX_QUIET_POLLS == 0;
         if due
             && sender
                 .send(Ok(Event::default().event("changed").data("1")))

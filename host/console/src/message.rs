@@ -16,7 +16,7 @@ use super::lineage::Drawing;
 use super::page::{PageResult, page};
 use super::params::Params;
 use super::queues::ago;
-use super::viewer::{Offers, Viewer};
+use super::viewer::{AllowedActions, Viewer};
 
 /// A table row in a list of messages.
 #[derive(Debug)]
@@ -35,12 +35,12 @@ pub(super) struct MessageRow {
     pub(super) about: String,
     /// A one-line preview of the body. Empty if the body is binary or was not read.
     pub(super) preview: String,
-    pub(super) why: Option<Why>,
+    pub(super) why: Option<DeadLetterDetails>,
 }
 
 /// The details of why a message was dead-lettered, formatted for display.
 #[derive(Debug)]
-pub(super) struct Why {
+pub(super) struct DeadLetterDetails {
     pub(super) reason: String,
     pub(super) queue: String,
     pub(super) process: String,
@@ -56,7 +56,7 @@ pub(super) struct Why {
     pub(super) time_at: String,
 }
 
-impl Why {
+impl DeadLetterDetails {
     /// Formats a dead-letter record for display.
     pub(super) fn of(record: &DeadLetter, now: Timestamp) -> Self {
         Self {
@@ -134,7 +134,9 @@ impl MessageRow {
                 }
                 StoredBody::Stored { .. } => String::new(),
             },
-            why: dead_letter.as_deref().map(|record| Why::of(record, now)),
+            why: dead_letter
+                .as_deref()
+                .map(|record| DeadLetterDetails::of(record, now)),
         }
     }
 }
@@ -152,7 +154,7 @@ pub(super) fn tone_of(state: &str) -> &'static str {
 #[template(path = "message.html")]
 struct MessagePage {
     frame: Frame,
-    offers: Offers,
+    allowed: AllowedActions,
     queue: String,
     row: MessageRow,
     fields: Vec<(&'static str, String)>,
@@ -193,7 +195,7 @@ pub(super) async fn show(
     );
     page(&MessagePage {
         frame: Frame::new(&viewer, "/queues", &params).await?,
-        offers: viewer.offers(&queue),
+        allowed: viewer.allowed(&queue),
         queue: queue.to_string(),
         fields,
         properties: plain_pairs(&browsed.message.header.properties),

@@ -13,7 +13,7 @@ use super::message::MessageRow;
 use super::page::{PageResult, page};
 use super::params::{Params, address};
 use super::queue_actions::OnQueue;
-use super::viewer::{Offers, Viewer};
+use super::viewer::{AllowedActions, Viewer};
 
 /// The number of messages per page.
 const ROWS: usize = 50;
@@ -22,7 +22,7 @@ const ROWS: usize = 50;
 #[template(path = "messages.html")]
 struct MessagesPage {
     frame: Frame,
-    offers: Offers,
+    allowed: AllowedActions,
     queue: String,
     depth: u64,
     retrying: i64,
@@ -83,9 +83,9 @@ pub(super) async fn browse(
         frame: if find.is_empty() {
             frame
         } else {
-            frame.still()
+            frame.without_refresh()
         },
-        offers: viewer.offers(&queue),
+        allowed: viewer.allowed(&queue),
         queue: queue.to_string(),
         find,
         only_ready,
@@ -96,11 +96,11 @@ pub(super) async fn browse(
 pub(super) async fn retry(it: OnQueue) -> Response {
     let done = it.viewer.messages().retry(&it.queue).await;
 
-    let said = |count| {
+    let notice = |count| {
         format!(
             "{} stopped waiting for a retry.",
             format::of(count, "message")
         )
     };
-    it.back(done.map(said))
+    it.back(done.map(notice))
 }

@@ -71,7 +71,7 @@ impl Alarm {
 
 /// The host-wide part of the overview page, shown only to callers who may observe the host.
 #[derive(Debug)]
-struct OfHost {
+struct HostSummary {
     triggers: String,
     failures: u64,
     dead_letters: u64,
@@ -86,7 +86,7 @@ struct OfHost {
     more_alarms: u64,
 }
 
-impl OfHost {
+impl HostSummary {
     /// Collects the host-wide figures. Alarms that only repeat an entry of `troubled`, the queues
     /// listed under "Needs attention", are left out.
     async fn of(
@@ -144,7 +144,7 @@ struct OverviewPage {
     depth: String,
     queues: String,
     running: u64,
-    host: Option<OfHost>,
+    host: Option<HostSummary>,
     chart: Option<Chart>,
     troubled: Vec<QueueRow>,
     more_troubled: u64,
@@ -162,10 +162,10 @@ impl OverviewPage {
 }
 
 /// Returns the number of messages and of queues visible to the caller, excluding system queues.
-fn seen(viewer: &Viewer) -> (u64, u64) {
+fn visible(viewer: &Viewer) -> (u64, u64) {
     let flows = viewer.queues().flows().into_iter();
-    let seen = flows.filter(|flow| !flow.queue.is_reserved());
-    seen.fold((0, 0), |(depth, queues), flow| {
+    let visible = flows.filter(|flow| !flow.queue.is_reserved());
+    visible.fold((0, 0), |(depth, queues), flow| {
         (depth + flow.depth, queues + 1)
     })
 }
@@ -199,7 +199,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let (mut status, mut host) = (None, None);
     if viewer.may(Right::Observe) {
         let known = viewer.host().status().await?;
-        host = Some(OfHost::of(&viewer, &known, &troubled.queues).await?);
+        host = Some(HostSummary::of(&viewer, &known, &troubled.queues).await?);
         status = Some(known);
     }
     let waiting = viewer.queues().list(QueueFilter {
@@ -217,7 +217,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         let rows = records.iter().take(ROWS);
         rows.map(|record| TaskRow::of(record, now)).collect()
     };
-    let (depth, queues) = seen(&viewer);
+    let (depth, queues) = visible(&viewer);
     let running_now = running.len() as u64;
     let rates = &viewer.console.rates;
     let chart = status

@@ -121,24 +121,24 @@ impl PluginRow {
 /// Returns a one-line summary of the grants of a process definition.
 fn grants(process: &ProcessView) -> String {
     let grants = &process.attributes.grants;
-    let mut said = Vec::new();
-    let mut say = |what: &str, names: Vec<String>| {
+    let mut parts = Vec::new();
+    let mut add = |what: &str, names: Vec<String>| {
         if !names.is_empty() {
-            said.push(format!("{what} {}", names.join(", ")));
+            parts.push(format!("{what} {}", names.join(", ")));
         }
     };
     let patterns = |list: &[oncue_core::definition::Pattern]| {
         list.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    say("put", patterns(&grants.put));
-    say("get", patterns(&grants.get));
-    say("browse", patterns(&grants.browse));
-    say(
+    add("put", patterns(&grants.put));
+    add("get", patterns(&grants.get));
+    add("browse", patterns(&grants.browse));
+    add(
         "http",
         grants.http.iter().map(ToString::to_string).collect(),
     );
-    say("environment", grants.environment.keys().cloned().collect());
-    said.join("; ")
+    add("environment", grants.environment.keys().cloned().collect());
+    parts.join("; ")
 }
 
 #[derive(Template)]
@@ -206,7 +206,7 @@ struct PluginPage {
 }
 
 /// Converts an error with the "not found" code `absent` into `Ok(None)`.
-fn if_there<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, ApiError> {
+fn optional<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, ApiError> {
     match answer {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.code == absent => Ok(None),
@@ -222,9 +222,9 @@ pub(super) async fn show(
 ) -> PageResult {
     let PluginPath(name) = plugin?;
     let asked = viewer.plugins().show(name.clone()).await;
-    let plugin = if_there(asked.clone(), Code::UnknownPlugin)?;
+    let plugin = optional(asked.clone(), Code::UnknownPlugin)?;
     let process = viewer.processes().show(ProcessName::from(&name)).await;
-    let process = if_there(process, Code::UnknownProcess)?;
+    let process = optional(process, Code::UnknownProcess)?;
     if process.is_none() {
         // If neither exists, report the missing plugin.
         asked?;

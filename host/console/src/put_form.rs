@@ -96,7 +96,7 @@ struct PutPage {
 }
 
 /// Builds the put page from the user's input and its validation errors.
-fn written(
+fn form_page(
     frame: Frame,
     queue: &QueueName,
     form: &Form,
@@ -114,7 +114,7 @@ fn written(
         "is too long to be shown again; go back in the browser, or send a file".to_owned()
     });
     PutPage {
-        frame: frame.still(),
+        frame: frame.without_refresh(),
         queue: queue.to_string(),
         error,
         kinds: KINDS,
@@ -149,7 +149,7 @@ pub(super) async fn show(
     // Report an unknown queue before the user fills in the form.
     viewer.messages().prepare_put(&queue).await?;
     let frame = Frame::new(&viewer, "/queues", &params).await?;
-    page(&written(frame, &queue, &Form::default(), &[], None))
+    page(&form_page(frame, &queue, &Form::default(), &[], None))
 }
 
 /// Puts the submitted message, or shows the form again if that fails.
@@ -185,15 +185,15 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
             (faults, PageError::from(problem))
         }
     };
-    again(&it, &faults, &error).await
+    show_again(&it, &faults, &error).await
 }
 
 /// Renders the put form again with the user's input and the errors.
-async fn again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult {
+async fn show_again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.viewer, "/queues", &Params::default()).await?;
     let text = Some(error.text().to_owned());
-    let written = written(frame, &it.queue, &it.form, faults, text);
-    let shown: Response = page(&written)?;
+    let form_page = form_page(frame, &it.queue, &it.form, faults, text);
+    let shown: Response = page(&form_page)?;
     let status: StatusCode = error.status();
     Ok(not_done((status, shown).into_response(), error))
 }

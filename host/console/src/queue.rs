@@ -22,7 +22,7 @@ use super::queues::{TriggerBadge, ago, tone_of};
 use super::rates::Window;
 use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
-use super::viewer::{Offers, Viewer};
+use super::viewer::{AllowedActions, Viewer};
 
 /// The number of recent tasks shown on the queue page.
 const TASKS: usize = 5;
@@ -33,7 +33,7 @@ struct Condition {
     /// The condition's stable identifier, such as `get-enabled`.
     name: String,
     /// The condition in plain English.
-    said: String,
+    label: String,
     is_met: bool,
     decides: bool,
     /// The CSS class that colours the condition's badge.
@@ -48,7 +48,7 @@ impl Condition {
     fn of(view: ConditionView, reason: Option<&str>) -> Self {
         let decides = view.decides && !view.holds;
         Self {
-            said: said(&view.name),
+            label: label(&view.name),
             tone: match reason {
                 _ if view.holds => "good",
                 Some(reason) if decides => tone_of(reason),
@@ -64,8 +64,8 @@ impl Condition {
 }
 
 /// Returns the plain-English label for a trigger condition's identifier.
-fn said(name: &str) -> String {
-    let said = match name {
+fn label(name: &str) -> String {
+    let label = match name {
         "store-writes" => "The store writes",
         "host-runs" => "The host runs",
         "trigger-type" => "The queue has a trigger",
@@ -90,7 +90,7 @@ fn said(name: &str) -> String {
         "not-in-process-elsewhere" => "No other host starts it",
         other => return other.replace('-', " "),
     };
-    said.to_owned()
+    label.to_owned()
 }
 
 /// Returns the sentence that explains the trigger's status. An empty queue is described as idle,
@@ -131,7 +131,7 @@ struct Count {
 #[template(path = "queue.html")]
 struct QueuePage {
     frame: Frame,
-    offers: Offers,
+    allowed: AllowedActions,
     queue: String,
     depth: String,
     bytes: String,
@@ -183,7 +183,7 @@ pub(super) async fn show(
     params: Params,
 ) -> PageResult {
     let QueuePath(queue) = queue?;
-    if let Some(channel) = super::channels::instead_of(&queue, &viewer) {
+    if let Some(channel) = super::channels::redirect_for(&queue, &viewer) {
         return Ok(channel);
     }
     let (explanation, _) = viewer.queues().explain(&queue, false, true).await?;
@@ -196,7 +196,7 @@ pub(super) async fn show(
     let tasks = tasks.await?;
     let now = explanation.now;
     let frame = Frame::new(&viewer, "/queues", &params).await?;
-    let mut page_of = about(frame, viewer.offers(&queue), &view, explanation);
+    let mut page_of = about(frame, viewer.allowed(&queue), &view, explanation);
     page_of.chart = Chart::of(Window::asked(&params), |window| {
         viewer.console.rates.of(&queue, window)
     });
@@ -216,21 +216,26 @@ pub(super) async fn show(
         page_of.other_homes = names.filter(|name| *name != home.home).collect();
     }
     if page_of.is_transmission {
-        page_of.offers.put = false;
-        page_of.channel = super::channels::emptying(&viewer, &queue).await?;
+        page_of.allowed.put = false;
+        page_of.channel = super::channels::channel_of(&viewer, &queue).await?;
     }
     page_of.is_away = !home.is_here;
     page_of.home = view.attributes.home.is_some().then_some(home.sentence);
     page(&page_of)
 }
 
-fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation) -> QueuePage {
+fn about(
+    frame: Frame,
+    allowed: AllowedActions,
+    view: &QueueView,
+    explained: Explanation,
+) -> QueuePage {
     let bytes = u64::try_from(view.counts.bytes).unwrap_or(0);
     let (now, reason, sentence) = (explained.now, explained.reason, sentence_of(&explained));
     let conditions = explained.conditions.into_iter();
     QueuePage {
         frame,
-        offers,
+        allowed,
         queue: view.name.to_string(),
         depth: format::number(view.depth),
         bytes: format::bytes(bytes),
@@ -382,7 +387,7 @@ mod tests {
 
     #[test]
     fn a_condition_is_said_for_a_person() {
-        assert_eq!(said("not-paused"), "Nothing is paused");
-        assert_eq!(said("some-other"), "some other");
+        assert_eq!(label("not-paused"), "Nothing is paused");
+        assert_eq!(label("some-other"), "some other");
     }
 }

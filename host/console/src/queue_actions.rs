@@ -130,8 +130,8 @@ pub(super) async fn clear(it: OnQueue) -> Response {
         Err(error) => Err(error),
     };
 
-    let said = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
-    it.back(done.map(said))
+    let notice = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
+    it.back(done.map(notice))
 }
 
 /// Makes a parked or delayed message available immediately.

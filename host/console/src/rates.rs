@@ -74,7 +74,7 @@ impl Point {
         count as f64 * 1_000.0 / self.span.max(1) as f64
     }
 
-    fn is_still(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.put + self.left + self.failed == 0
     }
 
@@ -169,7 +169,7 @@ impl Rates {
             sum.failed += point.failed;
             if let Some(series) = queues.get_mut(&flow.queue) {
                 series.add(point);
-            } else if !point.is_still() && queues.len() < MAX_QUEUES {
+            } else if !point.is_idle() && queues.len() < MAX_QUEUES {
                 queues.entry(flow.queue.clone()).or_default().add(point);
             }
         }
@@ -184,7 +184,7 @@ impl Rates {
             } else {
                 &series.day
             };
-            last.contains_key(queue) && !shown.iter().all(Point::is_still)
+            last.contains_key(queue) && !shown.iter().all(Point::is_idle)
         });
     }
 
@@ -282,9 +282,9 @@ mod tests {
         };
         assert_eq!((point.put, point.left, point.depth), (50, 40, 20));
         assert!((point.put_rate() - 10.0).abs() < 1e-9);
-        let still = QueueName::new("still").expect("a name");
+        let without_refresh = QueueName::new("still").expect("a name");
         assert_eq!(
-            rates.of(&still, Window::Minutes),
+            rates.of(&without_refresh, Window::Minutes),
             [],
             "nothing is kept where nothing happens"
         );

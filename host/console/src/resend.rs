@@ -79,7 +79,9 @@ pub(super) async fn show(
     let (message, body) = original(&viewer, &queue, id).await?;
     let content_type = message.header.content_type.as_deref().unwrap_or_default();
     page(&ResendPage {
-        frame: Frame::new(&viewer, "/queues", &params).await?.still(),
+        frame: Frame::new(&viewer, "/queues", &params)
+            .await?
+            .without_refresh(),
         queue: queue.to_string(),
         id: id.to_string(),
         error: None,
@@ -105,15 +107,15 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     } = &it;
     let error = match send_form(&it, id).await {
         Ok((to, copy)) if form.get("remove").is_some() => {
-            let said = format!(
+            let notice = format!(
                 "The copy {} was put to \"{}\", and the original was removed.",
                 copy.id, to
             );
-            return Ok(back(viewer, &format!("/queues/{queue}"), Ok(said)));
+            return Ok(back(viewer, &format!("/queues/{queue}"), Ok(notice)));
         }
         Ok((to, copy)) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, to);
-            let said = if copy.repeated {
+            let notice = if copy.repeated {
                 format!("Nothing was sent now. {put} earlier. {SENT_BEFORE}.")
             } else {
                 format!("{put}. This is the original.")
@@ -121,14 +123,14 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
             return Ok(back(
                 viewer,
                 &format!("/queues/{queue}/messages/{id}"),
-                Ok(said),
+                Ok(notice),
             ));
         }
         Err(error) => error,
     };
     let frame = Frame::new(viewer, "/queues", &Params::default()).await?;
     let again = ResendPage {
-        frame: frame.still(),
+        frame: frame.without_refresh(),
         queue: queue.to_string(),
         id: id.to_string(),
         error: Some(error.text().to_owned()),

@@ -45,7 +45,9 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         (found, queues) = search.await?;
     }
     // A search is too expensive to repeat on every live update.
-    let frame = Frame::new(&viewer, "/queues", &params).await?.still();
+    let frame = Frame::new(&viewer, "/queues", &params)
+        .await?
+        .without_refresh();
     let now = viewer.now();
     let rows = found.messages.into_iter().zip(queues);
     let rows = rows.map(|((browsed, preview), queue)| {

@@ -19,12 +19,12 @@ pub(super) async fn close(viewer: Viewer, name: Named, _form: Form) -> PageResul
 
 async fn act(viewer: &Viewer, name: Named, action: CircuitAction) -> PageResult {
     let done = viewer.host().circuit(&name?.0, action).await;
-    let said = done.map(|target| {
+    let notice = done.map(|target| {
         if target.is_open() {
             format!("The next message that is due probes \"{}\".", target.name)
         } else {
             format!("The circuit of \"{}\" is closed.", target.name)
         }
     });
-    Ok(back(viewer, "/ledger", said.map_err(Into::into)))
+    Ok(back(viewer, "/ledger", notice.map_err(Into::into)))
 }

@@ -141,7 +141,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 
 /// A task's usage of one resource, compared with its limit.
 #[derive(Debug)]
-pub(super) struct Use {
+pub(super) struct ResourceUsage {
     pub(super) what: &'static str,
     pub(super) used: String,
     /// The limit for the resource, if it is known.
@@ -152,7 +152,7 @@ pub(super) struct Use {
 
 /// A message that the task processed, with its outcome.
 #[derive(Debug)]
-struct Worked {
+struct ProcessedMessage {
     id: String,
     outcome: &'static str,
     tone: &'static str,
@@ -184,8 +184,8 @@ struct TaskPage {
     backtrace: Option<String>,
     log: String,
     log_cut: u64,
-    uses: Vec<Use>,
-    messages: Vec<Worked>,
+    uses: Vec<ResourceUsage>,
+    messages: Vec<ProcessedMessage>,
     more_messages: u64,
     in_flight: Vec<InFlight>,
     has_case: bool,
@@ -236,7 +236,7 @@ pub(super) async fn show(
         row: TaskListRow::of(&record, now),
         ended_at: record.ended.map(format::moment),
         uses: uses(&record, limits, now),
-        messages: worked(&record),
+        messages: processed_messages(&record),
         more_messages: (record.committed + record.failed).saturating_sub(told),
         in_flight: in_flight.collect(),
         has_case: case.is_some(),
@@ -262,10 +262,10 @@ pub(super) async fn show(
     })
 }
 
-fn worked(record: &TaskRecord) -> Vec<Worked> {
+fn processed_messages(record: &TaskRecord) -> Vec<ProcessedMessage> {
     let messages = record.messages.iter();
     messages
-        .map(|message| Worked {
+        .map(|message| ProcessedMessage {
             id: message.id.to_string(),
             outcome: message.outcome.as_str(),
             tone: tone_of(Some(message.outcome)),
@@ -276,7 +276,11 @@ fn worked(record: &TaskRecord) -> Vec<Worked> {
 
 /// Returns the task's resource usage and limits. The fuel limit and the deadline apply per message,
 /// so a task's total can exceed them.
-fn uses(record: &TaskRecord, limits: Option<&ProcessAttributes>, now: Timestamp) -> Vec<Use> {
+fn uses(
+    record: &TaskRecord,
+    limits: Option<&ProcessAttributes>,
+    now: Timestamp,
+) -> Vec<ResourceUsage> {
     let cost = &record.cost;
     let time = record.ended.unwrap_or(now).since(record.started);
     let guest = cost.guest_micros / 1_000;
@@ -294,25 +298,25 @@ fn uses(record: &TaskRecord, limits: Option<&ProcessAttributes>, now: Timestamp)
     let deadline = limits.map(|limits| limits.deadline);
     let whole = limits.map(|limits| limits.task_deadline);
     vec![
-        Use {
+        ResourceUsage {
             what: "Fuel",
             used: format::count(cost.fuel),
             limit: fuel.map(|fuel| each(fuel, format::count)),
             share: share(cost.fuel, fuel.map(|fuel| fuel.saturating_mul(calls))),
         },
-        Use {
+        ResourceUsage {
             what: "Memory, highest",
             used: format::bytes(cost.peak_memory),
             limit: memory.map(format::bytes),
             share: share(cost.peak_memory, memory),
         },
-        Use {
+        ResourceUsage {
             what: "Time in the handler",
             used: format::micros(cost.guest_micros),
             limit: deadline.map(|deadline| each(deadline, format::duration)),
             share: share(guest, deadline.map(|time| time.saturating_mul(calls))),
         },
-        Use {
+        ResourceUsage {
             what: "Time of the task",
             used: format::duration(time),
             limit: whole.map(format::duration),

@@ -148,7 +148,7 @@ impl Draft {
     }
 
     /// Runs the dry run and stores the resulting changes in the form for display.
-    fn look(&mut self, viewer: &Viewer) -> Result<NewToken, PageError> {
+    fn dry_run(&mut self, viewer: &Viewer) -> Result<NewToken, PageError> {
         let wanted = self
             .wanted()
             .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))?;
@@ -168,7 +168,7 @@ impl Draft {
 
     /// Creates or alters the token. Returns the secret if the token is new.
     async fn apply(&mut self, viewer: &Viewer, form: &Params) -> Result<Option<String>, PageError> {
-        let wanted = self.look(viewer)?;
+        let wanted = self.dry_run(viewer)?;
         self.editor.check_agreed(form)?;
         Ok(viewer.tokens().define(self.known.clone(), wanted).await?)
     }
@@ -180,7 +180,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
 
 pub(super) async fn preview(viewer: Viewer, form: Form) -> PageResult {
     let mut draft = Draft::of(&viewer, &form).await?;
-    match draft.look(&viewer) {
+    match draft.dry_run(&viewer) {
         Ok(_) => page(&draft.editor),
         Err(error) => draft.editor.refused(&error),
     }

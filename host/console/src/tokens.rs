@@ -74,7 +74,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 pub(super) fn listed(viewer: &Viewer, frame: Frame, secret: Option<String>) -> PageResult {
     let all = viewer.tokens().list()?;
     page(&TokensPage {
-        frame: frame.still(),
+        frame: frame.without_refresh(),
         rows: all.map(|all| all.iter().map(row).collect()),
         secret,
     })

@@ -23,7 +23,7 @@ pub(crate) struct Viewer {
 
 /// The caller's permissions on a queue, which decide the buttons that a page shows.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Offers {
+pub(super) struct AllowedActions {
     pub(super) browse: bool,
     pub(super) put: bool,
     pub(super) operate: bool,
@@ -72,8 +72,8 @@ impl Viewer {
     }
 
     /// Returns what the caller may do with a queue.
-    pub(super) fn offers(&self, queue: &QueueName) -> Offers {
-        Offers {
+    pub(super) fn allowed(&self, queue: &QueueName) -> AllowedActions {
+        AllowedActions {
             browse: self.may_on(Right::Browse, queue),
             put: self.may_on(Right::Put, queue),
             operate: self.may_on(Right::Operate, queue),

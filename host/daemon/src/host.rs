@@ -34,7 +34,7 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
     }
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, store_options(config));
-    Ok(Arc::new(opened.map_err(unopened)?))
+    Ok(Arc::new(opened.map_err(open_failure)?))
 }
 
 pub(super) fn store_options(config: &Config) -> EmbeddedOptions {
@@ -54,7 +54,7 @@ pub(super) fn store_options(config: &Config) -> EmbeddedOptions {
     }
 }
 
-pub(super) fn unopened(error: OpenError) -> Failure {
+pub(super) fn open_failure(error: OpenError) -> Failure {
     let exit = match &error {
         OpenError::InUse { .. } => Exit::of_code(Code::StoreInUse),
         _ => Exit::Failed,

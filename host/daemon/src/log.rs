@@ -96,7 +96,7 @@ pub(super) fn json_line(level: &str, fields: &Value) -> String {
 
 /// Writes a fatal error as a JSON log entry and returns it with an empty message, so that it is not
 /// printed twice. Returns the error unchanged if the log format is text.
-pub(super) fn last_words(config: &Config, failure: Failure) -> Failure {
+pub(super) fn report_fatal(config: &Config, failure: Failure) -> Failure {
     if !is_json(config) {
         return failure;
     }

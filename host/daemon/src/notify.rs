@@ -13,7 +13,7 @@ use oncue_manager::Handle;
 use sd_notify::NotifyState;
 
 /// The number of watchdog notifications sent per watchdog timeout.
-const PARTS: u32 = 3;
+const PINGS_PER_TIMEOUT: u32 = 3;
 
 /// How long systemd is kept waiting for readiness while a database or host is unavailable. It is
 /// limited because a boot or a package upgrade waits too.
@@ -29,7 +29,7 @@ pub(super) fn ready(address: SocketAddr) {
 
 pub(super) fn ready_as(status: &str) {
     HAS_STARTED.store(true, Ordering::Relaxed);
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// Notifies systemd that startup is waiting for another machine. After [`START_TIME`] it reports
@@ -39,12 +39,12 @@ pub(super) fn waiting(status: &str) {
     static SINCE: OnceLock<Instant> = OnceLock::new();
     static WATCHDOG: Once = Once::new();
     if SINCE.get_or_init(Instant::now).elapsed() < START_TIME {
-        return tell(&[
+        return send(&[
             NotifyState::Status(status),
             NotifyState::ExtendTimeoutUsec(MINUTE),
         ]);
     }
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    send(&[NotifyState::Ready, NotifyState::Status(status)]);
     WATCHDOG.call_once(|| drop(tokio::spawn(alive_while_starting())));
 }
 
@@ -54,14 +54,14 @@ async fn alive_while_starting() {
         return;
     };
     while !HAS_STARTED.load(Ordering::Relaxed) {
-        tell(&[NotifyState::Watchdog]);
-        tokio::time::sleep(limit / PARTS).await;
+        send(&[NotifyState::Watchdog]);
+        tokio::time::sleep(limit / PINGS_PER_TIMEOUT).await;
     }
 }
 
 /// Notifies systemd that the host is shutting down gracefully.
 pub(super) fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("draining")]);
+    send(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
 /// Feeds the systemd watchdog for as long as the queue manager responds. If `manager` returns
@@ -70,7 +70,7 @@ pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
     };
-    let mut ticks = tokio::time::interval(limit / PARTS);
+    let mut ticks = tokio::time::interval(limit / PINGS_PER_TIMEOUT);
     loop {
         ticks.tick().await;
         // If the manager does not respond, the watchdog is not fed and eventually expires.
@@ -79,11 +79,11 @@ pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
         {
             continue;
         }
-        tell(&[NotifyState::Watchdog]);
+        send(&[NotifyState::Watchdog]);
     }
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "the service manager cannot be told of the host's state");
     }

@@ -20,7 +20,7 @@ use crate::home::{self, Home};
 use crate::host::{Host, end_host, start_host};
 use crate::listener::{address_of, announce, listen, server_result, spawn_server};
 use crate::otlp::Otlp;
-use crate::signals::{Signals, ended_at_once, start_runtime};
+use crate::signals::{Signals, forced_exit, start_runtime};
 use crate::{exit, for_workers, log, notify, security, shared};
 
 /// Runs a host until it receives SIGTERM or SIGINT.
@@ -43,7 +43,7 @@ pub fn run(flags: &Flags, file: Option<&Path>) -> Result<(), Failure> {
         Some(_) => shared::run(&config, &log, &settings),
         None => run_host(&config, &log, &settings),
     };
-    ended.map_err(|failure| log::last_words(&config, failure))
+    ended.map_err(|failure| log::report_fatal(&config, failure))
 }
 
 /// Runs a host with a local store. `settings` reloads the settings on SIGHUP.
@@ -134,6 +134,6 @@ async fn serve(
     };
     tokio::select! {
         ended = stop_all => exit::store_result(&handle).and(server_result(ended)),
-        signal = signals.next(reload) => Err(ended_at_once(signal)),
+        signal = signals.next(reload) => Err(forced_exit(signal)),
     }
 }

@@ -57,7 +57,7 @@ impl Signals {
     }
 }
 
-pub(crate) fn ended_at_once(signal: &str) -> Failure {
+pub(crate) fn forced_exit(signal: &str) -> Failure {
     Failure::new(
         Exit::Failed,
         format!("ended at once by a second signal ({signal})"),

@@ -19,7 +19,7 @@ const MAX_FILE: u64 = 4 << 10;
 pub struct Token {
     header: HeaderValue,
     /// A description of the token's source, for error messages.
-    whence: String,
+    source: String,
 }
 
 impl Token {
@@ -46,19 +46,19 @@ impl Token {
         Self::new(&text, &format!("token file \"{shown}\""))
     }
 
-    pub fn new(text: &str, whence: &str) -> Result<Self, Failure> {
+    pub fn new(text: &str, source: &str) -> Result<Self, Failure> {
         let token = text.trim();
         let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
         let header = is_token.then(|| HeaderValue::try_from(format!("Bearer {token}")).ok());
         let mut header = header.flatten().ok_or_else(|| {
             let message =
-                format!("{whence} does not hold a token; make one with \"oncue token create\"");
+                format!("{source} does not hold a token; make one with \"oncue token create\"");
             Failure::coded(Code::InvalidConfiguration, message)
         })?;
         header.set_sensitive(true);
         Ok(Self {
             header,
-            whence: whence.to_owned(),
+            source: source.to_owned(),
         })
     }
 
@@ -71,13 +71,13 @@ impl Token {
         let setting = route
             .iter()
             .find(|name| config.is_changed_by_folder(name))?;
-        let whence = &self.whence;
-        let is_the_folders = whence != TOKEN_VARIABLE
+        let source = &self.source;
+        let is_the_folders = source != TOKEN_VARIABLE
             && config.is_changed_by_folder("token-file")
             && is_in_current_folder(Path::new(config.text("token-file")));
         (!is_the_folders).then(|| {
             format!(
-                "that of {whence} was not sent, because \"{setting}\" comes from the \
+                "that of {source} was not sent, because \"{setting}\" comes from the \
                  {DEFAULT_FILE} of this folder; if you trust that file, add --config {DEFAULT_FILE}"
             )
         })
@@ -114,9 +114,9 @@ pub fn wanted(base: &str, token: Option<&Token>, refused: &Failure) -> Failure {
         ),
         Some(token) => {
             let (fact, _) = Code::split(&refused.message);
-            let whence = &token.whence;
+            let source = &token.source;
             format!(
-                "host \"{base}\" refuses the token of {whence}: {fact}; put another there (\"oncue \
+                "host \"{base}\" refuses the token of {source}: {fact}; put another there (\"oncue \
                  token list\" shows which there are, \"oncue token create\" makes one, both on the \
                  host's data directory)"
             )

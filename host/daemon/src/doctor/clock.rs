@@ -11,31 +11,31 @@ use oncue_terminal::render::time::{format_duration, format_timestamp};
 use super::line::Line;
 
 /// The earliest plausible time (2026-01-01), in seconds since the Unix epoch.
-const WRITTEN: u64 = 1_767_225_600;
+const EARLIEST_PLAUSIBLE: u64 = 1_767_225_600;
 
 /// The maximum tolerated drift between the wall clock and the monotonic clock while the checks run.
-const STEADY: Duration = Duration::from_millis(50);
+const MAX_DRIFT: Duration = Duration::from_millis(50);
 
 /// How long a clock jump detected by the host is still reported, in milliseconds (one day).
 const RECENT: Millis = 86_400_000;
 
 const NAME: &str = "clock";
 
-const STEP_CURE: &str = "Something sets the clock in steps. Check that it is right, and have it \
+const STEP_HINT: &str = "Something sets the clock in steps. Check that it is right, and have it \
                          slewed (chrony, ntpd): schedules and the ends of tokens go by it.";
 
 /// The file that systemd-timesyncd creates once the clock is synchronized.
 const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
 
 /// Paths whose existence shows that another time service is running, with the service's name.
-const KEEPERS: &[(&str, &str)] = &[
+const TIME_SERVICES: &[(&str, &str)] = &[
     ("/run/chrony", "chrony"),
     ("/run/ntpd.pid", "ntpd"),
     ("/var/run/openntpd", "openntpd"),
 ];
 
 /// The readings of the monotonic clock and the wall clock when the checks started.
-pub(super) struct Begun {
+pub(super) struct ClockReadings {
     steady: Instant,
     wall: SystemTime,
 }
@@ -45,14 +45,14 @@ pub(super) struct Begun {
     clippy::disallowed_methods,
     reason = "this check is about the clocks themselves"
 )]
-pub(super) fn begin() -> Begun {
-    Begun {
+pub(super) fn begin() -> ClockReadings {
+    ClockReadings {
         steady: Instant::now(),
         wall: SystemTime::now(),
     }
 }
 
-impl Begun {
+impl ClockReadings {
     /// Reads both clocks again and reports any drift. `step` is the last clock jump that the host
     /// detected.
     pub(super) fn end(&self, step: Option<ClockStep>) -> Line {
@@ -73,14 +73,14 @@ fn recent(step: ClockStep, now: Timestamp) -> Option<Line> {
     let ago = now.since(step.at);
     (ago < RECENT).then(|| {
         let (shown, ago) = (format_timestamp(now.0), format_duration(ago));
-        Line::warn(NAME, format!("{shown}, {step}, {ago} ago"), STEP_CURE)
+        Line::warn(NAME, format!("{shown}, {step}, {ago} ago"), STEP_HINT)
     })
 }
 
 fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Line {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let shown = format_timestamp(millis(since_epoch));
-    if since_epoch.as_secs() < WRITTEN {
+    if since_epoch.as_secs() < EARLIEST_PLAUSIBLE {
         let cure = "Set the clock: schedules and the ends of tokens go by it.";
         return Line::fail(
             NAME,
@@ -90,24 +90,24 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
     }
     let apart = wall.map(|wall| wall.abs_diff(steady));
     match apart {
-        Some(apart) if apart <= STEADY => Line::ok(NAME, format!("{shown}, steady")),
+        Some(apart) if apart <= MAX_DRIFT => Line::ok(NAME, format!("{shown}, steady")),
         apart => {
             let by = match apart {
                 Some(apart) => format!("jumped by {}", format_duration(millis(apart))),
                 None => "went backwards".to_owned(),
             };
-            Line::warn(NAME, format!("{shown}, {by} during this check"), STEP_CURE)
+            Line::warn(NAME, format!("{shown}, {by} during this check"), STEP_HINT)
         }
     }
 }
 
 /// Checks whether a known time service synchronizes the clock.
 pub(super) fn synchronised() -> Line {
-    let keeper = KEEPERS
+    let service = TIME_SERVICES
         .iter()
         .find(|(path, _)| Path::new(path).exists())
-        .map(|(_, keeper)| *keeper);
-    kept(Path::new(SYNCHRONISED).exists(), keeper, is_contained())
+        .map(|(_, service)| *service);
+    judge_time_service(Path::new(SYNCHRONISED).exists(), service, is_contained())
 }
 
 /// Returns whether this process runs in a container, where the machine's time service is not
@@ -118,11 +118,11 @@ fn is_contained() -> bool {
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 }
 
-fn kept(by_systemd: bool, keeper: Option<&str>, contained: bool) -> Line {
+fn judge_time_service(by_systemd: bool, service: Option<&str>, contained: bool) -> Line {
     const NAME: &str = "clock kept by";
-    match (by_systemd, keeper) {
+    match (by_systemd, service) {
         (true, _) => Line::ok(NAME, "systemd-timesyncd, synchronised"),
-        (false, Some(keeper)) => Line::ok(NAME, keeper),
+        (false, Some(service)) => Line::ok(NAME, service),
         (false, None) if contained => Line::ok(NAME, "not seen from within a container"),
         (false, None) => Line::warn(
             NAME,
@@ -149,10 +149,15 @@ mod tests {
             assert_eq!(line.state, wanted, "{line:?}");
             assert_eq!(line.cure.is_empty(), wanted == FindingState::Ok, "{line:?}");
         };
-        check(1_000, Some(1_010), WRITTEN + 1, FindingState::Ok);
-        check(1_000, Some(900), WRITTEN + 1, FindingState::Warn);
-        check(1_000, Some(3_600_000), WRITTEN + 1, FindingState::Warn);
-        check(1_000, None, WRITTEN + 1, FindingState::Warn);
+        check(1_000, Some(1_010), EARLIEST_PLAUSIBLE + 1, FindingState::Ok);
+        check(1_000, Some(900), EARLIEST_PLAUSIBLE + 1, FindingState::Warn);
+        check(
+            1_000,
+            Some(3_600_000),
+            EARLIEST_PLAUSIBLE + 1,
+            FindingState::Warn,
+        );
+        check(1_000, None, EARLIEST_PLAUSIBLE + 1, FindingState::Warn);
         check(1_000, Some(1_000), 0, FindingState::Fail);
     }
 
@@ -170,9 +175,21 @@ mod tests {
 
     #[test]
     fn somebody_keeps_the_clock() {
-        assert_eq!(kept(true, None, false).state, FindingState::Ok);
-        assert_eq!(kept(false, Some("chrony"), false).state, FindingState::Ok);
-        assert_eq!(kept(false, None, true).state, FindingState::Ok);
-        assert_eq!(kept(false, None, false).state, FindingState::Warn);
+        assert_eq!(
+            judge_time_service(true, None, false).state,
+            FindingState::Ok
+        );
+        assert_eq!(
+            judge_time_service(false, Some("chrony"), false).state,
+            FindingState::Ok
+        );
+        assert_eq!(
+            judge_time_service(false, None, true).state,
+            FindingState::Ok
+        );
+        assert_eq!(
+            judge_time_service(false, None, false).state,
+            FindingState::Warn
+        );
     }
 }

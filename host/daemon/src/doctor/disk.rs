@@ -70,7 +70,7 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
     lines.extend(few.map(|free| Line::warn("free inodes", free.to_string(), hint)));
     let measured = measured.filter(|times| times.count() > 0);
     lines.push(
-        match measured.map_or_else(|| tried(&there), |it| Ok(told(it))) {
+        match measured.map_or_else(|| tried(&there), |it| Ok(recorded_syncs(it))) {
             Ok(syncs) => judge_syncs(&syncs),
             Err(error) => Line::fail(
                 "sync",
@@ -273,7 +273,7 @@ fn tried(there: &Path) -> io::Result<Syncs> {
 }
 
 /// Summarizes the fsync latencies that a host has recorded since it started.
-fn told(times: &Distribution) -> Syncs {
+fn recorded_syncs(times: &Distribution) -> Syncs {
     let count = times.count().max(1);
     let usual = Duration::from_micros(times.micros / count);
     let slowest = times.classes.iter().rposition(|syncs| *syncs > 0);
@@ -434,7 +434,7 @@ mod tests {
         measured.classes[6] = 2;
         let bound = short(Duration::from_micros(BOUNDS[6]));
         let wanted = format!("40 since the start, 1.0ms on average, none above {bound}");
-        assert_eq!(told(&measured).fact, wanted);
+        assert_eq!(recorded_syncs(&measured).fact, wanted);
         let refused = io::Error::other("too many");
         check(
             &judge_watching(Err(refused), None, None, "5s"),

@@ -46,7 +46,7 @@ const DELAY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long shutdown waits for the remaining spans to be exported.
-const LAST: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The standard variables for the collector's endpoint in order of precedence, each with whether
 /// [`PATH`] must be appended to its value.
@@ -124,7 +124,7 @@ impl Otlp {
                 exporter,
                 counts,
                 endpoint,
-                is_lost: false,
+                is_failing: false,
             },
         }))
     }
@@ -135,10 +135,10 @@ impl Otlp {
     }
 
     /// Starts the background task that exports spans. Must be called within a Tokio runtime.
-    pub(crate) fn start(self) -> Sending {
+    pub(crate) fn start(self) -> ExportTask {
         let (stop, stopping) = oneshot::channel();
         let sender = self.sender;
-        Sending {
+        ExportTask {
             stop,
             task: tokio::spawn(sender.run(stopping)),
         }
@@ -146,17 +146,20 @@ impl Otlp {
 }
 
 /// A handle to the background task that exports spans.
-pub(crate) struct Sending {
+pub(crate) struct ExportTask {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-impl Sending {
-    /// Exports the remaining spans and stops the task, waiting at most [`LAST`].
+impl ExportTask {
+    /// Exports the remaining spans and stops the task, waiting at most [`FLUSH_TIMEOUT`].
     pub(crate) async fn finish(self) {
         // Sending fails only if the task has already ended.
         let _ = self.stop.send(());
-        if tokio::time::timeout(LAST, self.task).await.is_err() {
+        if tokio::time::timeout(FLUSH_TIMEOUT, self.task)
+            .await
+            .is_err()
+        {
             tracing::warn!("the last spans could not be sent in time");
         }
     }
@@ -267,7 +270,7 @@ struct Sender {
     counts: Arc<TraceCounts>,
     endpoint: String,
     /// Whether the last export failed. This limits the log to one warning per outage.
-    is_lost: bool,
+    is_failing: bool,
 }
 
 impl Sender {
@@ -319,7 +322,7 @@ impl Sender {
         let why = match sent {
             Ok(Ok(())) => {
                 self.counts.exported.add(count);
-                if std::mem::take(&mut self.is_lost) {
+                if std::mem::take(&mut self.is_failing) {
                     tracing::info!(endpoint = self.endpoint, "the collector takes spans again");
                 }
                 return;
@@ -328,7 +331,7 @@ impl Sender {
             Err(_late) => format!("no answer within {} s", TIMEOUT.as_secs()),
         };
         self.counts.lost.add(count);
-        if !std::mem::replace(&mut self.is_lost, true) {
+        if !std::mem::replace(&mut self.is_failing, true) {
             tracing::warn!(
                 endpoint = self.endpoint,
                 why,

@@ -25,7 +25,7 @@ const MACHINE: &str = "loopback-of";
 
 /// Runs a database operation, retrying until it succeeds or fails with an error that needs an
 /// operator.
-pub(super) async fn patiently<T: Send + 'static>(
+pub(super) async fn with_retries<T: Send + 'static>(
     database: &Postgres,
     ask: impl FnOnce(Postgres) -> io::Result<T> + Clone + Send + 'static,
 ) -> Result<T, Failure> {
@@ -52,7 +52,7 @@ pub(super) async fn patiently<T: Send + 'static>(
 
 /// Creates the schema, logs warnings about the database's settings, and returns the store's secret.
 pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
-    let (secret, checks) = patiently(database, |it| Ok((it.prepare()?, it.checks()?))).await?;
+    let (secret, checks) = with_retries(database, |it| Ok((it.prepare()?, it.checks()?))).await?;
     for check in checks {
         if let Some(cure) = check.cure {
             tracing::warn!(check = check.name, "{}; {cure}", check.fact);
@@ -67,7 +67,11 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
     let Some(origin) = origin_of_copy(copy) else {
         return Ok(());
     };
-    if patiently(database, |it| it.connect().look()).await?.origin == origin {
+    if with_retries(database, |it| it.connect().look())
+        .await?
+        .origin
+        == origin
+    {
         return Ok(());
     }
     Err(invalid(format!(
@@ -100,13 +104,13 @@ fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
 }
 
 /// Registers this host in the store's host list, after checking for name and address conflicts.
-pub(super) async fn enrol(
+pub(super) async fn register(
     database: &Postgres,
     member: &Arc<Member>,
     front: &Arc<Front>,
 ) -> Result<(), Failure> {
     guard_claims(database, member, front);
-    let roster = patiently(database, |it| it.connect().roster()).await?;
+    let roster = with_retries(database, |it| it.connect().roster()).await?;
     let (me, machine) = (member.identity(), store_settings::machine());
     let is_loopback = store_settings::is_loopback(&me.url);
     member.note(MACHINE, is_loopback.then(|| machine.clone()));
@@ -134,5 +138,5 @@ pub(super) async fn enrol(
         }
     }
     let member = Arc::clone(member);
-    patiently(database, move |_| member.refresh().map(drop)).await
+    with_retries(database, move |_| member.refresh().map(drop)).await
 }

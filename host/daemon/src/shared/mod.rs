@@ -2,15 +2,15 @@
 //!
 //! The startup order is settings, database, access control, listener, local replica (locked to one
 //! process), sandbox, registration in the host list, and finally the ready line. The host then
-//! alternates between follower and owner (see [`terms`]) behind the same listener. On the first
+//! alternates between follower and owner (see [`roles`]) behind the same listener. On the first
 //! signal, an owner hands the store over before its listener closes.
 
 mod database_watch;
 mod files;
 mod fitness;
 mod joining;
+mod roles;
 mod store_name;
-mod turns;
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use super::host::plugin_directory;
 use super::listener::{address_of, announce, listen, server_options, server_result};
 use super::log::Log;
 use super::otlp::Otlp;
-use super::signals::{Signals, ended_at_once, start_runtime};
+use super::signals::{Signals, forced_exit, start_runtime};
 use super::{notify, peers, security, store_settings};
 use crate::config::Config;
 use crate::doctor;
@@ -86,7 +86,7 @@ pub(super) fn run(
         };
         tokio::select! {
             served = host.serve(follower, listener) => served?,
-            failure = host.obey(signals, &reload) => return Err(failure),
+            failure = host.handle_signals(signals, &reload) => return Err(failure),
         }
         if let Some(sending) = sending {
             sending.finish().await;
@@ -121,7 +121,7 @@ impl<'a> SharedHost<'a> {
             Arc::new(SystemClock),
             &Random::new(None),
         );
-        let follower = turns::open_copy(config, home, &member)?;
+        let follower = roles::open_copy(config, home, &member)?;
         inheritance::publish(&member, InFlight::peek(&home.data.join(IN_FLIGHT_FILE)));
         let security = security::audited(security, &home.data)?;
         let mut runtime = block_in_place(|| TaskRuntime::make(config, home))?;
@@ -137,7 +137,7 @@ impl<'a> SharedHost<'a> {
         let front = Front::new(Arc::clone(&member), secret, roots, options);
         let front = front.context("set up TLS to other hosts")?;
         peers::follow_ca_file(config, front.trust());
-        joining::enrol(database, &member, &front).await?;
+        joining::register(database, &member, &front).await?;
         database_watch::start(database, &member).context("start the thread that vacuums")?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
@@ -178,8 +178,8 @@ impl<'a> SharedHost<'a> {
         tokio::spawn(notify::alive(move || {
             front.backend().map(oncue_manager::Handle::from)
         }));
-        let turns = async {
-            let ended = self.take_turns(follower).await;
+        let roles = async {
+            let ended = self.run_roles(follower).await;
             drop((stop, leave));
             let _ = tokio::time::timeout(LEAVING_TIME, left).await;
             ended
@@ -190,12 +190,12 @@ impl<'a> SharedHost<'a> {
             self.is_stopping.send_replace(true);
             server_result(ended)
         };
-        let (turns, server) = tokio::join!(turns, server);
-        turns.and(server)
+        let (roles, server) = tokio::join!(roles, server);
+        roles.and(server)
     }
 
     /// Starts a graceful shutdown on the first signal, and returns an error on the second.
-    async fn obey(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
+    async fn handle_signals(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
         let signal = signals.next(reload).await;
         if let Some(handle) = self.front.backend().map(oncue_manager::Handle::from) {
             handle.stop_was_asked();
@@ -204,7 +204,7 @@ impl<'a> SharedHost<'a> {
         notify::stopping();
         self.front.announce_leaving();
         self.is_stopping.send_replace(true);
-        ended_at_once(signals.next(reload).await)
+        forced_exit(signals.next(reload).await)
     }
 
     async fn stop_asked(&self) {

@@ -10,7 +10,7 @@ use oncue_postgres::{Files, Postgres};
 use oncue_store::cluster::{Database as _, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
-use super::joining::patiently;
+use super::joining::with_retries;
 use crate::config::Config;
 use crate::store_settings::invalid;
 
@@ -27,11 +27,11 @@ pub(super) async fn check(
     if name == DEFAULT_NAME {
         return Ok(());
     }
-    let state = patiently(database, |it| it.connect().look()).await?;
+    let state = with_retries(database, |it| it.connect().look()).await?;
     let is_member = origin_of_copy(copy) == Some(state.origin);
     // A new host must not set the name of a store that other hosts have used without one.
     let proposal = (is_member || state.lease.epoch == 0).then(|| name.to_owned());
-    let recorded = patiently(database, move |it| {
+    let recorded = with_retries(database, move |it| {
         let mut files = Files::new(&it);
         if let Some(name) = proposal {
             files.record_fact(FACT, &name, false)?;

@@ -32,7 +32,7 @@ use self::settings::invalid;
 use super::capacity::{self, TaskRuntime};
 use super::home::make_data;
 use super::host::plugin_keys;
-use super::signals::{Signals, ended_at_once, start_runtime};
+use super::signals::{Signals, forced_exit, start_runtime};
 use super::{log, notify};
 use crate::config::{Config, Flags};
 
@@ -52,7 +52,7 @@ pub fn run(flags: &Flags, file: Option<&Path>, options: &WorkerOptions) -> Resul
     let config = read()?;
     let log = log::start(&config)?;
     run_worker(&config, options, &|| log.follow(read(), None))
-        .map_err(|failure| log::last_words(&config, failure))
+        .map_err(|failure| log::report_fatal(&config, failure))
 }
 
 fn run_worker(config: &Config, options: &WorkerOptions, reload: &impl Fn()) -> Result<(), Failure> {
@@ -186,7 +186,7 @@ impl Parts {
         self.worker.leave();
         let left = tokio::select! {
             left = timeout(deadline, &mut running) => left,
-            signal = signals.next(reload) => return Err(ended_at_once(signal)),
+            signal = signals.next(reload) => return Err(forced_exit(signal)),
         };
         if left.is_err() {
             tracing::warn!("calls are cut off at the deadline; their messages go elsewhere");

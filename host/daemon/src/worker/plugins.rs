@@ -18,23 +18,23 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// The retry state of a plugin version that the worker has tried to load.
 #[derive(Default)]
-struct Tried {
+struct LoadState {
     /// The time of the next attempt. `None` if the version is loaded or was rejected permanently.
     again: Option<Instant>,
     pause: Duration,
     reported: Option<String>,
 }
 
-struct Keeper {
+struct Loader {
     worker: Worker,
     owner: Arc<OwnerClient>,
     plugins: Arc<ReceivedPlugins>,
-    tried: BTreeMap<String, Tried>,
+    tried: BTreeMap<String, LoadState>,
 }
 
 pub(super) async fn keep(worker: Worker, owner: Arc<OwnerClient>, plugins: Arc<ReceivedPlugins>) {
     let mut changes = worker.orders();
-    let mut keeper = Keeper {
+    let mut loader = Loader {
         worker,
         owner,
         plugins,
@@ -43,14 +43,14 @@ pub(super) async fn keep(worker: Worker, owner: Arc<OwnerClient>, plugins: Arc<R
     loop {
         let orders = changes.borrow_and_update().clone();
         if orders.is_complete {
-            keeper.unload_others(&orders);
+            loader.unload_others(&orders);
         }
         // The sender lives in the worker, so neither wait can fail.
-        match keeper.next(&orders) {
+        match loader.next(&orders) {
             Some((Some(due), _)) if due > Instant::now() => {
                 let _ = timeout_at(due, changes.changed()).await;
             }
-            Some((_, version)) => keeper.try_to_load(version).await,
+            Some((_, version)) => loader.try_to_load(version).await,
             None => {
                 let _ = changes.changed().await;
             }
@@ -58,7 +58,7 @@ pub(super) async fn keep(worker: Worker, owner: Arc<OwnerClient>, plugins: Arc<R
     }
 }
 
-impl Keeper {
+impl Loader {
     /// Returns the next plugin version to load and when it is due. New versions come before
     /// retries.
     fn next<'a>(&self, orders: &'a Orders) -> Option<(Option<Instant>, &'a ComponentVersion)> {

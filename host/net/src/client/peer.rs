@@ -135,8 +135,8 @@ impl Peer {
         let problem = to_bytes(body, MAX_PROBLEM_BYTES).await.unwrap_or_default();
         Err(match serde_json::from_slice::<Refusal>(&problem) {
             Ok(refusal) => LinkError::Refused {
-                code: fit_to_show(&refusal.code),
-                message: fit_to_show(&refusal.detail),
+                code: sanitize(&refusal.code),
+                message: sanitize(&refusal.detail),
             },
             // A proxy's limit on the size of requests. With `Retry-After` it is temporary.
             Err(_) if head.status == 413 && !head.headers.contains_key(header::RETRY_AFTER) => {
@@ -173,7 +173,7 @@ impl Peer {
             },
         })?;
         Ok(answer.map(|body| {
-            Body::new(Answer {
+            Body::new(ResponseBody {
                 body,
                 has_ended: false,
                 connection: Some(connection),
@@ -220,21 +220,21 @@ impl Peer {
 
 /// Removes control characters from a remote host's text and truncates it, so that it is safe to
 /// log.
-fn fit_to_show(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let passive = text.chars().filter(|character| !is_active(*character));
     passive.take(MAX_PROBLEM_CHARACTERS).collect()
 }
 
 /// A response body that returns its connection to the pool if it was read completely, and closes it
 /// otherwise.
-struct Answer {
+struct ResponseBody {
     body: Incoming,
     has_ended: bool,
     connection: Option<Connection<()>>,
     peer: Peer,
 }
 
-impl hyper::body::Body for Answer {
+impl hyper::body::Body for ResponseBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -256,7 +256,7 @@ impl hyper::body::Body for Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         if self.is_end_stream()
             && let Some(mut connection) = self.connection.take()

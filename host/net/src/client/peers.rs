@@ -175,14 +175,14 @@ async fn transfer(to: &ManagerName, reach: Reach, batch: Bytes) -> Result<Bytes,
         );
         answer
             .await
-            .map_err(|error| as_read_here(error, peer.url(), to, secret))
+            .map_err(|error| attribute_to_remote(error, peer.url(), to, secret))
     };
     reach.ask(post).await
 }
 
 /// Adds the remote host's URL to its error message. Otherwise a local reader would take phrases
 /// such as "this host" to mean the local host.
-fn as_read_here(error: LinkError, url: &str, to: &ManagerName, secret: &str) -> LinkError {
+fn attribute_to_remote(error: LinkError, url: &str, to: &ManagerName, secret: &str) -> LinkError {
     let LinkError::Refused { code, message } = error else {
         return error;
     };

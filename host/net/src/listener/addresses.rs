@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use oncue_access::quota::network_of;
 
 /// By default, one remote address may use `max-connections` divided by this number.
-const PART: usize = 4;
+const DEFAULT_DIVISOR: usize = 4;
 
 /// The number of open connections per client address. Addresses without connections have no entry.
 #[derive(Clone)]
@@ -24,14 +24,14 @@ impl Addresses {
     pub(crate) fn new(limit: Option<usize>, all: usize) -> Self {
         Self {
             limit,
-            usual: (all / PART).max(1),
+            usual: (all / DEFAULT_DIVISOR).max(1),
             counts: Arc::default(),
         }
     }
 
     /// Acquires a permit for a connection from `address`. Returns `None` if the address has reached
     /// its limit, and `Some(None)` if the address is exempt.
-    pub(crate) fn take(&self, address: IpAddr) -> Option<Option<AddressPlace>> {
+    pub(crate) fn take(&self, address: IpAddr) -> Option<Option<AddressPermit>> {
         let address = address.to_canonical();
         if self.limit.is_none() && address.is_loopback() {
             return Some(None);
@@ -43,7 +43,7 @@ impl Addresses {
             return None;
         }
         *count += 1;
-        Some(Some(AddressPlace {
+        Some(Some(AddressPermit {
             addresses: self.clone(),
             network,
         }))
@@ -51,12 +51,12 @@ impl Addresses {
 }
 
 /// A permit that counts one connection against its client address's limit until it is dropped.
-pub(crate) struct AddressPlace {
+pub(crate) struct AddressPermit {
     addresses: Addresses,
     network: u128,
 }
 
-impl Drop for AddressPlace {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
         let counts = &self.addresses.counts;
         let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -78,7 +78,7 @@ impl Closing {
 }
 
 async fn respond(stream: &mut Stream, response: &[u8], has_request_begun: bool) -> io::Result<()> {
-    poll_fn(|context| stream.poll_greeted(context)).await?;
+    poll_fn(|context| stream.poll_handshake(context)).await?;
     let mut stream = stream.open();
     if !has_request_begun {
         stream.read_u8().await?;

@@ -24,11 +24,11 @@ pub struct Connection {
     refusal: Bytes,
     rejected_preface: &'static [u8],
     /// The number of bytes of `rejected_preface` matched so far, or `None` after a mismatch.
-    other: Option<usize>,
+    preface_matched: Option<usize>,
     idle_time: Duration,
     idle: Pin<Box<Sleep>>,
     asked_to_close: Pin<Box<OwnedNotified>>,
-    place: ConnectionSlot,
+    slot: ConnectionSlot,
 }
 
 impl Connection {
@@ -36,41 +36,41 @@ impl Connection {
         stream: Stream,
         limits: &Limits,
         protocol: &Protocol,
-        place: ConnectionSlot,
+        slot: ConnectionSlot,
     ) -> Self {
         let first = match stream {
-            Stream::Greeting(_) => limits.handshake_time.min(limits.idle_time),
+            Stream::Handshake(_) => limits.handshake_time.min(limits.idle_time),
             _ => limits.idle_time,
         };
         Self {
             stream,
             refusal: protocol.refusal_when_full.clone(),
             rejected_preface: protocol.rejected_preface,
-            other: Some(0),
+            preface_matched: Some(0),
             idle_time: limits.idle_time,
             idle: Box::pin(tokio::time::sleep(first)),
-            asked_to_close: Box::pin(place.activity.asked_to_close()),
-            place,
+            asked_to_close: Box::pin(slot.activity.asked_to_close()),
+            slot,
         }
     }
 
     /// Returns the handle through which the protocol reports requests in progress.
     #[must_use]
     pub fn activity(&self) -> &Arc<Activity> {
-        &self.place.activity
+        &self.slot.activity
     }
 
     /// Drives the TLS handshake to completion, if one is pending, subject to its timeout.
-    fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.stream.poll_greeted(context) {
+    fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.stream.poll_handshake(context) {
             Poll::Ready(Ok(true)) => {
                 let now = Instant::now();
-                self.place.activity.greeted(now);
+                self.slot.activity.handshake_done(now);
                 self.idle.as_mut().reset(now + self.idle_time);
             }
             Poll::Ready(Ok(false)) => {}
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-            Poll::Pending => return self.poll_too_long(context).map(Err),
+            Poll::Pending => return self.poll_timeout(context).map(Err),
         }
         Poll::Ready(Ok(()))
     }
@@ -78,56 +78,56 @@ impl Connection {
     /// Fails if the first bytes received are the preface of a protocol that is not supported.
     fn check_protocol(&mut self, bytes: &[u8]) -> io::Result<()> {
         for byte in bytes {
-            let Some(known) = self.other else {
+            let Some(known) = self.preface_matched else {
                 return Ok(());
             };
-            self.other = (self.rejected_preface.get(known) == Some(byte)).then_some(known + 1);
-            if self.other == Some(self.rejected_preface.len()) {
+            self.preface_matched =
+                (self.rejected_preface.get(known) == Some(byte)).then_some(known + 1);
+            if self.preface_matched == Some(self.rejected_preface.len()) {
                 return Err(io::ErrorKind::Unsupported.into());
             }
         }
         Ok(())
     }
 
-    fn moved(&mut self) {
+    fn restart_idle_timer(&mut self) {
         let now = Instant::now();
-        self.place.activity.sent(now);
+        self.slot.activity.sent(now);
         self.idle.as_mut().reset(now + self.idle_time);
     }
 
     /// Resolves to an error when the connection has timed out or must close. Called when I/O is
     /// pending.
-    fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_timeout(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while self.asked_to_close.as_mut().poll(context).is_ready() {
-            let activity = &self.place.activity;
+            let activity = &self.slot.activity;
             if activity.must_close() {
                 if activity.awaits_first_response() {
-                    let (stream, has_begun) = (self.stream.take(), self.other != Some(0));
+                    let (stream, has_begun) = (self.stream.take(), self.preface_matched != Some(0));
                     let refusal = self.refusal.clone();
                     activity.closing().refuse(stream, refusal, has_begun);
                 }
                 return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
             }
-            self.asked_to_close
-                .set(self.place.activity.asked_to_close());
+            self.asked_to_close.set(self.slot.activity.asked_to_close());
         }
         // The loop runs at most twice, because a timer that was just reset is pending.
         loop {
             ready!(self.idle.as_mut().poll(context));
-            if !self.place.activity.is_working() {
+            if !self.slot.activity.is_working() {
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
-            self.moved();
+            self.restart_idle_timer();
         }
     }
 
-    fn or_too_long<T>(
+    fn or_timeout<T>(
         &mut self,
         polled: Poll<io::Result<T>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         match polled {
-            Poll::Pending => self.poll_too_long(context).map(Err),
+            Poll::Pending => self.poll_timeout(context).map(Err),
             done => done,
         }
     }
@@ -143,13 +143,13 @@ impl AsyncRead for Connection {
         let polled = if let Stream::Plain(stream) = &mut self.stream {
             Pin::new(stream).poll_read(context, buffer)
         } else {
-            ready!(self.poll_greeted(context))?;
+            ready!(self.poll_handshake(context))?;
             self.stream.open().poll_read(context, buffer)
         };
-        if self.other.is_some() && polled.is_ready() {
+        if self.preface_matched.is_some() && polled.is_ready() {
             self.check_protocol(&buffer.filled()[before..])?;
         }
-        self.or_too_long(polled, context)
+        self.or_timeout(polled, context)
     }
 }
 
@@ -167,13 +167,13 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeted(context))?;
+        ready!(self.poll_handshake(context))?;
         let polled = self.stream.open().poll_write_vectored(context, parts);
-        self.place.activity.set_sending(polled.is_pending());
+        self.slot.activity.set_sending(polled.is_pending());
         if polled.is_ready() {
-            self.moved();
+            self.restart_idle_timer();
         }
-        self.or_too_long(polled, context)
+        self.or_timeout(polled, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -182,22 +182,22 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_greeted(context))?;
+        ready!(self.poll_handshake(context))?;
         // The TLS layer may still have response bytes buffered.
         let polled = self.stream.open().poll_flush(context);
-        self.place.activity.set_sending(polled.is_pending());
-        self.or_too_long(polled, context)
+        self.slot.activity.set_sending(polled.is_pending());
+        self.or_timeout(polled, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Stream::Greeting(_) | Stream::Closed = self.stream {
+        if let Stream::Handshake(_) | Stream::Closed = self.stream {
             return Poll::Ready(Ok(()));
         }
         let polled = self.stream.open().poll_shutdown(context);
-        if matches!(polled, Poll::Ready(Ok(()))) && self.place.activity.has_unread_body() {
+        if matches!(polled, Poll::Ready(Ok(()))) && self.slot.activity.has_unread_body() {
             let stream = self.stream.take();
-            self.place.activity.closing().linger(stream);
+            self.slot.activity.closing().linger(stream);
         }
-        self.or_too_long(polled, context)
+        self.or_timeout(polled, context)
     }
 }

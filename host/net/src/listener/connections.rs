@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
-use super::addresses::AddressPlace;
+use super::addresses::AddressPermit;
 use super::closing::Closing;
 use super::options::Limits;
 
@@ -70,7 +70,7 @@ pub struct Activity {
     /// client reads steadily.
     is_sending: AtomicBool,
     asked_to_close: Arc<Notify>,
-    of_address: Mutex<Option<AddressPlace>>,
+    of_address: Mutex<Option<AddressPermit>>,
 }
 
 /// A guard that counts a connection against the listener's limit until it is dropped.
@@ -80,7 +80,7 @@ pub(crate) struct ConnectionSlot {
 }
 
 /// A guard that marks a request as in progress until it is dropped, even if the client disconnects.
-pub struct Working<'a>(&'a Activity);
+pub struct RequestGuard<'a>(&'a Activity);
 
 impl Connections {
     /// Creates an empty set of connections.
@@ -101,10 +101,10 @@ impl Connections {
     /// Waits for a free connection slot, evicting an idle connection if necessary. Must not be
     /// called concurrently.
     pub(crate) async fn admit(self: &Arc<Self>) -> ConnectionSlot {
-        let places = self.max.saturating_add(MAX_SPARE.min(self.max / 8));
+        let slots = self.max.saturating_add(MAX_SPARE.min(self.max / 8));
         loop {
             let closed = self.closed.notified();
-            if self.open.lock().len() < places {
+            if self.open.lock().len() < slots {
                 break;
             }
             self.make_room();
@@ -168,9 +168,9 @@ impl Connections {
 impl Activity {
     /// Marks a request as in progress, so that the connection is not idle until the guard is
     /// dropped.
-    pub fn work(&self) -> Working<'_> {
+    pub fn work(&self) -> RequestGuard<'_> {
         self.requests.fetch_add(1, Ordering::SeqCst);
-        Working(self)
+        RequestGuard(self)
     }
 
     /// Returns whether a request is in progress on the connection.
@@ -179,9 +179,9 @@ impl Activity {
     }
 
     /// Holds an event stream's permit until the connection closes.
-    pub fn carry_stream(&self, place: impl Send + Sync + 'static) {
+    pub fn carry_stream(&self, slot: impl Send + Sync + 'static) {
         // The connection ends with its stream, so there is no second one.
-        let _ = self.stream.set(Box::new(place));
+        let _ = self.stream.set(Box::new(slot));
     }
 
     /// Stops counting the connection toward the limit of its address.
@@ -190,8 +190,8 @@ impl Activity {
     }
 
     /// Sets or releases the permit that counts this connection against its address's limit.
-    pub(crate) fn count_for_address(&self, place: Option<AddressPlace>) {
-        *self.of_address.lock() = place;
+    pub(crate) fn count_for_address(&self, slot: Option<AddressPermit>) {
+        *self.of_address.lock() = slot;
     }
 
     /// Records that response bytes were sent, which restarts the idle period.
@@ -203,7 +203,7 @@ impl Activity {
     }
 
     /// Notes that the TLS handshake is complete.
-    pub(crate) fn greeted(&self, now: Instant) {
+    pub(crate) fn handshake_done(&self, now: Instant) {
         self.silence.lock().since = now;
     }
 
@@ -263,7 +263,7 @@ impl Activity {
     }
 }
 
-impl Drop for Working<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         self.0.requests.fetch_sub(1, Ordering::SeqCst);
     }

@@ -23,7 +23,7 @@ use self::addresses::Addresses;
 
 use self::closing::Closing;
 pub use self::connection::Connection;
-pub use self::connections::{Activity, Connections, Working};
+pub use self::connections::{Activity, Connections, RequestGuard};
 pub use self::options::{Limits, Protocol};
 use self::socket::Stream;
 use crate::tls::Tls;
@@ -95,9 +95,9 @@ impl Listener {
                 .map(|tls| tls.acceptor(self.protocol.alpn));
             let stream = Stream::new(socket, tls);
             if let Some(of_address) = self.addresses.take(address.ip()) {
-                let place = self.connections.admit().await;
-                place.activity.count_for_address(of_address);
-                let connection = Connection::new(stream, &self.limits, &self.protocol, place);
+                let slot = self.connections.admit().await;
+                slot.activity.count_for_address(of_address);
+                let connection = Connection::new(stream, &self.limits, &self.protocol, slot);
                 return (connection, address);
             }
             if self.warnings.is_due() {

@@ -13,7 +13,7 @@ use tokio_rustls::{Accept, TlsAcceptor};
 pub(crate) enum Stream {
     Plain(TcpStream),
     /// The TLS handshake is in progress.
-    Greeting(Box<Accept<TcpStream>>),
+    Handshake(Box<Accept<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
     /// The socket was handed over to be closed.
     Closed,
@@ -22,7 +22,7 @@ pub(crate) enum Stream {
 impl Stream {
     pub(crate) fn new(stream: TcpStream, tls: Option<TlsAcceptor>) -> Self {
         match tls {
-            Some(tls) => Self::Greeting(Box::new(tls.accept(stream))),
+            Some(tls) => Self::Handshake(Box::new(tls.accept(stream))),
             None => Self::Plain(stream),
         }
     }
@@ -34,17 +34,17 @@ impl Stream {
 
     /// Drives the TLS handshake if one is pending. Returns `true` if this call completed it.
     #[inline]
-    pub(crate) fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+    pub(crate) fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let accept = match self {
-            Self::Greeting(accept) => accept,
+            Self::Handshake(accept) => accept,
             Self::Closed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
             Self::Plain(_) | Self::Secure(_) => return Poll::Ready(Ok(false)),
         };
-        let greeted = ready!(Pin::new(&mut **accept).poll(context));
-        if let Err(error) = &greeted {
+        let handshake_done = ready!(Pin::new(&mut **accept).poll(context));
+        if let Err(error) = &handshake_done {
             tracing::debug!("a connection could not agree on TLS: {error}");
         }
-        *self = Self::Secure(Box::new(greeted?));
+        *self = Self::Secure(Box::new(handshake_done?));
         Poll::Ready(Ok(true))
     }
 
@@ -55,7 +55,7 @@ impl Stream {
         match self {
             Self::Plain(stream) => Pin::new(stream),
             Self::Secure(stream) => Pin::new(&mut **stream),
-            Self::Greeting(_) | Self::Closed => {
+            Self::Handshake(_) | Self::Closed => {
                 unreachable!("a stream is greeted before it is used")
             }
         }

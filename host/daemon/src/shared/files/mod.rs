@@ -56,7 +56,7 @@ impl SharedFiles {
 
     /// Loads the current tokens and console sessions when this host becomes the owner. Call it
     /// before starting the queue manager, so that an owner never uses stale tokens.
-    pub(super) fn begin_turn(&self, access: &Access) -> Result<(), Failure> {
+    pub(super) fn begin_term(&self, access: &Access) -> Result<(), Failure> {
         while let Err(error) = self.tokens.refresh() {
             if error.kind() == io::ErrorKind::Unsupported
                 || *self.member.role().borrow() != Role::Owning
@@ -66,7 +66,7 @@ impl SharedFiles {
             std::thread::sleep(POLL);
         }
         warn_of_sessions(sessions::resume(
-            &mut self.tokens.line(),
+            &mut self.tokens.connection(),
             &self.member,
             access,
         ));
@@ -75,14 +75,16 @@ impl SharedFiles {
 
     /// Records the name of the queue manager that this host has started.
     pub(super) fn record_name(&self, name: &str) {
-        super::store_name::record(&mut self.tokens.line(), name);
+        super::store_name::record(&mut self.tokens.connection(), name);
     }
 
     /// Saves the console sessions for the next owner. Call it after the last request and before
     /// releasing the lease.
-    pub(super) fn end_turn(&self, access: &Access) {
+    pub(super) fn end_term(&self, access: &Access) {
         if let Some(all) = sessions::take(&self.member, access) {
-            warn_of_sessions(sessions::swap(&mut self.tokens.line(), &self.member, &all).map(drop));
+            warn_of_sessions(
+                sessions::swap(&mut self.tokens.connection(), &self.member, &all).map(drop),
+            );
         }
     }
 }

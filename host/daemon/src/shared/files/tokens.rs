@@ -18,7 +18,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::shared::fitness::TOKENS_FILE;
-use crate::shared::joining::patiently;
+use crate::shared::joining::with_retries;
 
 const NAME: &str = "tokens";
 
@@ -43,7 +43,7 @@ struct Exchange {
 }
 
 /// The reason why the local tokens file is not in sync with the database.
-enum Behind {
+enum OutOfSync {
     /// The tokens file cannot be read or written.
     File(TokensError),
     /// This host's token changes cannot be written to the database.
@@ -52,12 +52,12 @@ enum Behind {
     Unconfirmed(String),
 }
 
-impl From<Behind> for io::Error {
-    fn from(behind: Behind) -> Self {
+impl From<OutOfSync> for io::Error {
+    fn from(behind: OutOfSync) -> Self {
         match behind {
-            Behind::File(error) => Self::new(io::ErrorKind::Unsupported, error),
-            Behind::Database(error) => error,
-            Behind::Unconfirmed(host) => {
+            OutOfSync::File(error) => Self::new(io::ErrorKind::Unsupported, error),
+            OutOfSync::Database(error) => error,
+            OutOfSync::Unconfirmed(host) => {
                 Self::other(format!("host \"{host}\" has not confirmed a revocation"))
             }
         }
@@ -77,7 +77,7 @@ impl SharedTokens {
             host: None,
             reported: String::new(),
         })));
-        let merged = patiently(database, move |_| {
+        let merged = with_retries(database, move |_| {
             let behind = tokens.0.lock().merge()?;
             behind.map_or(Ok(tokens), |behind| Err(behind.into()))
         });
@@ -93,7 +93,7 @@ impl SharedTokens {
     }
 
     /// Locks and returns the synchronizer's open database connection.
-    pub(super) fn line(&self) -> MappedMutexGuard<'_, Files> {
+    pub(super) fn connection(&self) -> MappedMutexGuard<'_, Files> {
         MutexGuard::map(self.0.lock(), |exchange| &mut exchange.files)
     }
 
@@ -104,7 +104,7 @@ impl SharedTokens {
         let follow = move || {
             let mut said = None;
             while let Some(done) = exchange.upgrade().map(|it| it.lock().merge()) {
-                let is_waiting = matches!(done, Ok(Some(Behind::Unconfirmed(_))));
+                let is_waiting = matches!(done, Ok(Some(OutOfSync::Unconfirmed(_))));
                 let error = done.map_or_else(Some, |behind| behind.map(io::Error::from));
                 let trouble = error.map(|why| format!("tokens are not shared for now: {why}"));
                 match trouble.as_ref().filter(|_| trouble != said) {
@@ -128,7 +128,7 @@ impl SharedTokens {
 impl Exchange {
     /// Synchronizes the tokens and puts the store's tokens into effect. Returns the reason if the
     /// local file is still out of sync.
-    fn merge(&mut self) -> io::Result<Option<Behind>> {
+    fn merge(&mut self) -> io::Result<Option<OutOfSync>> {
         let behind = loop {
             self.read()?;
             match self.merged.take() {
@@ -147,7 +147,7 @@ impl Exchange {
         if let Some((member, access)) = &self.host {
             access.apply_shared(behind.is_some().then_some(&self.set));
             let file_fault = match &behind {
-                Some(Behind::File(error)) => Some(error.to_string()),
+                Some(OutOfSync::File(error)) => Some(error.to_string()),
                 _ => None,
             };
             member.note(TOKENS_FILE, file_fault);
@@ -163,18 +163,18 @@ impl Exchange {
 
     /// Performs one synchronization step: writes local changes to the database, or the database's
     /// tokens to the file.
-    fn merge_file(&mut self) -> Result<(), Behind> {
-        let local = Local::read(&self.path).map_err(Behind::File)?;
+    fn merge_file(&mut self) -> Result<(), OutOfSync> {
+        let local = Local::read(&self.path).map_err(OutOfSync::File)?;
         let set = local.merge(&self.set);
         if set != self.set {
-            return self.write(&set).map_err(Behind::Database);
+            return self.write(&set).map_err(OutOfSync::Database);
         }
         if local.has_new_revocation()
-            && let Some(host) = self.unconfirmed_host().map_err(Behind::Database)?
+            && let Some(host) = self.unconfirmed_host().map_err(OutOfSync::Database)?
         {
-            return Err(Behind::Unconfirmed(host));
+            return Err(OutOfSync::Unconfirmed(host));
         }
-        local.adopt(&set).map_err(Behind::File)?;
+        local.adopt(&set).map_err(OutOfSync::File)?;
         self.merged = Some(local);
         Ok(())
     }

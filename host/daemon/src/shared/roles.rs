@@ -18,7 +18,7 @@ use super::SharedHost;
 use super::fitness::Fitness;
 use crate::config::Config;
 use crate::home::{self, Home};
-use crate::host::{Host, end_host, start_on, store_options, unopened};
+use crate::host::{Host, end_host, open_failure, start_on, store_options};
 use crate::peers;
 
 /// How long remaining tasks may run once clients are already waiting for the next owner.
@@ -34,12 +34,12 @@ pub(super) fn open_copy(
     member: &Arc<Member>,
 ) -> Result<Follower, Failure> {
     let (path, options) = (home::copy_path(&home.data)?, store_options(config));
-    block_in_place(|| Follower::open(&path, Arc::clone(member), options)).map_err(unopened)
+    block_in_place(|| Follower::open(&path, Arc::clone(member), options)).map_err(open_failure)
 }
 
 impl SharedHost<'_> {
     /// Alternates between following and owning the store until the host is asked to stop.
-    pub(super) async fn take_turns(&self, mut follower: Follower) -> Result<(), Failure> {
+    pub(super) async fn run_roles(&self, mut follower: Follower) -> Result<(), Failure> {
         let fitness = Fitness::new(self.config, Arc::clone(&self.member));
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
         while let Some(store) = self.follow(follower).await? {
@@ -68,7 +68,7 @@ impl SharedHost<'_> {
                 following.await
             }
         };
-        ended.context("follow the store")?.map_err(unopened)
+        ended.context("follow the store")?.map_err(open_failure)
     }
 
     /// Starts the queue manager as the new owner. Returns `None` if ownership was lost in the
@@ -82,7 +82,7 @@ impl SharedHost<'_> {
             ..ManagerConfig::default()
         };
         let start = |()| start_on(self.config, self.home, &self.runtime, store.clone(), given);
-        let failure = match self.files.begin_turn(&self.security.access).and_then(start) {
+        let failure = match self.files.begin_term(&self.security.access).and_then(start) {
             Ok(host) => {
                 self.files.record_name(host.handle().manager_name());
                 return Ok(Some(host));
@@ -111,7 +111,7 @@ impl SharedHost<'_> {
             () = self.prepare_handover(&turn) => {}
         }
         self.front.end_turn(turn).await;
-        block_in_place(|| self.files.end_turn(&self.security.access));
+        block_in_place(|| self.files.end_term(&self.security.access));
         end_host(host, LAST_TASKS).await;
     }
 
