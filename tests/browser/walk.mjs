@@ -95,6 +95,8 @@ async function story({ open, shoot }) {
   await shows(page, "No message has failed for good");
   await page.goto(`${url}/queues/orders`);
   await page.getByRole("row", { name: /committed/ }).first().waitFor();
+  assert.ok(await page.locator("figure.flow").isHidden(), "the flowchart starts collapsed");
+  await page.locator("#flowchart summary").click();
   assert.match(await page.locator("figure.flow").getAttribute("aria-label"), /10, 12, 14, 50, 54, 58, 60, 62, 64, 66, 68/);
   await shoot(page, "story-6-handled");
   const out = await page.request.get(`${url}/v1/queues/echo.out`);
@@ -215,6 +217,15 @@ async function live({ open }) {
   await page.waitForFunction((text) => document.querySelector(".tiles dd").innerText !== text, before);
   assert.equal(await confirm.inputValue(), "half a thought", "what is typed stays");
   assert.ok(await confirm.isVisible(), "what is open stays open");
+
+  await page.goto(`${url}/queues/night-run`);
+  await page.locator("#pulse.on").waitFor();
+  await page.locator("#conditions summary").click();
+  const shown = await depth();
+  await page.request.post(`${url}/v1/queues/night-run/messages`, { data: "more" });
+  await page.waitForFunction((text) => document.querySelector(".tiles dd").innerText !== text, shown);
+  assert.ok(await page.locator("table.explain").isVisible(), "an expanded section stays expanded");
+  assert.ok(await page.locator("figure.flow").isHidden(), "a collapsed section stays collapsed");
 }
 
 /** The form of a put: what is wrong is said before anything is put, and nothing typed is lost. */

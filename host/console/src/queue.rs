@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use askama::Template;
 use oncue_access::identity::Right;
 use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Usage};
+use oncue_core::names::QueueName;
 use oncue_core::trigger::Step;
-use oncue_manager::api::TaskFilter;
+use oncue_manager::api::{Search, TaskFilter};
 use oncue_manager::contract::status::{ConditionView, Explanation, QueueView};
 use oncue_server::web::{Problem, QueuePath};
 use serde_json::Value;
@@ -16,6 +17,7 @@ use super::failures::Failures;
 use super::flow::{Flow, flow};
 use super::format;
 use super::frame::Frame;
+use super::message::MessageRow;
 use super::page::{PageResult, page};
 use super::params::Params;
 use super::queues::{TriggerBadge, ago, tone_of};
@@ -26,6 +28,12 @@ use super::viewer::{AllowedActions, Viewer};
 
 /// The number of recent tasks shown on the queue page.
 const TASKS: usize = 5;
+
+/// The number of messages from the head of the queue shown on the queue page.
+const MESSAGES: usize = 5;
+
+/// The reason code of a queue that has no trigger, because applications read it.
+const NO_TRIGGER: &str = "trigger-type-none";
 
 /// A condition that must be met for the trigger to start a task, formatted for display.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,8 +104,12 @@ fn label(name: &str) -> String {
 /// Returns the sentence that explains the trigger's status. An empty queue is described as idle,
 /// and a queue without a trigger as one that applications read, since neither is blocked.
 fn sentence_of(explained: &Explanation) -> String {
+    let queue = &explained.queue;
     match explained.reason {
-        Some("empty") => format!("queue \"{}\" is idle: no message is on it", explained.queue),
+        Some("empty") => format!("Queue \"{queue}\" is idle because it has no messages."),
+        Some(NO_TRIGGER) => {
+            format!("Queue \"{queue}\" has no trigger. Applications get its messages directly.")
+        }
         _ => explained.sentence.clone(),
     }
 }
@@ -149,7 +161,11 @@ struct QueuePage {
     paused: bool,
     get: bool,
     put: bool,
+    /// Whether the queue has no trigger, in which case the page omits everything about triggers.
+    is_read_by_applications: bool,
     sentence: String,
+    /// The messages at the head of the queue, or `None` if they cannot be browsed.
+    messages: Option<Vec<MessageRow>>,
     conditions: Vec<Condition>,
     chart: Option<Chart>,
     flow: Flow,
@@ -172,6 +188,11 @@ struct QueuePage {
 }
 
 impl QueuePage {
+    /// Returns the unmet condition that keeps the trigger from firing, if there is one.
+    fn deciding(&self) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.decides)
+    }
+
     fn is_failing(&self) -> bool {
         self.failures.as_ref().is_some_and(|it| it.failing)
     }
@@ -221,7 +242,28 @@ pub(super) async fn show(
     }
     page_of.is_away = !home.is_here;
     page_of.home = view.attributes.home.is_some().then_some(home.sentence);
+    if page_of.allowed.browse && home.is_here {
+        page_of.messages = first_messages(&viewer, &queue).await;
+    }
     page(&page_of)
+}
+
+/// Returns the messages at the head of the queue, or `None` if they cannot be read. The rest of the
+/// page must still work then, and the linked list of messages reports the error.
+async fn first_messages(viewer: &Viewer, queue: &QueueName) -> Option<Vec<MessageRow>> {
+    let search = Search {
+        text: None,
+        cursor: None,
+        max: MESSAGES,
+        ready_only: false,
+    };
+    let found = viewer.messages().browse(queue, search, true, |page| page);
+    let (found, now) = (found.await.ok()?, viewer.now());
+    let rows = found.messages.iter().map(|(browsed, preview)| MessageRow {
+        preview: format::plain(preview.as_deref().unwrap_or("(binary)")),
+        ..MessageRow::of(browsed, now)
+    });
+    Some(rows.collect())
 }
 
 fn about(
@@ -249,7 +291,9 @@ fn about(
         paused: view.paused,
         get: view.attributes.get,
         put: view.attributes.put,
+        is_read_by_applications: reason == Some(NO_TRIGGER) && view.running == 0,
         sentence,
+        messages: None,
         conditions: conditions
             .map(|condition| Condition::of(condition, reason))
             .collect(),

@@ -311,6 +311,51 @@ async fn the_list_of_queues_is_searched_sorted_and_paged() {
 }
 
 #[tokio::test]
+async fn the_queue_page_leads_with_the_deciding_condition_and_the_messages() {
+    let server = Server::start().await;
+    let attributes = serde_json::json!({"trigger": "first", "process": "p"});
+    server.json("PUT", "/v1/queues/q", attributes).await.is(201);
+    act(&server, "/queues/q/pause", "paused=true").await;
+    let mut ids = Vec::new();
+    for number in 0..6 {
+        ids.push(server.put("q", &[], &format!("<i>{number}")).await);
+    }
+    let page = get(&server, "/queues/q").await.is(200);
+    assert_eq!(page.between("</span> <b title=\"", '"'), "not-paused");
+    let positions = [
+        "id=\"deciding\"",
+        "id=\"rates\"",
+        "id=\"messages\"",
+        "<details class=\"panel fold\" id=\"conditions\">",
+        "<table class=\"explain\">",
+        "<details class=\"panel fold\" id=\"flowchart\">",
+        "<figure class=\"flow\"",
+    ]
+    .map(|part| page.text.find(part).expect(part));
+    assert!(positions.is_sorted(), "{positions:?}");
+    page.has(&ids[4])
+        .has_not(&ids[5])
+        .has("&#60;i&#62;0")
+        .has_not("<i>");
+}
+
+#[tokio::test]
+async fn the_page_of_a_queue_that_applications_read_reports_no_blocked_trigger() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    let id = server.put("q", &[], "a").await;
+    get(&server, "/queues/q")
+        .await
+        .is(200)
+        .has("<dt>Read by</dt>")
+        .has(&id)
+        .has_not("never start")
+        .has_not("id=\"deciding\"")
+        .has_not("id=\"conditions\"")
+        .has_not("id=\"flowchart\"");
+}
+
+#[tokio::test]
 async fn actions_are_done_and_said() {
     let server = Server::start().await;
     server.queue("q").await;

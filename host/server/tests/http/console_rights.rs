@@ -262,6 +262,15 @@ async fn a_queues_page_offers_what_may_be_done() {
         ("observer", Role::Observer, Grants::default()),
     ];
     let (guarded, admin, made) = Guarded::with(&tokens).await;
+    guarded
+        .form(
+            &admin,
+            "/queues/a/put",
+            "/queues/a/put",
+            "body=confidential",
+        )
+        .await
+        .is(303);
     let (put, pause) = ("href=\"/queues/a/put\"", "action=\"/queues/a/pause\"");
     let (enable, browse) = ("action=\"/queues/a/enable\"", "href=\"/queues/a/messages\"");
     let check = async |token: &str, has: &[&str]| {
@@ -269,6 +278,8 @@ async fn a_queues_page_offers_what_may_be_done() {
         for offer in [put, pause, enable, browse] {
             assert_eq!(page.text.contains(offer), has.contains(&offer), "{offer}");
         }
+        let shows_body = page.text.contains("confidential");
+        assert_eq!(shows_body, has.contains(&browse));
     };
     check(&made[0], &[put]).await;
     check(&made[1], &[pause]).await;
