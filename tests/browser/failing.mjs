@@ -78,7 +78,7 @@ async function keyboard(page, look) {
   await page.keyboard.press("ArrowUp");
   await look("find");
   await page.keyboard.press("Enter");
-  await page.getByText("Why it fails").waitFor();
+  await page.getByText("Cause of the failures").waitFor();
   await look("queue");
 }
 
@@ -94,8 +94,8 @@ async function formsSurvive(page, look) {
   await page.locator("#letters").waitFor();
   await put("payments.settle");
   await page.locator("[data-pick]").nth(4).waitFor();
-  await page.getByLabel("Tick all").check();
-  await page.getByRole("button", { name: "Redrive those ticked" }).click();
+  await page.getByLabel("Select all").check();
+  await page.getByRole("button", { name: "Redrive selected" }).click();
   await page.getByText("5 dead letters went back").waitFor();
   await page.getByText("New dead letters from payments.settle since the redrive").waitFor();
   assert.match(page.url(), /from=payments.settle/);
@@ -122,7 +122,7 @@ async function hostGone(page, look) {
   page.expectStatus(502);
   await page.route(`${url}/plugins`, (route) => route.fulfill({ status: 502, body: "Bad Gateway" }));
   await put("mail.notify");
-  await page.getByText(/does not answer. This page is from .*\d\d:\d\d/).waitFor();
+  await page.getByText(/is not responding. This page is from .*\d\d:\d\d/).waitFor();
   assert.equal(await page.locator(".stale tr.failing").count(), 4, "the old rows stay, greyed");
   await look("offline");
   await page.unrouteAll();

@@ -18,7 +18,7 @@ await withBrowser({ url, shots, executable }, async ({ open, shoot }) => {
   assert.ok(page.url().startsWith(`${url}/login`), page.url());
   await shoot(page, "login");
   await enter(page, "oncue_wrong");
-  await page.getByText("is not known to this host").waitFor();
+  await page.getByText("The token is invalid").waitFor();
 
   console.log("- with one the page that was asked for is there");
   await page.goto(`${url}/queues`);

@@ -48,7 +48,7 @@ async function story({ open, shoot }) {
   await shoot(page, "story-1-quarantined");
   await page.getByRole("link", { name: "orders" }).first().click();
   await shows(page, "Why it is quarantined");
-  await shows(page, "No version serves");
+  await shows(page, "No version is active");
 
   console.log("- it is fixed, and the page shows it live");
   drop("orders.wasm", (path) => copyFileSync(given("ONCUE_FIRST"), path));
@@ -60,7 +60,7 @@ async function story({ open, shoot }) {
   await page.getByRole("link", { name: "Put a message" }).click();
   await page.getByLabel("Body", { exact: true }).fill("trap");
   await page.getByLabel("Content type").fill("text/plain");
-  await page.getByLabel("Properties, one NAME=VALUE a line").fill("customer=Zoë\nlane=7");
+  await page.getByLabel("Properties, one NAME=VALUE per line").fill("customer=Zoë\nlane=7");
   await page.getByRole("button", { name: "Put", exact: true }).click();
   await shows(page, "is on \"orders\"");
   await page.goto(`${url}/dead-letters`);
@@ -69,14 +69,14 @@ async function story({ open, shoot }) {
 
   console.log("- its page has the trap and the log");
   await page.locator("#letters tbody th a").first().click();
-  await shows(page, "Why it is here");
+  await shows(page, "Why it was dead-lettered");
   await shows(page, "Backtrace");
   await shows(page, "the body says trap");
   assert.match(await page.locator("pre.bytes").innerText(), /^trap$/);
   await shows(page, "Zoë");
   await shoot(page, "story-4-dead-letter");
   await page.locator(".pairs a[href^='/tasks/']").click();
-  await shows(page, "The message in hand");
+  await shows(page, "Messages in flight");
   await shoot(page, "story-5-task");
 
   console.log("- the fixed version is dropped");
@@ -90,9 +90,9 @@ async function story({ open, shoot }) {
   console.log("- redriven, it is handled");
   await page.goto(`${url}/dead-letters`);
   await page.locator("input[data-pick]").first().check();
-  await page.getByRole("button", { name: "Redrive those ticked" }).click();
+  await page.getByRole("button", { name: "Redrive selected" }).click();
   await shows(page, "1 dead letter went back");
-  await shows(page, "No message has failed for good");
+  await shows(page, "There are no dead letters");
   await page.goto(`${url}/queues/orders`);
   await page.getByRole("row", { name: /committed/ }).first().waitFor();
   assert.ok(await page.locator("figure.flow").isHidden(), "the flowchart starts collapsed");
@@ -235,7 +235,7 @@ async function putting({ open, shoot }) {
   page.expectStatus(400);
   const path = `${url}/queues/audit.events/put`;
   const body = page.getByLabel("Body", { exact: true });
-  const kind = page.getByLabel("The body is typed as");
+  const kind = page.getByLabel("Body format");
   const press = () => page.getByRole("button", { name: "Put", exact: true }).click();
   const last = async () => {
     const text = await page.locator("#note").innerText();

@@ -107,8 +107,7 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
     let (code, _, err) = run(&home, &["status"], &url);
     assert_eq!(code, 4, "{err}");
     assert!(
-        err.contains("put it into ONCUE_TOKEN, or name its file with --token-file")
-            && err.contains("[not-authorized]"),
+        err.contains("set ONCUE_TOKEN or pass --token-file") && err.contains("[not-authorized]"),
         "{err}"
     );
     let (code, _, err) = run(&home, &["logs", "-f"], &url);
@@ -116,7 +115,7 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
     let wrong = [url[0], ("ONCUE_TOKEN", "oncue_wrong")];
     let (code, _, err) = run(&home, &["status"], &wrong);
     assert!(
-        code == 4 && err.contains("refuses the token of ONCUE_TOKEN: the token is not one"),
+        code == 4 && err.contains("rejected the token from ONCUE_TOKEN: the token is not one"),
         "{err}"
     );
     let with = [url[0], ("ONCUE_TOKEN", admin.as_str())];
@@ -339,7 +338,7 @@ fn tls_is_spoken_and_a_new_certificate_is_taken_while_old_connections_go_on() {
     std::fs::write(&certificate_file, "nonsense").expect("written");
     host.signal("HUP");
     until("the warning", || {
-        host.log().contains("the certificate in use stays")
+        host.log().contains("keeping the current certificate")
     });
     assert_eq!(status(&first).0, 0);
     // A new one is taken by new connections.

@@ -35,7 +35,7 @@ fn json_exports_and_logs_escape_what_a_terminal_would_obey() {
             "{line}: {out:?} {talk}"
         );
     }
-    until("the warning", || host.log().contains("is no setting"));
+    until("the warning", || host.log().contains("is not a setting"));
     assert!(host.log().contains(escaped));
 }
 

@@ -40,9 +40,9 @@ fn a_hang_up_has_the_log_filtered_as_the_file_says_now() {
     until("the change to be told", || host.log().contains(change));
     host.put("q", b"2");
     until("what is asked to be told", || questions(&host) > 0);
-    // What is no filter, or no settings file, changes nothing and is told.
+    // An invalid filter or settings file changes nothing, and the error is logged.
     for (number, (text, why)) in [
-        ("log = \"a=b=c\"\n", "is no filter"),
+        ("log = \"a=b=c\"\n", "not a valid filter"),
         ("log = debug\n", "oncue.toml"),
         ("lgo = \"debug\"\n", "is not a setting"),
     ]
@@ -53,9 +53,11 @@ fn a_hang_up_has_the_log_filtered_as_the_file_says_now() {
         host.signal("HUP");
         until("the refusal", || {
             let log = host.log();
-            let refusals = log.lines().filter(|line| line.contains("as before"));
+            let refusals = log
+                .lines()
+                .filter(|line| line.contains("current log filter"));
             refusals.filter(|line| line.contains(why)).count() > 0
-                && log.matches("filtered as before").count() == number + 1
+                && log.matches("current log filter").count() == number + 1
         });
     }
     let before = questions(&host);
@@ -74,7 +76,7 @@ fn a_flag_stays_above_the_file() {
     settings(&home, "log = \"debug\"\nlog-format = \"json\"\n");
     host.signal("HUP");
     until("the file to be read", || {
-        host.log().contains("the settings name the same filter")
+        host.log().contains("log filter is unchanged")
     });
     assert_eq!(changes(&host), [""; 0]);
     assert_eq!(host.stop(), 0);

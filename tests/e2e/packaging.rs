@@ -198,7 +198,7 @@ fn the_units_reload_with_nothing_but_a_shell() {
         shell.args(["-c", &script]).env("PATH", "/nonexistent");
         assert!(shell.status().unwrap().success());
         until("the reload", || {
-            host.log().matches("the same filter").count() == reloads
+            host.log().matches("filter is unchanged").count() == reloads
         });
     }
 }

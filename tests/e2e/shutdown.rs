@@ -26,8 +26,8 @@ fn sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
         let (code, log) = host.wait();
         assert_eq!(code, 0, "{log}");
         // Within the deadline: nothing had to be cut off.
-        assert!(log.contains("every task ended by itself"), "{log}");
-        assert!(!log.contains("requests were cut off"), "{log}");
+        assert!(log.contains("all tasks finished"), "{log}");
+        assert!(!log.contains("requests were aborted"), "{log}");
     }
     eprintln!("sigterm: {:?}", ledger.counts());
     for code in ledger.refusals() {
@@ -61,7 +61,7 @@ fn a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_uncharge
         host.signal("TERM");
         let (code, log) = host.wait();
         assert_eq!(code, 0, "{log}");
-        assert!(log.contains("cut off at the deadline"), "{log}");
+        assert!(log.contains("tasks were aborted"), "{log}");
     }
     std::fs::remove_file(home.plugins().join("sleeps.wasm")).unwrap();
     let host = home.start();
@@ -85,7 +85,7 @@ fn a_second_signal_ends_at_once_and_loses_nothing() {
     let (code, log) = host.wait();
     // The end may have come between the two.
     assert!(
-        code == 0 || log.contains("ended at once by a second signal"),
+        code == 0 || log.contains("immediately on a second signal"),
         "{code}: {log}"
     );
     ledger.drain_and_judge(&home);

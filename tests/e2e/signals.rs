@@ -40,6 +40,9 @@ fn signals_that_keep_coming_end_the_host_at_once() {
         !host.is_running()
     });
     let (code, log) = host.wait();
-    assert!(code == 1 && log.contains("ended at once"), "{code}: {log}");
+    assert!(
+        code == 1 && log.contains("exited immediately"),
+        "{code}: {log}"
+    );
     assert_eq!(home.start().depth("sleeps"), 1);
 }

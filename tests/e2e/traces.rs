@@ -643,7 +643,10 @@ fn what_cannot_be_sent_with_is_refused_at_the_start() {
     );
     let wrong = [("OTEL_EXPORTER_OTLP_HEADERS", "topsecret")];
     let no_header = said(&https, &wrong);
-    assert!(no_header.contains("part 1 is no header"), "{no_header}");
+    assert!(
+        no_header.contains("part 1 is not a valid header"),
+        "{no_header}"
+    );
     assert!(!no_header.contains("topsecret"), "{no_header}");
 }
 

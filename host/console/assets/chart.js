@@ -42,7 +42,7 @@
       scales: { x: { range: period }, y: { range: fromZero }, depth: { range: fromZero } },
       series: [
         { label: "at", value: "{HH}:{mm}:{ss}" },
-        ...["put", "left", "failed"].map((label) => ({ label, stroke: colour(label), width: 1.5, value: rate, points: dots })),
+        ...[["in", "put"], ["out", "left"], ["failed", "failed"]].map(([label, name]) => ({ label, stroke: colour(name), width: 1.5, value: rate, points: dots })),
         { label: "depth", stroke: colour("muted"), width: 1, dash: [4, 3], scale: "depth", points: { show: false } },
       ],
     }, points, place);

@@ -23,7 +23,7 @@
     pulse.textContent = { on: "live", held: "paused", off: "offline" }[state];
     document.body.classList.toggle("stale", state === "off");
     banner.hidden = state !== "off";
-    banner.textContent = `The host does not answer. This page is from ${shownAt.toLocaleString()}. Trying again.`;
+    banner.textContent = `The host is not responding. This page is from ${shownAt.toLocaleString()}. Trying again.`;
   }
 
   // Rows must not move while somebody picks or copies from them, nor a list of choices close.

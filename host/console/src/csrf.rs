@@ -19,7 +19,9 @@ impl Default for Csrf {
         let mut bytes = [0_u8; BYTES];
         // Without random bytes the token is empty, and every form is rejected.
         if let Err(error) = getrandom::fill(&mut bytes) {
-            tracing::error!("no random bytes for the console's forms: {error}");
+            tracing::error!(
+                "cannot generate the console's CSRF token, so its forms will be rejected: {error}"
+            );
             return Self(String::new());
         }
         Self(bytes.iter().map(|byte| format!("{byte:02x}")).collect())

@@ -84,7 +84,7 @@ impl DeadLetterQuery {
             .map_err(|_| {
                 Problem::new(
                     Code::InvalidParameter,
-                    "the cause is unknown; choose a group again",
+                    "the \"cause\" parameter is invalid; select the group again",
                 )
             })?;
         Ok(Self {
@@ -277,7 +277,7 @@ fn selection(
         let ids: Result<Vec<MessageId>, _> = form.all("id").map(str::parse).collect();
         filter.ids = ids.map_err(|error| Problem::new(Code::InvalidParameter, error))?;
         if filter.ids.is_empty() {
-            let detail = "nothing was done: no dead letter is ticked";
+            let detail = "nothing was done: no dead letter is selected";
             return Err(Problem::new(Code::InvalidParameter, detail).into());
         }
     }
@@ -300,7 +300,7 @@ pub(super) async fn redrive(
             .dead_letters()
             .redrive(&asked.queue, &filter, client)
             .await?;
-        Ok(result_notice(done, "went back to where they came from"))
+        Ok(result_notice(done, "went back to the source queue"))
     };
     back(&viewer, &after, done.await)
 }
@@ -311,7 +311,7 @@ pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
         let (asked, filter) = selection(&viewer, &form)?;
         confirmed(&form, "discard")?;
         let done = viewer.dead_letters().discard(&asked.queue, &filter).await?;
-        Ok(result_notice(done, "are discarded for good"))
+        Ok(result_notice(done, "permanently discarded"))
     };
     back(&viewer, &page_after(&form), done.await)
 }
@@ -321,19 +321,21 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let stayed = match done.stayed {
         0 => String::new(),
         stayed => format!(
-            " {} stayed: the queue they came from is gone or being cleared, or somebody has them \
-             in hand.",
+            " {} could not be processed, because the source queue is missing or being cleared, \
+             or a task or consumer is using them.",
             format::number(stayed)
         ),
     };
     let compiling = done.compiling.iter().map(|plugin| {
         format!(
-            " The next version of plugin \"{plugin}\" is still being compiled: until it is ready, \
-             the version before it gets them."
+            " The next version of plugin \"{plugin}\" is still being compiled, so the previous \
+             version handles them until it is ready."
         )
     });
     let quarantined = done.quarantined.iter().map(|plugin| {
-        format!(" The latest file of \"{plugin}\" was refused: the version before it gets them.")
+        format!(
+            " The latest file of \"{plugin}\" was rejected, so the previous version handles them."
+        )
     });
     let skipped = [(done.expired, "expired"), (done.resent, "already resent")];
     let skipped = skipped.into_iter().filter(|(count, _)| *count > 0);

@@ -105,7 +105,7 @@ impl Draft {
         editor
             .hidden
             .extend(is_new.then(|| ("new", "1".to_owned())));
-        let hint = "Of the queue: letters, digits, dots, - and _.";
+        let hint = "The queue's name. Use letters, digits, dots, - and _.";
         editor.fields.push(Field {
             is_fixed: !is_new,
             ..Field::new("name", String::new(), hint, form)
@@ -114,13 +114,14 @@ impl Draft {
             let schedule = known
                 .as_ref()
                 .and_then(|view| view.attributes.schedule.as_deref());
-            editor.intro = "The host puts a message at each time. An empty cron turns that off.";
+            editor.intro =
+                "The host puts a message at each scheduled time. Clear cron to turn it off.";
             editor.hidden.push(("part", SCHEDULE.to_owned()));
             editor
                 .fields
                 .extend(schedule_fields::fields(schedule, form));
         } else {
-            editor.intro = "An empty field takes the manifest's value, else the default.";
+            editor.intro = "Leave a field empty to use the manifest's value or the default.";
             editor.fields.extend(attribute_fields(known.as_ref(), form));
         }
         Ok(Self {

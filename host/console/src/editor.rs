@@ -148,7 +148,8 @@ impl Editor {
         if form.text("agreed") == self.digest() {
             return Ok(());
         }
-        let detail = "the form or the definition changed after the preview; look at it again";
+        let detail =
+            "the form or the definition changed after the preview; review the changes again";
         Err(Problem::new(Code::DefinitionsChanged, detail).into())
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn error(session: &Session, problem: &Problem) -> Response {
     };
     let written = page
         .render()
-        .unwrap_or_else(|_| "the page could not be written".to_owned());
+        .unwrap_or_else(|_| "the page could not be rendered".to_owned());
     secured((problem.status(), Html(mark_page(written))).into_response())
 }
 

@@ -61,7 +61,8 @@ impl Form {
         let content_type = content_type.unwrap_or_default().to_owned();
         let kind = essence(&content_type);
         if kind != FORM && kind != MULTIPART {
-            let detail = format!("content-type is not {FORM}; send the form of the page");
+            let detail =
+                format!("content-type is not {FORM}; submit the form from its console page");
             return Err(Problem::new(Code::UnsupportedMediaType, detail).into());
         }
         let (mut parts, body) = request.into_parts();
@@ -82,8 +83,8 @@ impl Form {
             None => viewer.console.csrf.is(carried),
         };
         if !is_ours {
-            let detail = "the form does not carry the token of this host, perhaps because the host \
-                          was restarted since; go back, load the page again and repeat it";
+            let detail = "the form's CSRF token is missing or invalid, perhaps because the host \
+                          was restarted; go back, reload the page and try again";
             return Err(Problem::new(Code::ForeignOrigin, detail).into());
         }
         Ok((form, payload))
@@ -92,10 +93,11 @@ impl Form {
     /// Parses a `multipart/form-data` body.
     fn with_files(bytes: &Bytes, content_type: &str) -> Result<Self, PageError> {
         let parts = multipart::boundary_of(content_type)
-            .ok_or("it names no boundary")
+            .ok_or("the multipart boundary is missing")
             .and_then(|boundary| multipart::parse(bytes, &boundary));
         let parts = parts.map_err(|fault| {
-            let detail = format!("the form cannot be read: {fault}; send the form of the page");
+            let detail =
+                format!("the form cannot be read: {fault}; submit the form from its console page");
             Problem::new(Code::InvalidParameter, detail)
         })?;
         let (mut fields, mut file) = (Vec::new(), None);

@@ -202,32 +202,32 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
         "ok" => {}
         "full" => warn(
             true,
-            "The disk is full: puts are refused and no task starts. Make room; the store goes on \
-             by itself.",
+            "The disk is full, so puts are rejected and no tasks start. Free some space, and the \
+             store resumes automatically.",
         ),
         "unconfirmed" => warn(
             true,
-            "The database does not answer: puts wait and no task starts. The store goes on by \
-             itself, here or on another host.",
+            "The database is not responding, so puts wait and no tasks start. The store resumes \
+             automatically, on this host or another.",
         ),
         "moved" => warn(
             true,
-            "This host has lost the store; the next owner goes on.",
+            "This host no longer owns the store. Another host will take over.",
         ),
         other => warn(
             true,
             &format!(
-                "The store does not write ({other}): restart the host after a look at the disk."
+                "The store has stopped writing ({other}). Check the disk, then restart the host."
             ),
         ),
     }
     if status.phase != "running" {
-        warn(true, "The host is stopping: no task starts.");
+        warn(true, "The host is stopping, so no tasks start.");
     }
     if status.paused {
         warn(
             false,
-            "The host is paused: no task starts. Puts and gets go on.",
+            "The host is paused, so no tasks start. Puts and gets still work.",
         );
     }
     warnings

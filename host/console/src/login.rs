@@ -32,8 +32,8 @@ pub(super) async fn show(
 ) -> PageResult {
     let fault = match params.text("failed") {
         "" => None,
-        "rate-limited" => Some("Too many tokens were tried from here. Wait a moment."),
-        _ => Some("The token is not one of this host, was revoked, or has expired."),
+        "rate-limited" => Some("Too many login attempts from this address. Try again shortly."),
+        _ => Some("The token is invalid, revoked or expired."),
     };
     let (csrf, cookie) = form_token(&headers, server.security().is_secure());
     let form = page(&Login {

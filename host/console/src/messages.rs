@@ -98,7 +98,7 @@ pub(super) async fn retry(it: OnQueue) -> Response {
 
     let notice = |count| {
         format!(
-            "{} stopped waiting for a retry.",
+            "{} released for immediate retry.",
             format::of(count, "message")
         )
     };

@@ -16,7 +16,7 @@ pub(super) fn page(template: &impl Template) -> PageResult {
     match template.render() {
         Ok(text) => Ok(Html(mark_page(text)).into_response()),
         Err(error) => {
-            tracing::error!("a page could not be written: {error}");
+            tracing::error!("cannot render a console page: {error}");
             Err(PageError(Problem::internal()))
         }
     }

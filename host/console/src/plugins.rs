@@ -297,7 +297,7 @@ pub(super) async fn roll_back(
     let done = viewer.plugins().roll_back(&plugin, Some(&shown)).await;
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
-        format!("Version {digest} of \"{plugin}\" serves until the plugin's file changes.")
+        format!("Version {digest} of \"{plugin}\" is active until the plugin's file changes.")
     });
     Ok(back(&viewer, &page_of(&plugin), done.map_err(Into::into)))
 }
@@ -317,7 +317,7 @@ pub(super) async fn pause(
     let done = viewer.processes().pause(&process, paused).await;
     let done = done.map(|_| {
         if paused {
-            format!("Process \"{process}\" is paused: no task starts for its queues.")
+            format!("Process \"{process}\" is paused. No tasks start for its queues.")
         } else {
             format!("Process \"{process}\" is resumed.")
         }

@@ -167,7 +167,7 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
             match it.viewer.messages().put(request, repeatable).await {
                 Ok(PutAnswer { id, .. }) => {
                     if it.queue.is_remote() {
-                        let done = format!("Message {id} is on its way.");
+                        let done = format!("Message {id} is queued for transmission.");
                         return Ok(back(
                             &it.viewer,
                             &format!("/queues/{}/put", it.queue),
@@ -247,7 +247,7 @@ fn read_body(form: &Form, options: &mut PutOptions) -> Result<Bytes, String> {
     let is_json = form.text("kind") == "json";
     let body = match &form.file {
         Some(_) if !typed.is_empty() => {
-            return Err("is typed, and a file is chosen too; empty one of them".to_owned());
+            return Err("is given both as text and as a file; use only one of them".to_owned());
         }
         Some(file) => {
             let kind = file.content_type.clone().filter(|_| !is_json);
@@ -283,7 +283,7 @@ fn from_hex(text: &str) -> Result<Vec<u8>, String> {
     if !pairs.remainder().is_empty() {
         let count = digits.len();
         return Err(format!(
-            "has {count} digits, and a byte has two; write the one that is missing"
+            "has {count} digits, but each byte needs two; add the missing digit"
         ));
     }
     Ok(pairs.map(|pair| pair[0] << 4 | pair[1]).collect())

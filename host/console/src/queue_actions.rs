@@ -71,7 +71,7 @@ pub(super) async fn pause(it: OnQueue) -> Response {
     let done = it.viewer.queues().pause(queue, paused).await;
     it.back(done.map(|_| {
         if paused {
-            format!("Queue \"{queue}\" is paused: no task starts for it.")
+            format!("Queue \"{queue}\" is paused. No tasks start for it.")
         } else {
             format!("Queue \"{queue}\" is resumed.")
         }
@@ -141,7 +141,7 @@ pub(super) async fn release(
 ) -> Result<Response, PageError> {
     let IdPath(id) = id?;
     let done = it.viewer.messages().release(&it.queue, id).await;
-    let done = done.map(|()| format!("Message {id} is released: it may be taken at once."));
+    let done = done.map(|()| format!("Message {id} is released and available immediately."));
     let list = format!("/queues/{}/messages", it.queue);
     let path = return_path(&it.form, &list);
     Ok(back(&it.viewer, path, done.map_err(Into::into)))
@@ -167,7 +167,7 @@ pub(super) async fn pause_host(viewer: Viewer, form: Form) -> Response {
     let paused = form.text("paused") == "true";
     let done = viewer.host().pause(paused).await;
     let word = if paused {
-        "paused: no task starts."
+        "paused. No tasks start."
     } else {
         "resumed."
     };

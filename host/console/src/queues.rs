@@ -74,7 +74,7 @@ impl TriggerBadge {
             Some(reason) if view.running > 0 && is_busy(reason) => Self {
                 tone: "good",
                 word: "runs".to_owned(),
-                text: format::of(u64::from(view.running), "task") + " in process",
+                text: format::of(u64::from(view.running), "task") + " running",
             },
             Some("empty") => badge("calm", "idle"),
             Some("trigger-type-none") => badge("calm", "no trigger"),

@@ -12,8 +12,8 @@ pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
     };
     let cron = "Minute, hour, day, month, weekday: 0 6 * * MON-FRI. Or @hourly, @daily, @monthly.";
     let zone = "Such as Europe/Berlin; UTC if empty.";
-    let missed = "Times missed while the host was down: put once for all of them, or skip.";
-    let overlap = "While the last run's message is still on the queue: allow another, or skip.";
+    let missed = "For runs missed while the host was down, put one message or skip them.";
+    let overlap = "If the previous run's message is still on the queue, put another or skip.";
     let properties = |schedule: &Schedule| {
         let pairs = schedule.properties.iter();
         pairs
@@ -31,16 +31,18 @@ pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
             choices: Overlap::WORDS.iter().map(|(word, _)| *word).collect(),
             ..field("overlap", overlap, |it| it.overlap.as_str().to_owned())
         },
-        field("content-type", "Of each message.", |it| {
+        field("content-type", "Used for every scheduled message.", |it| {
             it.content_type.clone().unwrap_or_default()
         }),
         Field {
             has_lines: true,
-            ..field("body", "Of each message.", |it| it.body.clone())
+            ..field("body", "Used for every scheduled message.", |it| {
+                it.body.clone()
+            })
         },
         Field {
             has_lines: true,
-            ..field("properties", "One NAME=VALUE a line.", properties)
+            ..field("properties", "One NAME=VALUE per line.", properties)
         },
     ]
 }

@@ -60,6 +60,6 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 /// Puts the schedule's message immediately.
 pub(super) async fn run(it: OnQueue) -> Response {
     let done = it.viewer.queues().run_schedule(&it.queue).await;
-    let notice = done.map(|id| format!("Message {id} is put to \"{}\".", it.queue));
+    let notice = done.map(|id| format!("Message {id} was put to \"{}\".", it.queue));
     back(&it.viewer, PATH, notice.map_err(Into::into))
 }

@@ -79,7 +79,8 @@ pub(super) async fn login(
     if !is_own_origin(&parts.headers, security.access.is_enforced())
         && given_form_token(&parts.headers, security.is_secure()) != Some(form.text("csrf"))
     {
-        let detail = "the form is not that of this host's login page; load /login again";
+        let detail =
+            "the login form's CSRF token is missing or invalid; reload /login and try again";
         return Err(Problem::new(Code::ForeignOrigin, detail));
     }
     match session.tokens().login(form.text("token")) {

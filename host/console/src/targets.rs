@@ -21,7 +21,10 @@ async fn act(viewer: &Viewer, name: Named, action: CircuitAction) -> PageResult 
     let done = viewer.host().circuit(&name?.0, action).await;
     let notice = done.map(|target| {
         if target.is_open() {
-            format!("The next message that is due probes \"{}\".", target.name)
+            format!(
+                "The next available message will be used to probe \"{}\".",
+                target.name
+            )
         } else {
             format!("The circuit of \"{}\" is closed.", target.name)
         }

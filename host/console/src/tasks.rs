@@ -305,7 +305,7 @@ fn uses(
             share: share(cost.fuel, fuel.map(|fuel| fuel.saturating_mul(calls))),
         },
         ResourceUsage {
-            what: "Memory, highest",
+            what: "Peak memory",
             used: format::bytes(cost.peak_memory),
             limit: memory.map(format::bytes),
             share: share(cost.peak_memory, memory),
@@ -317,7 +317,7 @@ fn uses(
             share: share(guest, deadline.map(|time| time.saturating_mul(calls))),
         },
         ResourceUsage {
-            what: "Time of the task",
+            what: "Total task time",
             used: format::duration(time),
             limit: whole.map(format::duration),
             share: share(time, whole),

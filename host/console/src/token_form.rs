@@ -28,8 +28,8 @@ const GRANTS: [(Right, &str); 8] = [
     (Right::Transfer, "Queues it may deliver to over a channel."),
 ];
 
-const ROLES: &str = "An application has only its grants. An observer sees the host, but no \
-                     message. An operator also browses, defines and operates every queue.";
+const ROLES: &str = "An application has only its grants. An observer can see the host but not \
+                     messages. An operator also browses, defines and operates every queue.";
 
 /// The state of the token form, together with the token's current definition.
 struct Draft {
@@ -43,7 +43,7 @@ fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
     let field = |name, hint, read: &dyn Fn(&Token) -> String| {
         Field::new(name, known.map(read).unwrap_or_default(), hint, form)
     };
-    let name = "Stands in the audit log and on each message that it puts.";
+    let name = "Shown in the audit log and on each message put with this token.";
     let mut fields = vec![
         Field {
             is_fixed: known.is_some(),
@@ -55,7 +55,11 @@ fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
                 .to_vec(),
             ..field("role", ROLES, &|it| it.identity.role.to_string())
         },
-        field("expires", "From now, such as 90d; never if empty.", &end_of),
+        field(
+            "expires",
+            "The lifetime from now, such as 90d. Leave empty for no expiry.",
+            &end_of,
+        ),
     ];
     fields.extend(GRANTS.map(|(right, hint)| {
         field(right.as_str(), hint, &|it| {
@@ -81,8 +85,8 @@ impl Draft {
             title,
             "/tokens/define",
         );
-        editor.intro = "Grants are names or patterns between commas, such as: orders, audit.* \
-                        (secrets are granted only with \"oncue token create\").";
+        editor.intro = "Grants are comma-separated queue names or patterns, such as: orders, \
+                        audit.* (secrets are granted only with \"oncue token create\").";
         editor
             .hidden
             .extend(is_new.then(|| ("new", "1".to_owned())));
@@ -194,7 +198,7 @@ pub(super) async fn apply(viewer: Viewer, form: Form) -> PageResult {
         Ok(None) => Ok(back(
             &viewer,
             PATH,
-            Ok("The token is altered; its secret stays.".to_owned()),
+            Ok("The token is altered. Its secret is unchanged.".to_owned()),
         )),
         Ok(secret) => listed(&viewer, frame, secret),
         Err(error) => draft.editor.refused(&error),

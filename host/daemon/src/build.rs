@@ -15,7 +15,7 @@ const REVISION: Option<&str> = option_env!("ONCUE_REVISION");
 /// The text that `--version` prints: the version, revision, target and Wasmtime version.
 pub static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let build = view();
-    let revision = build.revision.as_deref().unwrap_or("not named");
+    let revision = build.revision.as_deref().unwrap_or("unknown");
     format!(
         "{VERSION}\nrevision: {revision}\ntarget: {}\nwasmtime: {}",
         build.target, build.wasmtime

@@ -73,9 +73,11 @@ fn make_sandbox(config: &Config, new: NewSandbox) -> Result<Sandbox, Failure> {
         slots,
         pools: pools(workers(config)),
     })
-    .context("the sandbox cannot be made")?;
+    .context("cannot create the sandbox")?;
     if !sandbox.limits().pooled {
-        tracing::warn!("the system refused the pool of instances: tasks start more slowly");
+        tracing::warn!(
+            "cannot reserve memory for the instance pool, so tasks will start more slowly"
+        );
     }
     Ok(sandbox)
 }
@@ -115,7 +117,9 @@ fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     let raised = wanted.at_least(ManagerConfig::default().default_demand);
     if raised.memory > wanted.memory {
         let memory = format_bytes(raised.memory);
-        tracing::warn!("memory for tasks is raised to {memory}, so that one usual task fits");
+        tracing::warn!(
+            "memory for tasks is raised to {memory}, so that one task with default limits fits"
+        );
     }
     raised
 }

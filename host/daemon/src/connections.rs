@@ -26,8 +26,8 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     if allowed < bound {
         bound = allowed;
         tracing::warn!(
-            "max-connections needs {needed} open files and the system allows {files}, so {bound} \
-             connections are taken; raise \"ulimit -n\" or LimitNOFILE="
+            "max-connections needs {needed} open files and the system allows {files}, so \
+             connections are limited to {bound}; raise \"ulimit -n\" or LimitNOFILE="
         );
     }
     if let Some(each) = config
@@ -35,7 +35,7 @@ pub(super) fn options(config: &Config) -> ServerOptions {
         .filter(|each| *each > bound)
     {
         tracing::warn!(
-            "connections-per-address is {each}, but all addresses together have {bound}; raise \
+            "connections-per-address is {each}, but the total connection limit is {bound}; raise \
              max-connections too"
         );
     }

@@ -17,6 +17,6 @@ pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
         }
         _ => return Ok(()),
     };
-    let message = format!("the host has ended, and {why} [{}]", Code::StoreStopped);
+    let message = format!("the host has exited, and {why} [{}]", Code::StoreStopped);
     Err(Failure::new(Exit::Failed, message))
 }

@@ -113,8 +113,8 @@ pub fn record_store(data: &Path) {
 pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     if data.join(STORE).exists() {
         let message = format!(
-            "data directory \"{}\" holds a store of its own; name another --data-dir, and move \
-             the messages with `oncue backup` and `oncue restore`",
+            "data directory \"{}\" holds a local store; name another --data-dir, and move the \
+             messages with `oncue backup` and `oncue restore`",
             data.display()
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
@@ -163,7 +163,7 @@ impl Home {
             ("plugins", &plugins, made_plugins),
         ] {
             made.with_context(|| {
-                format!("{what} directory \"{}\" cannot be made", path.display())
+                format!("{what} directory \"{}\" cannot be created", path.display())
             })?;
         }
         if let Err(error) = undo_group_write(&data) {

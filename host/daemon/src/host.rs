@@ -183,7 +183,8 @@ pub(super) fn plugin_directory(
     home: &Home,
     runtime: &TaskRuntime,
 ) -> Result<PluginDirectoryConfig, Failure> {
-    let command = CompileCommand::this_binary().context("find this program, to compile with")?;
+    let command =
+        CompileCommand::this_binary().context("locate this executable to run the compiler")?;
     let limits = Capacity {
         total: Demand {
             memory: runtime.capacity.memory,
@@ -215,11 +216,14 @@ pub async fn end_host(host: Host, deadline: Duration) {
         .await
         .is_err()
     {
-        tracing::error!("the plugins directory could not be stopped");
+        tracing::error!("the plugin watcher could not be stopped");
     }
     if host.manager.shutdown(deadline).await {
-        tracing::info!("stopped; every task ended by itself");
+        tracing::info!("stopped; all tasks finished");
     } else {
-        tracing::warn!("stopped; tasks were cut off at the deadline, their messages are back");
+        tracing::warn!(
+            "stopped; tasks were aborted at the shutdown deadline, and their messages were \
+             requeued"
+        );
     }
 }

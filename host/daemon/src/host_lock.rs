@@ -40,7 +40,8 @@ impl HostLock {
             // A host must be able to start on a disk without free inodes.
             Err(TryLockError::Error(error)) => {
                 let path = path.display();
-                tracing::warn!(%error, "\"{path}\" is not locked; a restore will miss this host");
+                tracing::warn!(%error, "\"{path}\" cannot be locked, so a restore will not \
+                                        detect that this host is running");
                 Ok(Self { _file: None })
             }
         }

@@ -28,10 +28,11 @@ const BODIES_AT_ONCE: u64 = 16;
 /// settings.
 pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure> {
     let listener = TcpListener::bind(address).map_err(|error| {
-        let text = format!("address \"{address}\" cannot be listened on: {error}");
+        let text = format!("cannot listen on address \"{address}\": {error}");
         match error.kind() {
             io::ErrorKind::AddrInUse => {
-                let cure = "end the host that has it, or name another with --listen";
+                let cure =
+                    "stop the process that is using it, or choose another address with --listen";
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }
             io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),
@@ -50,9 +51,7 @@ pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure
 }
 
 pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Failure> {
-    Ok(listener
-        .local_addr()
-        .context("read the address that is listened on")?)
+    Ok(listener.local_addr().context("read the listen address")?)
 }
 
 /// Serves HTTP for a host with a local store, until the returned sender is dropped.
@@ -121,7 +120,7 @@ pub fn server_result(ended: Result<io::Result<Stopped>, JoinError>) -> Result<()
     match ended {
         Ok(Ok(Stopped::Clean)) => Ok(()),
         Ok(Ok(Stopped::CutOff)) => {
-            tracing::warn!("requests were cut off: they took too long to finish");
+            tracing::warn!("requests were aborted because they did not finish before shutdown");
             Ok(())
         }
         Ok(Err(error)) => Err(Failure::new(

@@ -113,8 +113,8 @@ fn replacing<S: 'static>(handle: Handle<EnvFilter, S>) -> Replace {
 fn filter(written: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(format!("{QUIET},{written}")).map_err(|error| {
         let message = format!(
-            "setting \"log\" is {written:?}, which is no filter ({error}); use a level such as \
-             info, or TARGET=LEVEL between commas"
+            "setting \"log\" is {written:?}, which is not a valid filter ({error}); use a level \
+             such as info, or comma-separated TARGET=LEVEL pairs"
         );
         Failure::coded(Code::InvalidConfiguration, message)
     })
@@ -125,9 +125,9 @@ impl Log {
     /// the current filter if the settings are invalid.
     pub(super) fn follow(&self, settings: Result<Config, Failure>, audit: Option<&Audit>) {
         match settings.and_then(|config| self.refilter(config.text("log"))) {
-            Ok(None) => tracing::info!("the settings name the same filter of the log"),
+            Ok(None) => tracing::info!("settings reloaded; the log filter is unchanged"),
             Ok(Some(change)) => {
-                tracing::warn!(change, "the log is filtered otherwise now");
+                tracing::warn!(change, "log filter changed");
                 if let Some(audit) = audit {
                     audit.note_host("log-filter", &change);
                 }
@@ -135,7 +135,10 @@ impl Log {
             Err(failure) => {
                 let (message, faults) = (failure.message, failure.faults.join("; "));
                 let why = if faults.is_empty() { message } else { faults };
-                tracing::error!(why, "the log is filtered as before");
+                tracing::error!(
+                    why,
+                    "cannot reload the settings; keeping the current log filter"
+                );
             }
         }
     }

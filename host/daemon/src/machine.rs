@@ -148,7 +148,7 @@ pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64
         return best;
     }
     if let Err(error) = fs::write(file, format!("{engine} {rate}\n")) {
-        tracing::debug!(file = %file.display(), %error, "the fuel rate is not kept");
+        tracing::debug!(file = %file.display(), %error, "cannot cache the measured fuel rate");
     }
     rate
 }

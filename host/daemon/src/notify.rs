@@ -85,6 +85,6 @@ pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
 
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "the service manager cannot be told of the host's state");
+        tracing::warn!(%error, "cannot send a status notification to systemd");
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     let access = Access::load(data, mode, rate);
     let access = access.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
     if mode == Mode::Off {
-        tracing::warn!("setting \"auth\" is off: whoever reaches this host may do everything");
+        tracing::warn!("setting \"auth\" is off: anyone who can reach this host has full access");
     }
     let tls = tls(config)?;
     Ok(Security {
@@ -68,7 +68,7 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
 /// Loads the TLS certificate and key, or returns `None` if neither is configured.
 fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
     let lonely = |there: &str, missing: &str| {
-        let message = format!("setting \"{there}\" is there and \"{missing}\" is not; set both");
+        let message = format!("setting \"{there}\" is set but \"{missing}\" is not; set both");
         Err(Failure::coded(Code::InvalidConfiguration, message))
     };
     match (config.optional("tls-cert"), config.optional("tls-key")) {

@@ -60,7 +60,7 @@ impl Signals {
 pub(crate) fn forced_exit(signal: &str) -> Failure {
     Failure::new(
         Exit::Failed,
-        format!("ended at once by a second signal ({signal})"),
+        format!("exited immediately on a second signal ({signal})"),
     )
 }
 
@@ -70,7 +70,7 @@ pub fn start_runtime() -> Result<(Runtime, Signals), Failure> {
         .enable_all()
         .thread_name("oncue-io")
         .build()
-        .context("start the threads for input and output")?;
+        .context("start the I/O threads")?;
     // Install the handlers first, so that a signal during startup leads to a clean shutdown.
     let signals = {
         let _entered = runtime.enter();

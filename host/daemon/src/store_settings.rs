@@ -26,7 +26,7 @@ pub(super) fn invalid(message: impl std::fmt::Display) -> Failure {
 pub(super) fn check(config: &Config) -> Result<Postgres, Failure> {
     if config.is_on("volatile") {
         return Err(invalid(
-            "settings \"store\" and \"volatile\" exclude each other; remove one",
+            "settings \"store\" and \"volatile\" cannot be used together; remove one",
         ));
     }
     let lease = config.duration("store-lease");
@@ -39,7 +39,7 @@ pub(super) fn check(config: &Config) -> Result<Postgres, Failure> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.:".contains(it);
     if name.len() > MAX_NAME || !name.chars().all(is_plain) {
         return Err(invalid(format!(
-            "setting \"host-name\" is no name; use up to {MAX_NAME} letters, digits and - _ . :"
+            "setting \"host-name\" is invalid; use up to {MAX_NAME} letters, digits and - _ . :"
         )));
     }
     // If `listen` contains a host name, it is checked later, once it has been bound.
@@ -73,7 +73,7 @@ fn url(config: &Config, bound: SocketAddr) -> Result<String, Failure> {
     let Some(text) = config.optional("advertise").filter(|url| *url != "auto") else {
         if bound.ip().is_unspecified() {
             return Err(invalid(format!(
-                "other hosts cannot connect to {bound}; say where they reach this one with \
+                "other hosts cannot connect to {bound}; set this host's public URL with \
                  --advertise {scheme}://NAME:PORT"
             )));
         }
@@ -94,7 +94,7 @@ fn url(config: &Config, bound: SocketAddr) -> Result<String, Failure> {
     });
     usable.ok_or_else(|| {
         invalid(format!(
-            "setting \"advertise\" is no address that other hosts can use; write \
+            "setting \"advertise\" is not a URL that other hosts can use; write \
              {scheme}://NAME:PORT, with no user and no path"
         ))
     })

@@ -30,7 +30,7 @@ pub enum TlsError {
         source: io::Error,
     },
     /// The file does not contain a valid PEM certificate or key.
-    #[error("{what} file \"{path}\" has no {what} in PEM: {fact} [invalid-configuration]")]
+    #[error("{what} file \"{path}\" contains no PEM {what}: {fact} [invalid-configuration]")]
     Malformed {
         /// The kind of file: `certificate` or `key`.
         what: &'static str,
@@ -106,7 +106,7 @@ impl Tls {
                 true
             }
             Err(error) => {
-                tracing::warn!("{error}; the certificate in use stays");
+                tracing::warn!("{error}; keeping the current certificate");
                 false
             }
         }
@@ -142,7 +142,7 @@ fn read(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsError> {
         .map_err(|error| malformed("certificate", certificate, error.to_string()))
         .and_then(|chain| {
             if chain.is_empty() {
-                let fact = "there is none in it".to_owned();
+                let fact = "no certificate block was found".to_owned();
                 return Err(malformed("certificate", certificate, fact));
             }
             Ok(chain)
@@ -150,7 +150,7 @@ fn read(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsError> {
     let bytes = read_file("key", key)?;
     // The parser's error is not reported, because it could quote part of the key.
     let key_of_pem = PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|_error| malformed("key", key, "none can be read in it".to_owned()))?;
+        .map_err(|_error| malformed("key", key, "no private key could be parsed".to_owned()))?;
     let refused = |source| TlsError::Refused {
         certificate: certificate.to_owned(),
         key: key.to_owned(),
@@ -208,7 +208,7 @@ mod tests {
         };
         check("c.pem", "k2.pem", "cannot be used together");
         check("none.pem", "k.pem", "cannot be read");
-        check("k.pem", "k.pem", "has no certificate in PEM");
+        check("k.pem", "k.pem", "contains no PEM certificate");
         check("c.pem", "c.pem", "has no key in PEM");
     }
 

@@ -51,12 +51,12 @@ fn token_and_certificates_are_renewed_without_a_restart() {
         "is defined",
     );
     fails("secret \"key\" is not set");
-    paris.says("doctor", 1, "it has no token");
+    paris.says("doctor", 1, "its token cannot be read");
     let first = berlin.token_for("first", &["--transfer", "*"]);
     paris.set_secret("key", &first);
     fails("\"ca\" cannot be read");
     trust(&paris);
-    fails("ca-file must vouch");
+    fails("a CA in ca-file");
     trust(&berlin);
     paris.says("channel ping berlin", 0, "was answered");
     paris.put("orders@berlin", b"1");

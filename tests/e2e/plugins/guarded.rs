@@ -127,7 +127,7 @@ fn a_secret_of_the_environment_is_given_too_and_the_hosts_own_is_not() {
     );
     assert!(!told.contains("hidden"), "{told}");
     assert!(
-        !host.log().contains("ONCUE_SECRET_OTHER is no setting"),
+        !host.log().contains("ONCUE_SECRET_OTHER is not a setting"),
         "{}",
         host.log()
     );

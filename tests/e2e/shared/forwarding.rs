@@ -375,6 +375,6 @@ fn hosts_speak_tls_with_each_other_and_check_the_certificate() {
     ask(&a, "status");
     let distrustful = join(&homes[2], &url, "c", &flags[..6]);
     until("a warning", || {
-        distrustful.log().contains("ca-file must vouch")
+        distrustful.log().contains("a CA in ca-file")
     });
 }

@@ -112,7 +112,7 @@ fn the_doctor_fails_store_settings_that_a_start_would_refuse() {
     std::fs::create_dir_all(home.data().join("copy")).unwrap();
     fails(&[], "with --store");
     std::fs::create_dir_all(home.data().join("store")).unwrap();
-    fails(&["--store", &url], "a store of its own");
+    fails(&["--store", &url], "holds a local store");
 }
 
 #[test]

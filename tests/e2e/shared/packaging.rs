@@ -180,7 +180,7 @@ fn pods_start_with_the_first_token_pass_their_probes_and_outlive_the_database() 
         .map(|home| unverified(home.start_with(&[], &environment)));
     serve_with_the_token_only(&pods, &admin);
     let log = pods[0].log();
-    for warning in log.lines().filter(|line| line.contains("is no setting")) {
+    for warning in log.lines().filter(|line| line.contains("is not a setting")) {
         assert!(!environment.iter().any(|(name, _)| warning.contains(name)));
     }
     let all_pass = |probe: &str| {

@@ -128,7 +128,7 @@ fn a_worker_with_a_wrong_token_url_or_certificate_ends_and_says_what_to_do() {
     };
     let (url, good) = (&host.url, ["--ca-file", pem, "--token", &farm]);
     check(url, &good[..2], 4, "--token-file");
-    check(url, &good[2..], 5, "ca-file must vouch");
+    check(url, &good[2..], 5, "a CA in ca-file");
     check(
         url,
         &["--ca-file", pem, "--token", &other],

@@ -80,10 +80,7 @@ fn calls_on_a_worker_keep_to_their_grants_and_are_finished_when_either_side_stop
     until("the host to drain", || host.get("/readyz").status == 503);
     webs[2].release();
     let (code, log) = host.wait();
-    assert!(
-        code == 0 && log.contains("every task ended by itself"),
-        "{log}"
-    );
+    assert!(code == 0 && log.contains("all tasks finished"), "{log}");
     assert_eq!(home.start_with(&QUICK, &[]).depth("http-client.out"), 4);
 }
 

@@ -304,10 +304,10 @@ pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<Stri
     let told = |name: &String| {
         let meant = nearest(name, known.iter().map(String::as_str));
         let cure = meant.map_or_else(
-            || "see \"oncue config show\" for those that are".to_owned(),
+            || "see \"oncue config show\" for the list of settings".to_owned(),
             |meant| format!("did you mean {meant}?"),
         );
-        format!("variable {name} is no setting and is passed over; {cure}")
+        format!("variable {name} is not a setting and is ignored; {cure}")
     };
     unknown.iter().map(told).collect()
 }
@@ -344,7 +344,7 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
             }
             // The value is not quoted in the error, because it may contain a password.
             _ if name == "store" => faults.push(format!("\"store\" (file {path}) must be a URL")),
-            _ => faults.push(format!("\"{name}\" (file {path}) is {value}; use a text")),
+            _ => faults.push(format!("\"{name}\" (file {path}) is {value}; use a string")),
         }
     }
     found
@@ -443,7 +443,7 @@ mod tests {
         let told = unknown_variables(names.into_iter().map(str::to_owned));
         assert_eq!(told.len(), 2, "{told:?}");
         assert!(
-            told[0].contains("variable ONCUE_ is no setting"),
+            told[0].contains("variable ONCUE_ is not a setting"),
             "{told:?}"
         );
         assert!(told[1].ends_with("did you mean ONCUE_LISTEN?"), "{told:?}");

@@ -57,11 +57,11 @@ fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
         match item {
             Ok(PemItem::Certificate(certificate)) => found.push(certificate),
             Ok(_) => {}
-            Err(error) => return Err(wrong(format!("is no PEM: {error}"))),
+            Err(error) => return Err(wrong(format!("is not valid PEM: {error}"))),
         }
     }
     if found.is_empty() {
-        return Err(wrong("has no certificate in PEM".to_owned()));
+        return Err(wrong("contains no PEM certificate".to_owned()));
     }
     Ok(found)
 }
@@ -74,7 +74,9 @@ pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
             "has no subjectAltName (its CN does not count)"
         }
         CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>()? {
-            webpki::Error::CaUsedAsEndEntity => "is an authority's (CA:TRUE), not a server's",
+            webpki::Error::CaUsedAsEndEntity => {
+                "is a CA certificate (CA:TRUE), not a server certificate"
+            }
             webpki::Error::UnsupportedCertVersion => "is of version 1, without subjectAltName",
             _ => return None,
         },
@@ -88,8 +90,8 @@ pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
         "DNS"
     };
     Some(format!(
-        "has a certificate that {fact}; make another for its key, and give it to both sides: \
-         openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
+        "has a certificate that {fact}; create a new one for the same key and install it on both \
+         sides: openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
          -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
     ))
 }
@@ -129,7 +131,7 @@ mod tests {
         };
         check("cannot be read");
         std::fs::write(&path, "nothing").expect("written");
-        check("has no certificate in PEM");
+        check("contains no PEM certificate");
         assert!(config(None).is_ok());
     }
 }

@@ -52,7 +52,7 @@ impl Token {
         let header = is_token.then(|| HeaderValue::try_from(format!("Bearer {token}")).ok());
         let mut header = header.flatten().ok_or_else(|| {
             let message =
-                format!("{source} does not hold a token; make one with \"oncue token create\"");
+                format!("{source} does not hold a token; create one with \"oncue token create\"");
             Failure::coded(Code::InvalidConfiguration, message)
         })?;
         header.set_sensitive(true);
@@ -77,8 +77,9 @@ impl Token {
             && is_in_current_folder(Path::new(config.text("token-file")));
         (!is_the_folders).then(|| {
             format!(
-                "that of {source} was not sent, because \"{setting}\" comes from the \
-                 {DEFAULT_FILE} of this folder; if you trust that file, add --config {DEFAULT_FILE}"
+                "the token from {source} was not sent, because \"{setting}\" comes from the \
+                 {DEFAULT_FILE} in the working directory; if you trust that file, add --config \
+                 {DEFAULT_FILE}"
             )
         })
     }
@@ -108,17 +109,17 @@ fn is_in_current_folder(file: &Path) -> bool {
 pub fn wanted(base: &str, token: Option<&Token>, refused: &Failure) -> Failure {
     let message = match token {
         None => format!(
-            "host \"{base}\" asks for a token, and none was given; put it into {TOKEN_VARIABLE}, \
-             or name its file with --token-file (\"oncue token create\" makes one, on the host's \
-             data directory)"
+            "host \"{base}\" requires a token, but none was given; set {TOKEN_VARIABLE} or pass \
+             --token-file (to create a token, run \"oncue token create\" on the host's data \
+             directory)"
         ),
         Some(token) => {
             let (fact, _) = Code::split(&refused.message);
             let source = &token.source;
             format!(
-                "host \"{base}\" refuses the token of {source}: {fact}; put another there (\"oncue \
-                 token list\" shows which there are, \"oncue token create\" makes one, both on the \
-                 host's data directory)"
+                "host \"{base}\" rejected the token from {source}: {fact}; use a valid token \
+                 (run \"oncue token list\" or \"oncue token create\" on the host's data \
+                 directory)"
             )
         }
     };

@@ -24,7 +24,7 @@ pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
         lines.extend(name(config.text("name"), handle.manager_name()));
     }
     for (home, queue) in handle.homes().unreachable().into_iter().take(MAX_HOMES) {
-        let fact = format!("queue \"{queue}\" takes no puts");
+        let fact = format!("queue \"{queue}\" cannot accept puts");
         let cure = handle.homes().no_channel_to(&home);
         lines.push(Line::new(
             format!("home {home}"),
@@ -38,11 +38,14 @@ pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
 
 fn name(setting: &str, in_force: &str) -> Option<Line> {
     if setting != in_force {
-        let fact = format!("the store is \"{in_force}\" to other managers, and stays so");
+        let fact = format!(
+            "other managers know this store as \"{in_force}\", and that name stays in effect"
+        );
         return Some(Line::warn("name", fact, "correct the setting \"name\""));
     }
-    let cure = "give each manager a setting \"name\" of its own";
-    (setting == DEFAULT_NAME).then(|| Line::warn("name", "it is the default", cure))
+    let cure = "give each queue manager a unique \"name\" setting";
+    (setting == DEFAULT_NAME)
+        .then(|| Line::warn("name", "the queue manager has the default name", cure))
 }
 
 fn judge(config: &Config, channel: &ChannelView) -> Option<Line> {
@@ -51,7 +54,7 @@ fn judge(config: &Config, channel: &ChannelView) -> Option<Line> {
     if !attributes.token_secret.is_empty()
         && let Err(why) = peers::secret(config, &attributes.token_secret)
     {
-        return line(FindingState::Fail, "it has no token", why);
+        return line(FindingState::Fail, "its token cannot be read", why);
     }
     if !attributes.ca_file.is_empty()
         && let Err(why) = peers::roots(config, &attributes.ca_file)

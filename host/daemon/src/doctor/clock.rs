@@ -21,8 +21,9 @@ const RECENT: Millis = 86_400_000;
 
 const NAME: &str = "clock";
 
-const STEP_HINT: &str = "Something sets the clock in steps. Check that it is right, and have it \
-                         slewed (chrony, ntpd): schedules and the ends of tokens go by it.";
+const STEP_HINT: &str = "The clock has jumped. Check that it is correct, and let a time service \
+                         (chrony, ntpd) adjust it gradually, because schedules and token expiry \
+                         depend on it.";
 
 /// The file that systemd-timesyncd creates once the clock is synchronized.
 const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
@@ -81,7 +82,7 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let shown = format_timestamp(millis(since_epoch));
     if since_epoch.as_secs() < EARLIEST_PLAUSIBLE {
-        let cure = "Set the clock: schedules and the ends of tokens go by it.";
+        let cure = "Set the clock, because schedules and token expiry depend on it.";
         return Line::fail(
             NAME,
             format!("{shown}, before this program was written"),
@@ -123,10 +124,10 @@ fn judge_time_service(by_systemd: bool, service: Option<&str>, contained: bool) 
     match (by_systemd, service) {
         (true, _) => Line::ok(NAME, "systemd-timesyncd, synchronised"),
         (false, Some(service)) => Line::ok(NAME, service),
-        (false, None) if contained => Line::ok(NAME, "not seen from within a container"),
+        (false, None) if contained => Line::ok(NAME, "unknown inside a container"),
         (false, None) => Line::warn(
             NAME,
-            "nobody that can be seen",
+            "no time service found",
             "Run a time service (systemd-timesyncd, chrony): expiries, schedules and the order \
              of logs on several machines depend on it.",
         ),

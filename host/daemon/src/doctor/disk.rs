@@ -55,7 +55,7 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
         return vec![Line::warn(
             NAME,
             "none: everything is in memory (volatile)",
-            "A restart loses all messages. Leave \"volatile\" out to keep them.",
+            "A restart loses all messages. Turn \"volatile\" off to keep them.",
         )];
     }
     let there = nearest(path);
@@ -74,8 +74,8 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
             Ok(syncs) => judge_syncs(&syncs),
             Err(error) => Line::fail(
                 "sync",
-                format!("cannot be tried in \"{}\": {error}", there.display()),
-                "The host writes and syncs there; give it a directory where it can.",
+                format!("cannot be tested in \"{}\": {error}", there.display()),
+                "Use a data directory in which the host can write and fsync files.",
             ),
         },
     );
@@ -121,7 +121,7 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
         }
     };
     if !metadata.is_dir() {
-        let fact = format!("\"{}\" is no directory", there.display());
+        let fact = format!("\"{}\" is not a directory", there.display());
         return Line::fail(name, fact, "Move it away, or name another directory.");
     }
     if let Err(error) = tempfile::NamedTempFile::new_in(there) {
@@ -129,7 +129,10 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
         return Line::fail(name, fact, write_hint(&error, free_inodes(there)));
     }
     if !is_there {
-        return Line::ok(name, format!("\"{shown}\" is made at the first start"));
+        return Line::ok(
+            name,
+            format!("\"{shown}\" will be created at the first start"),
+        );
     }
     judge_mode(name, &shown.to_string(), metadata.mode(), metadata.uid())
 }
@@ -148,7 +151,7 @@ fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
         io::ErrorKind::QuotaExceeded => "The user's quota of space or inodes is used up: raise it.",
         io::ErrorKind::ReadOnlyFilesystem => "Mount the file system writable, or name another.",
         io::ErrorKind::PermissionDenied => {
-            "Give it to the user that the host runs as (chown), or name another."
+            "Make the host's user its owner (chown), or use another directory."
         }
         _ => "Check the disk and the kernel's log, or name another directory.",
     }
@@ -160,13 +163,13 @@ fn judge_mode(name: &'static str, shown: &str, mode: u32, owner: u32) -> Line {
     let is_data = name.starts_with("data");
     if bits & 0o002 != 0 {
         let cure = if is_data {
-            format!("Everybody may change messages: chmod o-w \"{shown}\".")
+            format!("Any user can modify messages: chmod o-w \"{shown}\".")
         } else {
-            format!("Everybody may drop code that the host runs: chmod o-w \"{shown}\".")
+            format!("Any user can add code that the host runs: chmod o-w \"{shown}\".")
         };
         Line::fail(name, fact, cure)
     } else if is_data && bits & 0o005 != 0 {
-        let cure = format!("Everybody may read messages: chmod o-rx \"{shown}\".");
+        let cure = format!("Any user can read messages: chmod o-rx \"{shown}\".");
         Line::warn(name, fact, cure)
     } else {
         Line::ok(name, fact)
@@ -195,14 +198,14 @@ fn judge_kind(name: &'static str, magic: u32, is_data: bool) -> Line {
         (_, Some(kind)) if is_data => Line::warn(
             name,
             format!("{kind}, over a network or in user space"),
-            "Its locks and syncs decide what an acknowledged put is worth: use a local disk, or a \
+            "Durability depends on this file system's locking and fsync. Use a local disk or a \
              block device.",
         ),
         (_, Some(kind)) => Line::warn(
             name,
             format!("{kind}, over a network or in user space"),
-            "It does not report changes that other machines make: a new plugin is found by the \
-             regular look (\"plugin-rescan\") only.",
+            "This file system does not report changes made by other machines, so new plugins are \
+             found only by the periodic scan (\"plugin-rescan\").",
         ),
         (Some(kind), None) => Line::ok(name, kind),
         (None, None) => Line::ok(name, "local"),
@@ -224,13 +227,13 @@ fn space(there: &Path, config: &Config) -> Line {
 
 fn judge_space(free: u64, kept: u64) -> Line {
     const NAME: &str = "free space";
-    let fact = format!("{}, {} kept back", format_bytes(free), format_bytes(kept));
+    let fact = format!("{}, {} reserved", format_bytes(free), format_bytes(kept));
     if free <= kept {
-        let cure = "Puts are refused below what is kept back (\"store-reserve\", \
-                    \"store-ballast\"): make room, or lower them.";
+        let cure = "Puts are rejected when free space is below the reserved amount. Free some \
+                    space, or lower \"store-reserve\" and \"store-ballast\".";
         Line::fail(NAME, fact, cure)
     } else if free < kept.saturating_mul(4) {
-        let cure = "Make room before it is needed: puts are refused when free space meets \
+        let cure = "Free some space soon, because puts are rejected once free space falls to \
                     \"store-reserve\".";
         Line::warn(NAME, fact, cure)
     } else {
@@ -296,12 +299,12 @@ fn judge_syncs(syncs: &Syncs) -> Line {
     const NAME: &str = "sync";
     let (usual, fact) = (syncs.usual, syncs.fact.clone());
     if usual > SLOW_SYNC {
-        let cure = "Every put waits for a sync of the disk. Use a quicker disk (an SSD with power \
-                    loss protection), or put several messages in one unit.";
+        let cure = "Every put waits for a sync of the disk. Use a faster disk (an SSD with power \
+                    loss protection), or put several messages in one unit of work.";
         Line::warn(NAME, fact, cure)
     } else if usual < IMPLAUSIBLE_SYNC {
-        let cure = "That is sooner than any disk can write: it is memory, or syncs are switched \
-                    off. A power cut may lose acknowledged messages.";
+        let cure = "This is faster than any disk, so the data is in memory or fsync is disabled. \
+                    A power cut may lose acknowledged messages.";
         Line::warn(NAME, fact, cure)
     } else {
         Line::ok(NAME, fact)
@@ -344,8 +347,8 @@ fn judge_watching(
             NAME,
             format!("changes are not reported: {error}"),
             format!(
-                "A new plugin is found by the regular look, every {rescan}. Raise \
-                 fs.inotify.max_user_instances to have it found at once."
+                "New plugins are found only by the periodic scan, every {rescan}. Raise \
+                 fs.inotify.max_user_instances to detect them immediately."
             ),
         );
     }
@@ -353,7 +356,7 @@ fn judge_watching(
     Line::ok(
         NAME,
         format!(
-            "changes are reported (inotify: {} instances, {} watches a user)",
+            "changes are reported (inotify: {} instances, {} watches per user)",
             shown(instances),
             shown(watches)
         ),

@@ -34,8 +34,9 @@ pub(super) fn open_files() -> Line {
 fn judge_files(limit: Option<u64>, open: Option<u64>) -> Line {
     const NAME: &str = "open files";
     let cure = format!(
-        "Raise it to {FILES_WANTED} or more: \"ulimit -n {FILES_WANTED}\", or LimitNOFILE= of the \
-         systemd unit. A host that may open no more files refuses connections and stops writing."
+        "Raise the limit to {FILES_WANTED} or more: \"ulimit -n {FILES_WANTED}\", or \
+         LimitNOFILE= of the systemd unit. A host that runs out of file descriptors rejects \
+         connections and stops writing."
     );
     let open_text = open.map(|open| format!(", {} open", format_number(open)));
     let open_text = open_text.unwrap_or_default();
@@ -63,7 +64,7 @@ pub(super) fn mappings(configured: Option<u64>) -> Line {
 fn judge_mappings(maps: Option<u64>, allowed: u32, configured: Option<u64>) -> Line {
     const NAME: &str = "memory mappings";
     let known = maps.map_or_else(
-        || "vm.max_map_count is not told".to_owned(),
+        || "an unknown vm.max_map_count".to_owned(),
         |maps| format!("vm.max_map_count {}", format_number(maps)),
     );
     let allowed_text = format_number(u64::from(allowed));
@@ -71,15 +72,15 @@ fn judge_mappings(maps: Option<u64>, allowed: u32, configured: Option<u64>) -> L
         Some(wanted) if wanted > u64::from(allowed) => Line::warn(
             NAME,
             format!(
-                "{known} allows {allowed_text} task slots, {} are asked for",
+                "{known} allows {allowed_text} task slots, {} are configured",
                 format_number(wanted)
             ),
-            "Raise it (sysctl vm.max_map_count=262144), or lower \"slots\": the host takes what \
-             is allowed.",
+            "Raise it (sysctl vm.max_map_count=262144), or lower \"slots\". Until then, the host \
+             uses only the allowed number.",
         ),
         Some(wanted) => Line::ok(
             NAME,
-            format!("{known} allows {allowed_text} task slots, {wanted} are asked for"),
+            format!("{known} allows {allowed_text} task slots, {wanted} are configured"),
         ),
         None if allowed < 100 => Line::warn(
             NAME,
@@ -126,7 +127,7 @@ fn judge_pool(wanted: u32, slots: u32, pooled: bool, address_space: Option<u64>)
                 reserved, not used), or lower \"slots\".";
     let slots_text = format_number(u64::from(slots));
     if !pooled {
-        let fact = format!("cannot be reserved{limit}; each task's start costs more");
+        let fact = format!("cannot be reserved{limit}; tasks will start more slowly");
         Line::warn(NAME, fact, cure)
     } else if slots < wanted {
         let wanted = format_number(u64::from(wanted));
@@ -152,20 +153,20 @@ fn judge_memory(capacity: u64, free: Option<u64>, cgroup: Option<u64>) -> Line {
     let group = group.unwrap_or_default();
     let shown = format_bytes(capacity);
     let Some(free) = free else {
-        return Line::ok(NAME, format!("{shown} for tasks; free memory is not told"));
+        return Line::ok(NAME, format!("{shown} for tasks; free memory is unknown"));
     };
     let fact = format!("{shown} for tasks, {} free now{group}", format_bytes(free));
     if free < MEMORY_NEEDED {
-        let cure = "Give the host more memory: one task of the usual demand takes 64 MiB, and a \
-                    start without memory is held.";
+        let cure = "Give the host more memory. A task with default limits needs 64 MiB, and does \
+                    not start until that is free.";
         Line::fail(NAME, fact, cure)
     } else if cgroup.is_some_and(|limit| capacity > limit) {
-        let cure = "Lower \"memory\" below the cgroup's limit, or the kernel ends the host when \
-                    tasks use what they were promised.";
+        let cure = "Lower \"memory\" below the cgroup's limit, or the kernel will kill the host \
+                    when tasks use all of it.";
         Line::fail(NAME, fact, cure)
     } else if capacity > free {
-        let cure = "Less is free than tasks are promised: starts will be held when they use it. \
-                    Lower \"memory\", or end what else runs here.";
+        let cure = "Less memory is free than is configured for tasks, so task starts may be \
+                    delayed. Lower \"memory\", or stop other programs on this machine.";
         Line::warn(NAME, fact, cure)
     } else {
         Line::ok(NAME, fact)
@@ -183,7 +184,8 @@ fn judge_processors(cores: u64, workers: Option<u64>) -> Line {
         Some(workers) if workers > cores * 4 => Line::warn(
             NAME,
             format!("{cores}, for {workers} workers"),
-            "More workers than processors make tasks wait for each other; leave \"workers\" out.",
+            "More workers than processors make tasks wait for each other; remove the \"workers\" \
+             setting.",
         ),
         _ => Line::ok(NAME, cores.to_string()),
     }

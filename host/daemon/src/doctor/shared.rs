@@ -22,7 +22,7 @@ pub(super) fn start(config: &Config) -> Option<Line> {
         None if config.is_on("volatile") => None,
         None => home::check_local_store(config).err(),
     }?;
-    let cure = "No host starts with these settings until that is put right.";
+    let cure = "Fix this first, because a host cannot start with these settings.";
     Some(Line::fail("store", failure.message, cure))
 }
 
@@ -40,10 +40,11 @@ pub(super) fn database(config: &Config) -> Vec<Line> {
         Err(error) => {
             let cure = match error.kind() {
                 io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported => {
-                    "No host can use the store until that is put right."
+                    "No host can use the store until this is fixed."
                 }
                 _ => {
-                    "Check the database, the network and the setting \"store\". Hosts wait for it."
+                    "Check the database, the network and the setting \"store\". Hosts wait until \
+                     the database is reachable."
                 }
             };
             vec![Line::fail("database", error.to_string(), cure)]
@@ -58,7 +59,8 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
         return Vec::new();
     }
     let mut lines = vec![if view.shared && view.candidates() == 0 {
-        let cure = "Start another host on this store, or see what holds them: \"oncue hosts\".";
+        let cure = "Start another host on this store, or run \"oncue hosts\" to see why none can \
+                    take over.";
         Line::warn(NAME, &view.summary, cure)
     } else {
         Line::ok(NAME, &view.summary)
@@ -80,9 +82,9 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     let off = view.hosts.iter().filter(|host| host.is_clock_off());
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
     if !off.is_empty() {
-        let fact = format!("not in step with the database: {}", off.join(", "));
-        let cure = "Run a time service on every machine. Messages and schedules go by the \
-                    database's clock; tokens, logs and handlers by the host's.";
+        let fact = format!("out of sync with the database: {}", off.join(", "));
+        let cure = "Run a time service on every machine. Messages and schedules use the \
+                    database's clock, while tokens, logs and handlers use the host's.";
         lines.push(Line::warn("host clocks", fact, cure));
     }
     let versions: BTreeSet<_> = view
@@ -91,7 +93,8 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
         .map(|host| host.version.as_str())
         .collect();
     if versions.len() > 1 {
-        let cure = "Finish the upgrade: any of these may become the owner.";
+        let cure =
+            "Finish the upgrade, because a host of any of these versions may become the owner.";
         lines.push(Line::warn(
             "host versions",
             Vec::from_iter(versions).join(", "),

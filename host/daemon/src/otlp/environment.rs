@@ -125,21 +125,24 @@ impl Environment {
             PROTOCOL if self.get(TRACES_PROTOCOL).is_some() => return None,
             PROTOCOL | TRACES_PROTOCOL => (
                 value == "http/protobuf",
-                "is ignored: spans are sent as http/protobuf, not grpc or http/json; name the \
+                "is ignored: spans are sent as http/protobuf, not grpc or http/json; use the \
                  collector's HTTP port, which is usually 4318 and not 4317",
             ),
             DISABLED => (value == "false", "is ignored; use true or false"),
-            EXPORTER => (value == "otlp", "holds for otlp only"),
+            EXPORTER => (
+                value == "otlp",
+                "lists exporters other than otlp, which are ignored",
+            ),
             ATTRIBUTES => (
                 self.attributes().is_some(),
-                "is ignored; use KEY=VALUE between commas",
+                "is ignored; use comma-separated KEY=VALUE pairs",
             ),
             SAMPLER if self.ratio().is_none() => {
                 (false, "is ignored; use parentbased_traceidratio")
             }
             SAMPLER => (
                 value.starts_with("parentbased_"),
-                "holds for traces that begin here; the others are recorded if their parent is",
+                "applies only to traces that start here; others are sampled if their parent is",
             ),
             SAMPLER_ARG => (
                 self.sampler_argument().is_some(),

@@ -191,8 +191,8 @@ fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failur
     for (number, part) in text.split_terminator(',').enumerate() {
         if is_header(part.trim()).is_none() {
             let message = format!(
-                "variable {name}: part {} is no header; use NAME=VALUE between commas, with %2C \
-                 for a comma",
+                "variable {name}: part {} is not a valid header; use comma-separated NAME=VALUE \
+                 pairs, with %2C for a comma",
                 number + 1
             );
             return Err(Failure::coded(Code::InvalidConfiguration, message));
@@ -234,13 +234,13 @@ fn endpoint(
     if authority.is_some_and(|authority| authority.contains('@')) {
         // The error omits the address, because it contains a password.
         let message = format!(
-            "{origin} has a name or a password in it, which would stand in logs; put it into a \
-             header, by the variable OTEL_EXPORTER_OTLP_HEADERS"
+            "{origin} contains a user name or password, which would appear in logs; send \
+             credentials in a header with OTEL_EXPORTER_OTLP_HEADERS"
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     if host.is_none_or(|host| host.is_empty() || host.starts_with(['/', ':'])) {
-        return Err(refused("which is no address of a collector"));
+        return Err(refused("which is not a valid collector URL"));
     }
     let address = address.trim_end_matches('/');
     let path = if add_path { PATH } else { "" };
@@ -259,7 +259,7 @@ fn exporter(endpoint: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failu
         .with_timeout(TIMEOUT)
         .with_headers(HashMap::from([("user-agent".to_owned(), agent)]))
         .build()
-        .context("make the exporter of traces")?;
+        .context("create the trace exporter")?;
     Ok(exporter)
 }
 
@@ -323,7 +323,10 @@ impl Sender {
             Ok(Ok(())) => {
                 self.counts.exported.add(count);
                 if std::mem::take(&mut self.is_failing) {
-                    tracing::info!(endpoint = self.endpoint, "the collector takes spans again");
+                    tracing::info!(
+                        endpoint = self.endpoint,
+                        "the collector is accepting spans again"
+                    );
                 }
                 return;
             }
@@ -335,7 +338,7 @@ impl Sender {
             tracing::warn!(
                 endpoint = self.endpoint,
                 why,
-                "spans cannot be sent; they are dropped and counted until it takes them again"
+                "spans cannot be sent; they are dropped and counted until the collector recovers"
             );
         }
     }
@@ -387,20 +390,17 @@ mod tests {
     #[test]
     fn an_address_that_cannot_be_sent_to_is_refused() {
         for (address, wanted) in [
-            ("https://", "no address of a collector"),
+            ("https://", "not a valid collector URL"),
             ("https://me:secret@c:4318", "OTEL_EXPORTER_OTLP_HEADERS"),
-            ("me:hunter22@c:4318", "no address of a collector"),
-            ("c:4318", "no address of a collector"),
-            ("http://", "no address of a collector"),
-            ("http:///v1", "no address of a collector"),
+            ("me:hunter22@c:4318", "not a valid collector URL"),
+            ("c:4318", "not a valid collector URL"),
+            ("http://", "not a valid collector URL"),
+            ("http:///v1", "not a valid collector URL"),
             (
                 "http://me:hunter22@c:4318",
-                "has a name or a password in it",
+                "contains a user name or password",
             ),
-            (
-                "http://hunter22@c:4318/v1/traces",
-                "has a name or a password",
-            ),
+            ("http://hunter22@c:4318/v1/traces", "user name or password"),
         ] {
             let failure = endpoint(address, |_| None).expect_err(address);
             assert!(failure.message.contains(wanted), "{}", failure.message);

@@ -34,7 +34,7 @@ pub(super) async fn with_retries<T: Send + 'static>(
     loop {
         let (ask, asked) = (ask.clone(), database.clone());
         let answer = tokio::task::spawn_blocking(move || ask(asked)).await;
-        match answer.context("ask the database")? {
+        match answer.context("query the database")? {
             Ok(answer) => return Ok(answer),
             Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => {
                 return Err(invalid(error));

@@ -75,7 +75,7 @@ pub(super) fn run(
         let (host, follower, listener) = tokio::select! {
             started = SharedHost::start(config, &home, &database, traces) => started?,
             signal = signals.next(|| log.follow(read_settings(), None)) => {
-                tracing::info!(signal, "stopped before the start was done");
+                tracing::info!(signal, "stopped before startup completed");
                 return Ok(());
             }
         };
@@ -138,7 +138,7 @@ impl<'a> SharedHost<'a> {
         let front = front.context("set up TLS to other hosts")?;
         peers::follow_ca_file(config, front.trust());
         joining::register(database, &member, &front).await?;
-        database_watch::start(database, &member).context("start the thread that vacuums")?;
+        database_watch::start(database, &member).context("start the vacuum thread")?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
@@ -161,7 +161,7 @@ impl<'a> SharedHost<'a> {
 
     async fn serve(&self, follower: Follower, listener: TcpListener) -> Result<(), Failure> {
         let address = address_of(&listener)?;
-        let presence = self.member.attend().context("start the roster's thread")?;
+        let presence = self.member.attend().context("start the heartbeat thread")?;
         let (leave, leaving) = oneshot::channel::<()>();
         // Dropping `presence` blocks on the database, and a forced exit must not wait for that.
         let left = spawn_blocking(move || {

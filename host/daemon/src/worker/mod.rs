@@ -95,9 +95,9 @@ async fn log_joins(worker: Worker) {
 async fn log_drains(worker: Worker, name: WorkerName) {
     let mut orders = worker.orders();
     while orders.wait_for(|it| it.is_draining).await.is_ok() {
-        tracing::warn!("drained: it gets no tasks until \"oncue drain {name} --undo\"");
+        tracing::warn!("drained: this worker gets no tasks until \"oncue drain {name} --undo\"");
         if orders.wait_for(|it| !it.is_draining).await.is_ok() {
-            tracing::info!("taken back in");
+            tracing::info!("no longer drained; accepting tasks again");
         }
     }
 }
@@ -114,7 +114,9 @@ impl Parts {
         let owner = Arc::new(settings::owner(config, options)?);
         let (name, keys) = (settings::name(options)?, plugin_keys(config)?);
         let cache = options.cache.clone();
-        let cache = cache.ok_or_else(|| invalid("this user has no home; name a --cache"))?;
+        let cache = cache.ok_or_else(|| {
+            invalid("this user has no home directory; set a cache directory with --cache")
+        })?;
         let unusable = |error: io::Error| {
             let cache = cache.display();
             invalid(format!(
@@ -133,7 +135,7 @@ impl Parts {
         )
         .context("the threads for tasks cannot be started")?;
         let compiler =
-            CompileCommand::this_binary().context("find this program, to compile with")?;
+            CompileCommand::this_binary().context("locate this executable to run the compiler")?;
         let plugins =
             ReceivedPlugins::open(sandbox, components, Compiler::Child(compiler), &cache, keys);
         let threads = u32::try_from(tasks.workers()).unwrap_or(u32::MAX);
@@ -189,7 +191,10 @@ impl Parts {
             signal = signals.next(reload) => return Err(forced_exit(signal)),
         };
         if left.is_err() {
-            tracing::warn!("calls are cut off at the deadline; their messages go elsewhere");
+            tracing::warn!(
+                "aborting handler calls at the shutdown deadline; their messages will be \
+                 redelivered"
+            );
             self.worker.cut_off();
             // If the host is not notified in time, it falls back to its `worker-timeout`.
             let _ = timeout(LAST_STEP, running).await;

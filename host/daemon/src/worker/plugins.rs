@@ -81,7 +81,7 @@ impl Loader {
         {
             self.worker.remove_component(&digest);
             self.plugins.unload(&digest);
-            tracing::info!(digest, "a version is unloaded");
+            tracing::info!(digest, "plugin version unloaded");
         }
     }
 

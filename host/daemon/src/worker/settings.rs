@@ -34,7 +34,7 @@ pub(super) fn invalid(message: impl std::fmt::Display) -> Failure {
 pub(super) fn name(options: &WorkerOptions) -> Result<WorkerName, Failure> {
     let of_machine = || WorkerName::new(&rustix::system::uname().nodename().to_string_lossy());
     let name = options.name.clone().map_or_else(of_machine, Ok);
-    name.map_err(|_| invalid("this machine's name will not do for a worker; give it a --name"))
+    name.map_err(|_| invalid("this machine's name is not a valid worker name; set one with --name"))
 }
 
 pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerClient, Failure> {
@@ -60,7 +60,7 @@ pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerCli
         return Err(invalid(format!("a worker needs its token, and {why}")));
     }
     OwnerClient::new(hosts, token.map(|token| token.text()))
-        .ok_or_else(|| invalid("no host is named; add --of https://NAME:PORT"))
+        .ok_or_else(|| invalid("no host is given; add --of https://NAME:PORT"))
 }
 
 /// Rereads the token file periodically. The previous token stays in use while the file is invalid.

@@ -147,7 +147,8 @@ impl Peer {
                 }
             }
             Err(_) => self.unanswered(format!(
-                "something else than oncue said {}; check the URL and any proxy on the way",
+                "got status {} from a server that is not oncue; check the URL and any proxy in \
+                 between",
                 head.status
             )),
         })
@@ -167,7 +168,7 @@ impl Peer {
             Some(_unsent) => self.not_sent(error.into_error()),
             None => match error.into_error() {
                 error if error.is_parse() && self.0.url.scheme_str() == Some("http") => {
-                    self.unanswered(format!("{error}; if it speaks TLS, write https://"))
+                    self.unanswered(format!("{error}; if the host uses TLS, write https://"))
                 }
                 error => self.unanswered(error),
             },
@@ -205,7 +206,7 @@ impl Peer {
         };
         let opened = timeout(CONNECT_TIME, opened).await;
         opened
-            .unwrap_or_else(|_late| Err("it does not answer".into()))
+            .unwrap_or_else(|_late| Err("the connection timed out".into()))
             .map_err(|error| self.not_sent(error))
     }
 

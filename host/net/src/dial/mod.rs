@@ -69,8 +69,8 @@ impl Dialer {
                 let connection = open(address).await?;
                 tls.connect(name, connection).await.map_err(|error| {
                     DialError::from(format!(
-                        "{error}; its certificate must be current and name {host}, and ca-file \
-                         must vouch for it"
+                        "{error}; its certificate must be unexpired, valid for {host}, and \
+                         signed by a CA in ca-file"
                     ))
                 })
             }

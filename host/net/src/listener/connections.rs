@@ -135,8 +135,8 @@ impl Connections {
     fn make_room(&self) {
         if self.warnings.is_due() {
             tracing::warn!(
-                "all {} connections are taken: silent ones are closed to let new ones in; raise \
-                 max-connections if your clients need so many",
+                "all {} connections are in use, so idle ones are closed to admit new ones; raise \
+                 max-connections if your clients need more",
                 self.max
             );
         }

@@ -87,7 +87,7 @@ impl Listener {
                 }
             };
             if let Err(error) = socket.set_nodelay(true) {
-                tracing::debug!("a connection answers in larger parts: {error}");
+                tracing::debug!("cannot set TCP_NODELAY on a connection: {error}");
             }
             let tls = self
                 .tls
@@ -102,8 +102,8 @@ impl Listener {
             }
             if self.warnings.is_due() {
                 tracing::warn!(
-                    "connections of {} are refused: it has all that one address may have; raise \
-                     connections-per-address if it is a proxy",
+                    "rejecting connections from {}, which has reached the limit per address; \
+                     raise connections-per-address if it is a proxy",
                     address.ip()
                 );
             }

@@ -42,7 +42,7 @@ impl Stream {
         };
         let handshake_done = ready!(Pin::new(&mut **accept).poll(context));
         if let Err(error) = &handshake_done {
-            tracing::debug!("a connection could not agree on TLS: {error}");
+            tracing::debug!("TLS handshake failed: {error}");
         }
         *self = Self::Secure(Box::new(handshake_done?));
         Poll::Ready(Ok(true))
@@ -56,7 +56,7 @@ impl Stream {
             Self::Plain(stream) => Pin::new(stream),
             Self::Secure(stream) => Pin::new(&mut **stream),
             Self::Handshake(_) | Self::Closed => {
-                unreachable!("a stream is greeted before it is used")
+                unreachable!("the TLS handshake completes before a stream is used")
             }
         }
     }

@@ -106,7 +106,7 @@ async fn the_console_offers_only_what_a_transmission_queue_or_one_away_from_home
         .is(201);
     host.page(&admin, "/queues/far")
         .await
-        .has("Here, not at its home")
+        .has("Local depth")
         .has_not("Clear the queue")
         .has_not(">Pause<");
 }

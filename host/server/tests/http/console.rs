@@ -537,14 +537,14 @@ async fn dead_letters_are_grouped_redriven_and_discarded() {
     dead_letters(&server, "b", 2).await;
     let page = get(&server, "/dead-letters").await.is(200);
     page.has("<span class=\"badge bad\">consumer</span>")
-        .has("All of them");
+        .has("All dead letters");
     let only = get(&server, "/dead-letters?from=b&reason=consumer")
         .await
         .is(200);
     assert_eq!(only.text.matches("data-pick ").count(), 2, "{}", only.text);
 
     let none = act(&server, "/dead-letters/redrive", "scope=picked").await;
-    none.has("note bad").has("no dead letter is ticked");
+    none.has("note bad").has("no dead letter is selected");
     let picked = server.ids("oncue.dead-letter").await[0].clone();
     let form = format!("scope=picked&id={picked}");
     act(&server, "/dead-letters/redrive", &form)
@@ -564,11 +564,11 @@ async fn dead_letters_are_grouped_redriven_and_discarded() {
     let form = "scope=all&from=b&confirm=discard";
     act(&server, "/dead-letters/discard", form)
         .await
-        .has("2 dead letters are discarded");
+        .has("2 dead letters permanently discarded");
     get(&server, "/dead-letters")
         .await
         .is(200)
-        .has("No message has failed for good");
+        .has("There are no dead letters");
 }
 
 #[tokio::test]

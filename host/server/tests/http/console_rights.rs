@@ -172,7 +172,7 @@ async fn an_application_sees_its_queues_and_tasks_and_nothing_else() {
     // The first page: its own queues' numbers, none of the host's.
     let first = guarded.page(putter, "/").await.is(200);
     first
-        .has("on 1 queue that you see")
+        .has("on 1 queue visible to you")
         .has("href=\"/queues/work\"")
         .has("trapped")
         .has_not("unreachable executed")
@@ -221,14 +221,14 @@ async fn an_application_sees_its_queues_and_tasks_and_nothing_else() {
         .is(200)
         .has("who may browse its queue")
         .has_not("unreachable executed")
-        .has_not("The message in hand")
+        .has_not("Messages in flight")
         .has_not("href=\"/plugins/");
     guarded
         .page(reader, &task)
         .await
         .is(200)
         .has("unreachable executed")
-        .has("The message in hand");
+        .has("Messages in flight");
     guarded.page(other, &task).await.is(404).has("is not known");
     // What is of the host, or of another's queue, stays refused.
     for path in [

@@ -119,7 +119,7 @@ async fn one_cause_is_redriven_its_filter_stays_and_the_page_says_that_it_failed
     )
     .await
     .has("2 dead letters went back")
-    .has("of one cause")
+    .has("with the same cause")
     .has_not("since the redrive");
     let page = format!("/dead-letters?{filter}&redriven={}", server.handle.now().0);
     server.clock.advance(1);
@@ -173,7 +173,7 @@ async fn only_what_a_token_may_see_is_found() {
             .page(&made[0], &path)
             .await
             .is(200)
-            .has("Nothing has that name");
+            .has("Nothing was found");
     }
 }
 

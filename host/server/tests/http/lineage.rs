@@ -110,7 +110,7 @@ async fn a_lineage_has_the_committed_puts_of_its_own_message_and_where_each_is()
     let sent = console::get(&server, &format!("/messages/{dead}")).await;
     console::get(&server, sent.location())
         .await
-        .has("Why it is here")
+        .has("Why it was dead-lettered")
         .has(root);
 }
 

@@ -41,7 +41,7 @@ async fn retry_ends_retry_delays_only_and_keeps_backout_counts() {
         .has("Retry all now");
     console::act(&server, "/queues/q/retry", "")
         .await
-        .has("1 message stopped waiting");
+        .has("1 message released");
     let failed = &lineage(&server, &id).await["messages"][0];
     assert_eq!(column(&failed["events"], "count"), json!([2]));
     assert_eq!(failed["state"], "ready");
@@ -197,7 +197,7 @@ async fn a_form_that_has_sent_its_copy_says_that_it_sends_no_other() {
     console::post(&server, &path, &form)
         .await
         .is(409)
-        .has("sends one copy only");
+        .has("already sent its copy");
 }
 
 #[tokio::test]
