@@ -192,8 +192,8 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
 async fn show_again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.viewer, "/queues", &Params::default()).await?;
     let text = Some(error.text().to_owned());
-    let form_page = form_page(frame, &it.queue, &it.form, faults, text);
-    let shown: Response = page(&form_page)?;
+    let filled = form_page(frame, &it.queue, &it.form, faults, text);
+    let shown: Response = page(&filled)?;
     let status: StatusCode = error.status();
     Ok(not_done((status, shown).into_response(), error))
 }

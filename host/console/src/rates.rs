@@ -282,9 +282,9 @@ mod tests {
         };
         assert_eq!((point.put, point.left, point.depth), (50, 40, 20));
         assert!((point.put_rate() - 10.0).abs() < 1e-9);
-        let without_refresh = QueueName::new("still").expect("a name");
+        let idle = QueueName::new("still").expect("a name");
         assert_eq!(
-            rates.of(&without_refresh, Window::Minutes),
+            rates.of(&idle, Window::Minutes),
             [],
             "nothing is kept where nothing happens"
         );

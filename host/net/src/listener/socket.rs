@@ -40,11 +40,11 @@ impl Stream {
             Self::Closed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
             Self::Plain(_) | Self::Secure(_) => return Poll::Ready(Ok(false)),
         };
-        let handshake_done = ready!(Pin::new(&mut **accept).poll(context));
-        if let Err(error) = &handshake_done {
+        let secured = ready!(Pin::new(&mut **accept).poll(context));
+        if let Err(error) = &secured {
             tracing::debug!("TLS handshake failed: {error}");
         }
-        *self = Self::Secure(Box::new(handshake_done?));
+        *self = Self::Secure(Box::new(secured?));
         Poll::Ready(Ok(true))
     }
 
