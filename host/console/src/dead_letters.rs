@@ -15,8 +15,8 @@ use oncue_core::time::Timestamp;
 use oncue_manager::api::{Browsed, DeadLetterFilter, DeadLettersDone};
 use oncue_manager::contract::status::DeadLetterGroup;
 use oncue_server::web::{Client, JsonAnswer, MessageContext, Parts, Problem, Shape};
-use oncue_service::off_the_loop;
 use oncue_service::operations::DeadLetterReader;
+use oncue_service::run_blocking;
 use tokio::sync::mpsc;
 
 use super::form::{Form, back, confirmed};
@@ -205,7 +205,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         let (rows, next) = find(&reader, &filter, from, ROWS)?;
         Ok((view, rows, next))
     };
-    let (mut view, rows, next) = off_the_loop(read).await??;
+    let (mut view, rows, next) = run_blocking(read).await??;
     view.groups
         .retain(|group| asked.from.as_ref().is_none_or(|from| group.queue == *from));
     let redriven = params.number("redriven").map(Timestamp);
@@ -385,7 +385,7 @@ async fn write(
     let mut scanned = 0;
     while scanned < MAX_SCANNED {
         let (reader, from) = (reader.clone(), cursor);
-        let part = off_the_loop(move || reader.page(from, BATCH)).await??;
+        let part = run_blocking(move || reader.page(from, BATCH)).await??;
         scanned += part.messages.len();
         for row in part.messages.iter().filter(|row| filter.wants(row)) {
             let place = MessageContext {

@@ -7,7 +7,7 @@ use oncue_core::search::preview;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{Browsed, resend_target};
 use oncue_server::web::{IdPath, NO_END, Problem, QueuePath, state_words};
-use oncue_service::off_the_loop;
+use oncue_service::run_blocking;
 
 use super::body::{self, Body};
 use super::format;
@@ -178,7 +178,7 @@ pub(super) async fn show(
         let bytes = contents.read_body(&kept, 0, body::wanted(kept.len()));
         bytes.map(|bytes| Body::read(&bytes, kept.len(), &asked))
     };
-    let body = off_the_loop(read).await??;
+    let body = run_blocking(read).await??;
     let now = viewer.now();
     let row = MessageRow::of(&browsed, now);
     let mut fields = fields(&browsed.message, now);

@@ -9,7 +9,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{Edit, resend_target};
 use oncue_server::web::{IdPath, Problem, QueuePath, parse};
-use oncue_service::off_the_loop;
+use oncue_service::run_blocking;
 
 use super::control_characters::{mark_field, restore_field};
 use super::form::{Form, back};
@@ -66,7 +66,7 @@ async fn original(
             text.filter(|text| !text.contains('\0') && survives(text)),
         ))
     };
-    off_the_loop(read).await?
+    run_blocking(read).await?
 }
 
 pub(super) async fn show(

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::message::{Body, Message};
 use oncue_service::operations::Contents;
-use oncue_service::{Session, off_the_loop};
+use oncue_service::{Session, run_blocking};
 use tokio::sync::mpsc;
 
 use crate::endpoints::is_api;
@@ -107,7 +107,7 @@ fn in_parts(contents: Contents, body: Body) -> ResponseBody {
 
 async fn part(contents: &Contents, body: &Body, offset: u64) -> io::Result<Bytes> {
     let (contents, body) = (contents.clone(), body.clone());
-    let read = off_the_loop(move || contents.read_body(&body, offset, PART)).await;
+    let read = run_blocking(move || contents.read_body(&body, offset, PART)).await;
     match read.flatten() {
         Ok(bytes) if bytes.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
         read => read.map_err(io::Error::other),

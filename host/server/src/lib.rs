@@ -52,7 +52,7 @@ pub mod web;
 mod wire;
 mod workers;
 
-pub use front::{Front, Turn};
+pub use front::{Front, Term};
 pub use guard::Api;
 pub use listener::{AddressRefused, Stopped, check_address, serve};
 pub use options::ServerOptions;

@@ -6,7 +6,7 @@ use crate::error::{Result, internal};
 ///
 /// # Errors
 /// `internal` if the work panicked.
-pub async fn off_the_loop<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {

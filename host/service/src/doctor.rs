@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::error::Result;
 
 /// The result of a diagnostic check.
@@ -73,7 +73,7 @@ pub async fn diagnose(doctor: Option<&Doctor>) -> Result<Vec<Finding>> {
     };
     let _guard = permit.acquire().await;
     let checks = Arc::clone(checks);
-    off_the_loop(move || checks()).await
+    run_blocking(move || checks()).await
 }
 
 impl fmt::Debug for Doctor {

@@ -25,7 +25,7 @@ mod redaction;
 mod service;
 mod session;
 
-pub use blocking::off_the_loop;
+pub use blocking::run_blocking;
 pub use call::{Call, Reply};
 pub use doctor::{CheckState, Doctor, Finding, diagnose};
 pub use entrance::WorkerAssets;

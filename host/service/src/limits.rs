@@ -8,7 +8,7 @@ use oncue_access::quota::{Holder, Pool, Share};
 use oncue_manager::contract::worker::MAX_WORKERS;
 use tokio::sync::Mutex;
 
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::operation::{Admission, Effect, Operation};
 
@@ -98,7 +98,7 @@ impl Limits {
     ) -> Result<T> {
         let mut permit = self.threads.share(holder);
         permit.grow(1, 1, self.bounds.thread_wait).await?;
-        off_the_loop(move || {
+        run_blocking(move || {
             // The thread holds the permit, because it goes on when the caller disconnects.
             let _permit = permit;
             work()

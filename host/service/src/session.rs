@@ -14,7 +14,7 @@ use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::{ApiError, Handle};
 
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::journal::{Journal, Record};
 use crate::limits::Limits;
@@ -241,7 +241,7 @@ impl Session {
         read: impl FnOnce(&Handle) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let handle = self.handle().clone();
-        off_the_loop(move || read(&handle)).await?
+        run_blocking(move || read(&handle)).await?
     }
 
     /// Runs a read of many messages on one of the few threads for large bodies.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_manager::ManagerConfig;
-use oncue_server::Turn;
+use oncue_server::Term;
 use oncue_store::Store;
 use oncue_store::cluster::{Member, Role};
 use oncue_store::embedded::{EmbeddedStore, Follower};
@@ -101,36 +101,36 @@ impl SharedHost<'_> {
     }
 
     async fn own(&self, host: Host) {
-        let turn = self
+        let term = self
             .front
-            .begin_turn(host.handle(), host.doctor(self.config));
+            .begin_term(host.handle(), host.doctor(self.config));
         tracing::info!("serving as the owner");
         let mut role = self.member.role();
         tokio::select! {
             _ = role.wait_for(|role| *role != Role::Owning) => {}
-            () = self.prepare_handover(&turn) => {}
+            () = self.prepare_handover(&term) => {}
         }
-        self.front.end_turn(turn).await;
+        self.front.end_term(term).await;
         block_in_place(|| self.files.end_term(&self.security.access));
         end_host(host, LAST_TASKS).await;
     }
 
     /// Waits for a reason to give up the store (a handover request, a stop, a drain or a fitter
     /// host). Then lets tasks finish and picks a successor, while clients are still being served.
-    async fn prepare_handover(&self, turn: &Turn) {
+    async fn prepare_handover(&self, term: &Term) {
         let named = tokio::select! {
             biased;
-            name = turn.handover_asked() => Some(name),
+            name = term.handover_asked() => Some(name),
             () = self.stop_asked() => None,
-            name = self.front.handover_due(turn) => Some(name),
+            name = self.front.handover_due(term) => Some(name),
         };
         let deadline = self.config.duration("shutdown-deadline");
         tracing::info!(?deadline, "giving the store up once its tasks have ended");
         // Tasks still running at the deadline are aborted without counting a failed attempt.
-        let _ = tokio::time::timeout(deadline, turn.finish_work()).await;
+        let _ = tokio::time::timeout(deadline, term.finish_work()).await;
         let successor = match named {
             Some(name) => Ok(name),
-            None => self.front.choose_successor(turn).await,
+            None => self.front.choose_successor(term).await,
         };
         match successor {
             Ok(to) => {

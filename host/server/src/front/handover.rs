@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::FRESH;
 use super::process::Process;
-use super::{Front, RETRY, Turn};
+use super::{Front, RETRY, Term};
 use crate::error::Problem;
 
 /// The timeout for reading the list of hosts from the database.
 const ROSTER_TIME: Duration = Duration::from_secs(3);
 
-impl Turn {
+impl Term {
     fn drained_hosts(&self) -> BTreeSet<String> {
         let mut names = self.app.service.drained().borrow().clone();
         // The name `host` drains the owner's own tasks, even if a host has that name.
@@ -41,7 +41,7 @@ impl Front {
     ///
     /// # Errors
     /// Returns a message that explains why no follower can take over.
-    pub async fn choose_successor(&self, term: &Turn) -> Result<String, String> {
+    pub async fn choose_successor(&self, term: &Term) -> Result<String, String> {
         let drained = term.drained_hosts();
         let found = match self.find_successor(None, &drained).await {
             Err(_) if !drained.is_empty() => self.find_successor(None, &BTreeSet::new()).await,
@@ -60,7 +60,7 @@ impl Front {
 
     /// Resolves to the successor's name once this host is drained or unfit and another host can
     /// take over.
-    pub async fn handover_due(&self, term: &Turn) -> String {
+    pub async fn handover_due(&self, term: &Term) -> String {
         let name = &self.member.identity().name;
         let is_drained = || term.drained_hosts().contains(name);
         let should_leave = || is_drained() || self.member.is_unfit();

@@ -51,7 +51,7 @@ use self::process::Process;
 use self::proof::Secret;
 
 use self::service::FrontService;
-pub use self::term::Turn;
+pub use self::term::Term;
 use crate::app::{App, RequestIds};
 use crate::extract::{ExchangeBodies, LargeBatches};
 use crate::listener::{self, Stopped};
@@ -68,7 +68,7 @@ const RETRY: Duration = Duration::from_millis(25);
 /// The current destination of requests: this host's own routes, or another host.
 #[derive(Default)]
 struct Route {
-    term: Option<Arc<Turn>>,
+    term: Option<Arc<Term>>,
     /// The last known owner. It may still be serving while this host cannot reach the database.
     owner: Option<Arc<Process>>,
     is_stopping: bool,
@@ -197,7 +197,7 @@ impl Front {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    fn term(&self) -> Option<Arc<Turn>> {
+    fn term(&self) -> Option<Arc<Term>> {
         self.route.borrow().term.clone()
     }
 

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::FromRequestParts as _;
 use axum::response::{IntoResponse as _, Response};
 use oncue_core::code::Code;
-use oncue_service::{Admission, AnsweredBy, Operation, diagnose, hosts_view, off_the_loop};
+use oncue_service::{Admission, AnsweredBy, Operation, diagnose, hosts_view, run_blocking};
 use serde_json::json;
 
 use super::Front;
@@ -67,7 +67,7 @@ impl Front {
             Operation::ListHosts => Ok(Json(hosts_view(&self.member).await).into_response()),
             Operation::Metrics => {
                 let member = Arc::clone(&self.member);
-                let page = off_the_loop(move || exposition::of_member(&member)).await?;
+                let page = run_blocking(move || exposition::of_member(&member)).await?;
                 metrics::write(&request.parts.headers, page)
             }
             _ => {

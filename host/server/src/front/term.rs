@@ -28,7 +28,7 @@ use crate::options::ServerOptions;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One period in which this host owns the store, from [`Front::begin_term`] to [`Front::end_term`].
-pub struct Turn {
+pub struct Term {
     pub(super) app: App,
     pub(super) backend: Backend,
     api: Api,
@@ -42,11 +42,11 @@ pub struct Turn {
 
 /// A request in flight. The end of the term waits until it is dropped.
 pub(super) struct Admitted {
-    term: Arc<Turn>,
+    term: Arc<Term>,
     counted: watch::Receiver<()>,
 }
 
-impl Turn {
+impl Term {
     /// Resolves to the successor's name when a handover is requested.
     pub async fn handover_asked(&self) -> String {
         let mut successor = self.successor.subscribe();
@@ -78,14 +78,14 @@ impl Turn {
 }
 
 impl Route {
-    pub(super) fn has_term(&self, term: &Arc<Turn>) -> bool {
+    pub(super) fn has_term(&self, term: &Arc<Term>) -> bool {
         self.term.as_ref().is_some_and(|own| Arc::ptr_eq(own, term))
     }
 }
 
 impl Front {
     /// Begins a term as owner, so that requests go to the given queue manager.
-    pub fn begin_turn(&self, backend: impl Into<Backend>, doctor: Doctor) -> Arc<Turn> {
+    pub fn begin_term(&self, backend: impl Into<Backend>, doctor: Doctor) -> Arc<Term> {
         let backend = backend.into();
         let options = ServerOptions {
             doctor: Some(doctor),
@@ -95,7 +95,7 @@ impl Front {
         options.security.reload_tokens(false);
         let app = App::new(backend.clone(), options);
         let upkeep = tokio::spawn(essential(app.upkeep()));
-        let term = Arc::new(Turn {
+        let term = Arc::new(Term {
             api: Api::new(app.clone(), self.site.clone()),
             app,
             backend,
@@ -111,7 +111,7 @@ impl Front {
 
     /// Ends a term, so that new requests wait for the next owner. Resolves when the requests in
     /// flight have finished or timed out.
-    pub async fn end_turn(&self, term: Arc<Turn>) {
+    pub async fn end_term(&self, term: Arc<Term>) {
         self.route.send_modify(|route| route.term = None);
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         // The drain ends a bulk request that takes longer, which then reports its progress.

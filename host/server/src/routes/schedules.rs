@@ -6,7 +6,7 @@ use oncue_core::names::QueueName;
 use oncue_core::schedule::{Schedule, on_clocks_of};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView};
-use oncue_service::{Operation, Session, off_the_loop};
+use oncue_service::{Operation, Session, run_blocking};
 use utoipa_axum::routes;
 
 use crate::extract::{NoQuery, Query, QueuePath};
@@ -74,7 +74,7 @@ pub async fn page_of(session: &Session, page: &Paging) -> RouteResult<SchedulesP
     });
     let mut queues = found.await?.queues;
     let next = cut(&mut queues, page.max, &LIST, |last| last.name.to_string());
-    let schedules = off_the_loop(|| queues.into_iter().filter_map(schedule_of).collect()).await?;
+    let schedules = run_blocking(|| queues.into_iter().filter_map(schedule_of).collect()).await?;
     Ok(SchedulesPage {
         schedules,
         now: session.now().0,

@@ -18,7 +18,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::facet::facet;
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::doctor::Finding;
 use crate::error::{Result, internal};
 use crate::operation::Operation::*;
@@ -214,7 +214,7 @@ impl Host<'_> {
         let Some(log) = self.config().audit.clone() else {
             return Ok(None);
         };
-        let read = off_the_loop(move || audit::read(log.directory(), &query)).await?;
+        let read = run_blocking(move || audit::read(log.directory(), &query)).await?;
         read.map(Some).map_err(|error| {
             tracing::error!("the audit log cannot be read: {error}");
             internal()

@@ -10,7 +10,7 @@ use oncue_core::code::Code;
 use oncue_manager::ApiError;
 
 use super::facet::facet;
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::operation::Operation::*;
 use crate::session::Subject::*;
@@ -120,7 +120,7 @@ impl Tokens<'_> {
             .tokens()
             .ok_or_else(|| only_by_command("the first token"))?;
         let work = move || change(&path).inspect(|_| access.refresh(audit.as_ref(), true));
-        off_the_loop(work).await?.map_err(|error| match error {
+        run_blocking(work).await?.map_err(|error| match error {
             TokensError::Refused(..) | TokensError::Unknown(_) => {
                 ApiError::new(Code::InvalidParameter, error)
             }

@@ -11,7 +11,7 @@ use oncue_manager::contract::task::ComponentVersion;
 use oncue_manager::contract::worker::{WorkerRights, WorkersView};
 
 use super::facet::facet;
-use crate::blocking::off_the_loop;
+use crate::blocking::run_blocking;
 use crate::entrance::{AuditedEntrance, WorkerAssets};
 use crate::error::Result;
 use crate::operation::Operation::*;
@@ -75,7 +75,7 @@ impl Workers<'_> {
     pub async fn component(self, digest: String, offset: u64, length: u64) -> Result<Vec<u8>> {
         let work = async {
             let (version, supplies) = self.version(digest).await?;
-            let piece = off_the_loop(move || (supplies.piece)(&version, offset, length)).await?;
+            let piece = run_blocking(move || (supplies.piece)(&version, offset, length)).await?;
             piece.map_err(|error| {
                 let detail = format!(
                     "the host cannot read its copy of the plugin ({error}); copy the \
@@ -91,7 +91,7 @@ impl Workers<'_> {
     pub async fn signatures(self, digest: String) -> Result<Vec<String>> {
         let work = async {
             let (version, supplies) = self.version(digest).await?;
-            off_the_loop(move || (supplies.signatures)(&version)).await
+            run_blocking(move || (supplies.signatures)(&version)).await
         };
         self.perform(ReadSignatures, OnHost, work).await
     }
