@@ -1,4 +1,4 @@
-//! Tokens, TLS and the audit log with the real binary: who gets in, and who is told why not.
+//! Tokens, TLS and the audit log: which clients are admitted, and which errors the others get.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpStream;

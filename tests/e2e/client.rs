@@ -1,4 +1,4 @@
-//! What the command line lets out: to a terminal, and to the host that it is pointed at.
+//! What the command line prints to a terminal, and what it sends to a host.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The log's filter is read again at SIGHUP, and nothing of the host waits for that.
+//! The host reloads its log filter on SIGHUP, without blocking any other work.
 
 use crate::host::{Dirs, Host};
 use crate::wait::until;

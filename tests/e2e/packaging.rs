@@ -1,4 +1,4 @@
-//! What the files of `host/packaging` rely on. `tests/install/run` installs them.
+//! The behaviour that the files in `host/packaging` rely on. `tests/install/run` installs them.
 
 use serde_json::Value;
 

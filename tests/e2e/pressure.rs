@@ -1,5 +1,5 @@
-//! More than a host takes: many connections at once, each with a long body. What it holds in memory
-//! is bounded, and whoever is refused is told when to come again.
+//! Overloads a host with many concurrent connections that send large bodies. Its memory must stay
+//! bounded, and each refused client must be told when to retry.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

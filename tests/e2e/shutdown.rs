@@ -1,4 +1,4 @@
-//! The orderly end, the sudden end, and the end of the power.
+//! Graceful shutdown, abrupt termination and power loss.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which signals are one request to stop, and which demand the end.
+//! Which signals count as a single request for graceful shutdown, and which force an exit.
 
 use crate::host::{Dirs, Host};
 use crate::ledger::browse;

@@ -1,4 +1,4 @@
-//! Traces as a collector gets them: a receiver that decodes the real OTLP protobuf.
+//! Checks exported traces with a receiver that decodes real OTLP protobuf.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! The way to another manager: certificates, tokens, addresses, sizes.
+//! Connecting to another manager: certificates, tokens, addresses and size limits.
 
 use std::net::TcpListener;
 

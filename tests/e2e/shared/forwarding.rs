@@ -1,4 +1,4 @@
-//! A follower answers for the owner, and holds requests while there is none.
+//! A follower forwards requests to the owner, and holds them while the store has no owner.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

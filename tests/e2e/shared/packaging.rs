@@ -1,5 +1,5 @@
-//! What `host/packaging` has for a shared store: the newcomer's script, and the settings for
-//! systemd and Kubernetes. Their addresses are replaced by the test's own.
+//! The shared-store files in `host/packaging`: the getting-started script, and the settings for
+//! systemd and Kubernetes. The test substitutes its own addresses.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};

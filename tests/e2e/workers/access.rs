@@ -1,4 +1,4 @@
-//! Tokens, secrets and TLS of workers, and what they say when one of these is wrong.
+//! Workers' tokens, secrets and TLS, and the errors when one of them is wrong.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

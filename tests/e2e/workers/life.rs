@@ -1,4 +1,4 @@
-//! Workers and hosts that start, are busy and stop.
+//! Starting and stopping workers and hosts, including while they are busy.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
