@@ -115,7 +115,7 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
     let wrong = [url[0], ("ONCUE_TOKEN", "oncue_wrong")];
     let (code, _, err) = run(&home, &["status"], &wrong);
     assert!(
-        code == 4 && err.contains("rejected the token from ONCUE_TOKEN: the token is not one"),
+        code == 4 && err.contains("rejected the token from ONCUE_TOKEN: the token is not known"),
         "{err}"
     );
     let with = [url[0], ("ONCUE_TOKEN", admin.as_str())];

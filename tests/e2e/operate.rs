@@ -492,7 +492,7 @@ fn a_doctor_looks_with_and_without_a_host() {
         "{told:#}"
     );
 
-    // A disk that is fuller than what is kept back fails, and the exit code says so.
+    // A disk that is fuller than its reserve allows fails, and the exit code says so.
     let full = [
         &["doctor"],
         &directories[..],
@@ -502,7 +502,7 @@ fn a_doctor_looks_with_and_without_a_host() {
     let (code, out, talk) = oncue(&host, &full);
     assert_eq!(code, 1, "{out}{talk}");
     assert!(
-        out.contains("free space (fail)") && out.contains("make room"),
+        out.contains("free space (fail)") && out.contains("Free some space"),
         "{out}"
     );
     assert!(talk.contains("free space"), "{talk}");

@@ -209,7 +209,7 @@ mod tests {
         check("c.pem", "k2.pem", "cannot be used together");
         check("none.pem", "k.pem", "cannot be read");
         check("k.pem", "k.pem", "contains no PEM certificate");
-        check("c.pem", "c.pem", "has no key in PEM");
+        check("c.pem", "c.pem", "contains no PEM key");
     }
 
     #[test]

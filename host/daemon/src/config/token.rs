@@ -142,7 +142,7 @@ mod tests {
         assert!(
             other
                 .message
-                .contains("the token of token file \"t\": the token is not one of this")
+                .contains("the token from token file \"t\": the token is not one of this")
                 && other.message.matches("[not-authorized]").count() == 1,
             "{other}"
         );
