@@ -42,6 +42,8 @@ impl Stream {
         };
         let secured = ready!(Pin::new(&mut **accept).poll(context));
         if let Err(error) = &secured {
+            // A handshake that has failed panics if it is polled again.
+            *self = Self::Closed;
             tracing::debug!("TLS handshake failed: {error}");
         }
         *self = Self::Secure(Box::new(secured?));
@@ -65,3 +67,37 @@ impl Stream {
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::tls::Tls;
+
+    #[tokio::test]
+    async fn a_stream_is_closed_after_a_failed_handshake() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let (certificate, key) = (folder.path().join("c.pem"), folder.path().join("k.pem"));
+        let names = ["localhost".to_owned()];
+        let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
+        std::fs::write(&certificate, made.cert.pem()).expect("written");
+        std::fs::write(&key, made.signing_key.serialize_pem()).expect("written");
+        let tls = Tls::load(&certificate, &key).expect("a valid pair");
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let client = TcpStream::connect(address).await.expect("a connection");
+        let (socket, _) = listener.accept().await.expect("a connection");
+        drop(client);
+
+        let mut stream = Stream::new(socket, Some(tls.acceptor(b"http/1.1")));
+        let first = poll_fn(|context| stream.poll_handshake(context)).await;
+        first.expect_err("the client has left");
+        let second = poll_fn(|context| stream.poll_handshake(context)).await;
+        let error = second.expect_err("the stream is closed");
+        assert_eq!(error.kind(), io::ErrorKind::NotConnected);
+    }
+}
