@@ -213,7 +213,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let now = viewer.now();
     page(&DeadLettersPage {
         frame: Frame::new(&viewer, PATH, &params).await?,
-        operates: viewer.may(Right::Operate),
+        operates: viewer.may_on(Right::Operate, &asked.queue),
         queue: asked.queue.to_string(),
         from: asked
             .from

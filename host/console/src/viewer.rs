@@ -28,8 +28,6 @@ pub(super) struct AllowedActions {
     pub(super) put: bool,
     pub(super) operate: bool,
     pub(super) define: bool,
-    /// Whether the caller may redrive dead letters to their source queues.
-    pub(super) redrive: bool,
 }
 
 impl FromRequestParts<App> for Viewer {
@@ -78,7 +76,6 @@ impl Viewer {
             put: self.may_on(Right::Put, queue),
             operate: self.may_on(Right::Operate, queue),
             define: self.may_on(Right::Define, queue),
-            redrive: self.may(Right::Operate),
         }
     }
 }

@@ -6,7 +6,7 @@ use oncue_access::identity::{Grants, Role};
 use oncue_manager::contract::status::HostEvent;
 
 use crate::console::{HtmlPage, send};
-use crate::guarded::{Guarded, grants};
+use crate::guarded::{Guarded, grants, patterns};
 
 impl Guarded {
     /// A page, asked for with a token.
@@ -306,4 +306,44 @@ async fn a_queues_page_offers_what_may_be_done() {
         .has_not("unreachable executed");
     let page = guarded.page(&made[2], "/plugins/p").await;
     page.has_not("unreachable executed");
+}
+
+#[tokio::test]
+async fn redrive_is_offered_to_a_caller_that_may_operate_the_dead_letter_queue() {
+    let operating = |queue: &str| Grants {
+        operate: patterns(&[queue]),
+        ..grants(&[], &[], &["*", "oncue.dead-letter"])
+    };
+    let tokens = [
+        ("allowed", Role::Application, operating("oncue.dead-letter")),
+        // This pattern does not match the manager's own queues.
+        ("refused", Role::Application, operating("*")),
+    ];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let threshold = serde_json::json!({"backout-threshold": 1});
+    guarded
+        .json(&admin, "PATCH", "/v1/queues/a", threshold)
+        .await
+        .is(200);
+    guarded
+        .call(&admin, "POST", "/v1/queues/a/messages")
+        .await
+        .is(201);
+    let got = guarded
+        .call(&admin, "POST", "/v1/queues/a/get")
+        .await
+        .is(200);
+    let nack = format!("/v1/leases/{}/nack", got.header("oncue-lease"));
+    guarded.call(&admin, "POST", &nack).await.is(204);
+    let button = "name=\"scope\" value=\"all\"";
+    guarded
+        .page(&made[0], "/dead-letters")
+        .await
+        .is(200)
+        .has(button);
+    guarded
+        .page(&made[1], "/dead-letters")
+        .await
+        .is(200)
+        .has_not(button);
 }
