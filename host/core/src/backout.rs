@@ -136,16 +136,6 @@ impl Decision {
     pub fn is_parked(&self) -> bool {
         matches!(self, Self::Settle(Disposition::Park(_)))
     }
-
-    /// Returns whether the message stops being eligible for now, which counts as progress for its
-    /// queue.
-    #[must_use]
-    pub fn is_progress(&self) -> bool {
-        match self {
-            Self::Release => false,
-            Self::Settle(disposition) => !matches!(disposition, Disposition::Requeue(_)),
-        }
-    }
 }
 
 /// Decides what happens to one message after its attempt failed.
