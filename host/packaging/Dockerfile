@@ -1,12 +1,12 @@
 # One static-enough binary, a user without rights, nothing writable but the data.
 #
 #   docker build -f host/packaging/Dockerfile --build-arg REVISION=$(git rev-parse --short HEAD) \
-#     -t oncue:0.1.0 .
-#   export ONCUE_TOKEN=$(docker run --rm -v oncue-data:/var/lib/oncue oncue:0.1.0 \
+#     -t oncue:0.2.0 .
+#   export ONCUE_TOKEN=$(docker run --rm -v oncue-data:/var/lib/oncue oncue:0.2.0 \
 #     token create ops --role admin)
 #   docker run -d --read-only --tmpfs /tmp -v oncue-data:/var/lib/oncue \
 #     -v "$PWD/plugins:/etc/oncue/plugins:ro" -p 127.0.0.1:7373:7373 \
-#     -e ONCUE_LISTEN=0.0.0.0:7373 -e ONCUE_INSECURE_HTTP=true oncue:0.1.0
+#     -e ONCUE_LISTEN=0.0.0.0:7373 -e ONCUE_INSECURE_HTTP=true oncue:0.2.0
 #   curl -H "authorization: Bearer $ONCUE_TOKEN" http://127.0.0.1:7373/v1/status
 #
 # That is plain HTTP, published to this machine alone. For other machines mount a certificate, and set

@@ -21,7 +21,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: oncue
-      image: oncue:0.1.0
+      image: oncue:0.2.0
       args: ["serve"]
       env:
         - { name: ONCUE_STORE, valueFrom: { secretKeyRef: { name: oncue-store, key: url } } }

@@ -55,7 +55,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: oncue
-          image: oncue:0.1.0
+          image: oncue:0.2.0
           args: ["serve"]
           env:
             - { name: ONCUE_DATA_DIR, value: /var/lib/oncue }

@@ -32,7 +32,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: worker
-          image: oncue:0.1.0
+          image: oncue:0.2.0
           # The host's certificate must have this name.
           args: ["worker", "--of", "https://oncue:7373", "--cache", "/var/cache/oncue"]
           env:
