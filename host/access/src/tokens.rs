@@ -125,7 +125,7 @@ struct TokenEntry {
     created: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<u64>,
-    #[serde(default, skip_serializing_if = "WrittenGrants::is_empty")]
+    #[serde(default, skip_serializing_if = "GrantsEntry::is_empty")]
     grants: GrantsEntry,
 }
 
