@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::canary::canary;
+use oncue_core::channel::StopCause;
 use oncue_core::channel::envelope::{self, Envelope};
 use oncue_core::home::{Move, MovePhase, PART_MESSAGES, Rounds};
 use oncue_core::names::{ManagerName, QueueName};
@@ -39,7 +40,11 @@ pub(crate) async fn call(
     request: HomeRequest,
 ) -> Result<HomeAnswer, String> {
     let channel = shared.channels.named(to).map_err(|error| error.message)?;
-    if channel.status.lock().progress.stop.is_some() {
+    let stop = channel.status.lock().progress.stop.clone();
+    // A restore both stops the channel and can leave a queue with two homes. Comparisons change
+    // nothing at the receiver, so only an operator's stop holds them back.
+    let is_comparison = matches!(request, HomeRequest::Claims(_) | HomeRequest::Given(_));
+    if stop.is_some_and(|stop| !is_comparison || stop.cause == StopCause::Operator) {
         return Err(format!(
             "channel \"{to}\" is stopped; see \"oncue channel show {to}\""
         ));

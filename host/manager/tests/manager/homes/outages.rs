@@ -97,6 +97,19 @@ fn a_queue_with_two_homes_raises_an_alarm() {
 }
 
 #[test]
+fn two_homes_are_detected_while_a_mismatch_has_stopped_the_channel() {
+    let mut net = connected();
+    let mut other = Net::new();
+    force_home(&mut other, B, B);
+    net.at[B] = other.at.remove(B);
+    net.at[A].put("orders@b", "second");
+    net.until(|net| net.at[A].alarm("channel-stopped").is_some());
+    net.at[A].advance(300_000);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    assert!(net.at[A].alarm("channel-stopped").is_some());
+}
+
+#[test]
 fn a_dispute_stays_raised_while_the_other_home_cannot_be_asked() {
     let mut net = Net::new();
     force_home(&mut net, B, B);
