@@ -254,8 +254,8 @@ impl HomeChange<'_> {
                  use \"oncue queue move {queue} --to {after}\""
             ),
             (Some(before), None) if self.is_connected => format!(
-                "is \"{before}\", where messages would be stranded; keep that, or run \"oncue \
-                 queue move {queue} --to {own}\" there"
+                "is currently \"{before}\", where messages would be stranded; keep that, or run \
+                 \"oncue queue move {queue} --to {own}\" there"
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "is \"{before}\", and puts that wait for that channel would be overtaken; try \

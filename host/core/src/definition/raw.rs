@@ -63,6 +63,8 @@ impl Raw {
             Self::Null => "null".to_owned(),
             Self::Boolean(value) => value.to_string(),
             Self::Integer(value) => value.to_string(),
+            // Without its decimal point, 3.0 would look like a valid whole number.
+            Self::Float(value) if value.abs() < 1e15 => format!("{value:?}"),
             Self::Float(value) => value.to_string(),
             Self::Text(value) => shown_text(value),
             Self::List(_) => "a list".to_owned(),

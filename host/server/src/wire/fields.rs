@@ -104,6 +104,8 @@ pub(crate) fn shown(raw: &Raw) -> String {
         Raw::Null => "null".to_owned(),
         Raw::Boolean(value) => value.to_string(),
         Raw::Integer(value) => value.to_string(),
+        // Without its decimal point, 3.0 would look like a valid whole number.
+        Raw::Float(value) if value.abs() < 1e15 => format!("{value:?}"),
         Raw::Float(value) => value.to_string(),
         Raw::Text(text) => format!("\"{}\"", cut_text(text)),
         Raw::List(_) => "a list".to_owned(),
@@ -244,6 +246,11 @@ mod tests {
                 "\"puts.0.zzz\" is not known here; use delay, reason",
             ]
         );
+    }
+
+    #[test]
+    fn a_refused_float_is_shown_with_its_decimal_point() {
+        check(|raw| integer::<u8>(raw, 0, 9), "3.0", Err("is 3.0;"));
     }
 
     #[test]
