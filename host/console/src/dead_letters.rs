@@ -16,7 +16,7 @@ use oncue_manager::api::{Browsed, DeadLetterFilter, DeadLettersDone};
 use oncue_manager::contract::status::DeadLetterGroup;
 use oncue_server::web::{Client, JsonAnswer, MessageContext, Parts, Problem, Shape};
 use oncue_service::operations::DeadLetterReader;
-use oncue_service::run_blocking;
+use oncue_service::{Operation, run_blocking};
 use tokio::sync::mpsc;
 
 use super::form::{Form, back, confirmed};
@@ -290,7 +290,7 @@ pub(super) async fn redrive(
     client: Option<Extension<Client>>,
     form: Form,
 ) -> Response {
-    let after = page_after(&form);
+    let after = page_after(&viewer, &form);
     let mark = if after.contains('?') { '&' } else { '?' };
     let after = format!("{after}{mark}redriven={}", viewer.now().0);
     let done = async {
@@ -313,7 +313,7 @@ pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
         let done = viewer.dead_letters().discard(&asked.queue, &filter).await?;
         Ok(result_notice(done, "permanently discarded"))
     };
-    back(&viewer, &page_after(&form), done.await)
+    back(&viewer, &page_after(&viewer, &form), done.await)
 }
 
 /// Returns the notice that reports the result of a redrive or discard.
@@ -349,9 +349,20 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     format!("{letters} {what}.{stayed}{skipped}{plugins}")
 }
 
-/// Returns the URL of the page that submitted the form, including its filter.
-fn page_after(form: &Form) -> String {
-    DeadLetterQuery::of(form).map_or_else(|_| PATH.to_owned(), |asked| asked.here(PATH, ""))
+/// Returns the URL of the page that shows the result of a redrive or discard.
+///
+/// That is the dead letters page with the form's filter, if the caller may open it. It needs more
+/// rights than the action does, so other callers go to the queue's page or to the overview.
+fn page_after(viewer: &Viewer, form: &Form) -> String {
+    let may_list = viewer.may_open(Operation::BrowseDeadLetters);
+    match DeadLetterQuery::of(form) {
+        Ok(asked) if may_list && viewer.may_on(Right::Browse, &asked.queue) => asked.here(PATH, ""),
+        Ok(asked) if viewer.may_on(Right::Operate, &asked.queue) => {
+            format!("/queues/{}", asked.queue)
+        }
+        Err(_) if may_list => PATH.to_owned(),
+        _ => "/".to_owned(),
+    }
 }
 
 /// Streams the selected dead letters, with their bodies, as a JSON Lines download.

@@ -139,6 +139,37 @@ async fn a_grant_of_all_queues_opens_no_page_on_the_managers_own() {
 }
 
 #[tokio::test]
+async fn a_redrive_or_discard_leads_to_a_page_that_the_caller_may_open() {
+    let own = Grants {
+        browse: patterns(&["work"]),
+        operate: patterns(&["work"]),
+        ..Grants::default()
+    };
+    let (guarded, _, made, _) = with_dead_letter(&[("team", Role::Application, own)]).await;
+    let server = &guarded.server;
+    let form = ("content-type", "application/x-www-form-urlencoded");
+    let login = format!("token={}", made[0]);
+    let entered = server.call("POST", "/login", &[form], login).await;
+    let cookie = entered.is(303).header("set-cookie").to_owned();
+    let cookie = ("cookie", cookie.split(';').next().expect("a pair"));
+    let page = server.call("GET", "/queues/work", &[cookie], "").await;
+    let page = page.is(200);
+    let csrf = crate::sessions::csrf_of(&page);
+    for path in ["/dead-letters/redrive", "/dead-letters/discard"] {
+        for (queue, wanted, is_refused) in [("work", "/queues/work?", false), ("other", "/?", true)]
+        {
+            let body = format!("csrf={csrf}&queue={queue}&confirm=discard");
+            let sent = server.call("POST", path, &[form, cookie], body).await;
+            let location = sent.is(303).header("location").to_owned();
+            assert!(location.starts_with(wanted), "{path}: {location}");
+            let shown = server.call("GET", &location, &[cookie], "").await.is(200);
+            let text = String::from_utf8_lossy(&shown.body);
+            assert_eq!(text.contains("not-permitted"), is_refused, "{path}: {text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_schedule_is_a_put() {
     let define = Grants {
         define: patterns(&["a"]),
