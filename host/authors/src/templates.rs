@@ -78,10 +78,12 @@ pub(crate) const SHARED: &[File] = &[
     ),
 ];
 
-/// The manifest template for every language except Go, whose project can also be a plain program.
+/// The manifest template for every language except Go. Go has its own because a Go project can also
+/// be built as a plain program.
 const MANIFEST: File = text!("{{name}}.toml", "shared/manifest.toml");
 
-/// Appends the runtime and build files that JavaScript and TypeScript share to a list of files.
+/// Extends a list of template files with the runtime and build files that the JavaScript and
+/// TypeScript templates share.
 macro_rules! with_quickjs {
     ($($file:expr),* $(,)?) => {
         &[

@@ -29,15 +29,16 @@ use crate::measure::finish;
 /// The message id that the stub returns from every put. It has the length of a real id.
 const ID: &str = "000000000000000000000000";
 
-/// An epoch deadline that is never reached, because a guest on its own thread need not yield.
+/// An epoch deadline so distant that it is never reached. It is used for guests that run on their
+/// own thread and so never need to yield.
 const NEVER: u64 = 1 << 40;
 
-/// How the guest is called.
+/// Whether the benchmark calls the guest asynchronously or synchronously.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calling {
-    /// On a separate stack that yields at each epoch tick, as in a real task.
+    /// The guest runs on a separate stack and yields at each epoch tick, as in a real task.
     Async,
-    /// On the caller's stack. A guest called this way cannot be interrupted during a host call.
+    /// The guest runs on the caller's stack. It cannot be interrupted during a host call.
     Sync,
 }
 
@@ -50,7 +51,8 @@ pub struct BareEnd {
     pub puts: u32,
 }
 
-/// A message-style component, linked against stub host functions.
+/// A component whose handler takes one message per call, linked against stub host functions for
+/// benchmarks.
 pub struct Bare {
     /// The linked component for each instance pool.
     linked: Vec<Linked>,

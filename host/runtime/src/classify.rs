@@ -24,7 +24,7 @@ const MAX_BACKTRACE: usize = 4 << 10;
 /// The maximum length of the description of a trap, in bytes.
 const MAX_DETAIL: usize = 1 << 10;
 
-/// The number of frames of one function at which a backtrace is reported as a recursion.
+/// The number of times that one function must appear in a backtrace to be reported as recursive.
 const RECURSION_FRAMES: usize = 8;
 
 /// Fragments of wasmtime error messages, for three errors that have no type to match on. The texts

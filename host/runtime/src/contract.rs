@@ -165,8 +165,8 @@ pub(crate) fn handle_queue_message() -> Function {
     }
 }
 
-/// Describes the first difference between two signatures, as a phrase that follows the function's
-/// name. Returns `None` if they match. Parameter names are ignored.
+/// Describes the first difference between two function signatures, or returns `None` if they match.
+/// The caller prefixes the text with the function's name. Parameter names are ignored.
 pub(crate) fn difference(wanted: &Function, found: &Function) -> Option<String> {
     if found.asynchronous != wanted.asynchronous {
         return Some(

@@ -72,8 +72,8 @@ pub struct InstantiationCost {
     pub memory: u64,
 }
 
-/// The instance pools and the thread that advances their epochs. Clones share the same pools, and a
-/// process creates only one sandbox.
+/// The WebAssembly runtime in which guests run. It holds the instance pools and the thread that
+/// advances their epochs. A process creates one sandbox, and clones share it.
 #[derive(Clone)]
 pub struct Sandbox(Arc<Inner>);
 
@@ -129,8 +129,8 @@ pub fn compile_compatibility() -> Result<String, PluginError> {
     ))
 }
 
-/// Hashes wasmtime's compatibility data together with the version of the host's preprocessing of
-/// components. The result is the same in every run.
+/// Computes the hash that identifies compatible compiled code. It covers wasmtime's compatibility
+/// data and the version of the host's component preprocessing, and is stable across runs.
 fn compatibility(engine: &Engine, adaptation: u32) -> String {
     struct Stable(Sha256);
     impl Hasher for Stable {
@@ -162,7 +162,8 @@ impl Sandbox {
         Self::make(config, false)
     }
 
-    /// Creates the sandbox of a remote worker, where a put may have to wait for the store's owner.
+    /// Creates the sandbox for a remote worker. Its puts are asynchronous, because they may wait
+    /// for the host that owns the store.
     ///
     /// # Errors
     /// As [`Self::new`].

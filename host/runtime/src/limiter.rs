@@ -58,7 +58,8 @@ impl Limiter {
         }
     }
 
-    /// Clears a denial that the previous call survived, so that it is not blamed for a later trap.
+    /// Forgets any growth request that was denied in the previous call, so that it is not reported
+    /// as the cause of a later trap.
     pub(crate) fn begin_call(&mut self) {
         self.denied = None;
     }

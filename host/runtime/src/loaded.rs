@@ -36,7 +36,7 @@ pub struct Loaded {
     imports: Vec<String>,
     exports: Vec<String>,
     needs: Needs,
-    /// The version that is blamed if a call crashes the process.
+    /// Identifies the plugin version in the crash record if a call crashes the process.
     pub(crate) tag: VersionTag,
 }
 
@@ -162,7 +162,8 @@ impl Loaded {
         self.in_pool(0).bound.iter().map(|(def, _)| def.style)
     }
 
-    /// Returns the style that is used unless the definition sets one: the first supported style.
+    /// Returns the component's default handler style, which is the first style that it supports.
+    /// The process definition can override it.
     #[must_use]
     pub fn style(&self) -> Style {
         self.styles()

@@ -23,11 +23,12 @@ pub const MAX_FUEL_RATE: u64 = 9_000_000_000;
 
 /// The number of iterations of the benchmark loop, which take about ten milliseconds.
 const TURNS: i32 = 3_000_000;
-/// The number of measurements. The fastest counts, since other load can only slow a run down.
+/// The number of times that the fuel rate is measured. The fastest result is used, because other
+/// load can only slow a run down.
 const RUNS: u32 = 3;
 
-/// A core module with one function, `f`: so many turns of a multiplication, an exclusive or and a
-/// branch.
+/// The benchmark, a core module with one function `f`. The function runs a loop of a
+/// multiplication, an XOR and a branch, and its argument is the number of iterations.
 ///
 /// ```wat
 /// (module (func (export "f") (param i32) (result i32) (local i32)

@@ -61,11 +61,12 @@ const KEEP_TABLE: usize = 64 << 10;
 const WARM_SLOTS: u32 = 100;
 /// The number of freed slots that are decommitted in one batch if `PAGEMAP_SCAN` is unavailable.
 const DECOMMIT_BATCH: usize = 16;
-/// The native stack that a guest may use, in bytes. Compilers give a guest a 1 MiB stack in linear
-/// memory, and interpreters limit their recursion to fit it. The native stack is large enough for
-/// that stack to run out first.
+/// The size of the native stack that a guest may use, in bytes. A guest also has a 1 MiB stack in
+/// linear memory, and interpreters size their recursion limits for that. This value is large enough
+/// that the linear-memory stack overflows first.
 const GUEST_STACK: usize = 4 << 20;
-/// The stack reserved for host functions that are called when the guest's stack is full, in bytes.
+/// The extra native stack reserved for host functions, in bytes. It lets them run even if the guest
+/// has used all of its own stack.
 const HOST_STACK: usize = 1536 << 10;
 /// The maximum number of frames in a backtrace, which is enough to recognise a recursion.
 const BACKTRACE_FRAMES: usize = 32;
@@ -86,10 +87,9 @@ pub fn slots(configured: Option<u32>) -> u32 {
 
 /// Returns every WebAssembly proposal that plugins may not use.
 ///
-/// This is the complement of a list of allowed proposals, so a proposal that a newer wasmtime turns
-/// on by default stays off. Leaving out wasmtime's `gc` crate feature is not enough: the GC
-/// proposal's subtyping would still validate, and calling through a parent type would then abort
-/// the process.
+/// The set is computed from an allowlist, so a proposal stays off even if a newer wasmtime enables
+/// it by default. Disabling wasmtime's `gc` crate feature is not enough. The GC proposal's
+/// subtyping would still validate, and a call through a parent type would abort the process.
 fn refused_proposals() -> WasmFeatures {
     let allowed = WasmFeatures::WASM2
         | WasmFeatures::TAIL_CALL
@@ -135,7 +135,7 @@ pub(crate) fn worker_count(told: Option<NonZeroUsize>) -> usize {
 }
 
 thread_local! {
-    /// The index of the executor thread that this is, or 0 on any other thread.
+    /// The index of the current executor thread, or 0 on any other thread.
     static WORKER_NUMBER: Cell<usize> = const { Cell::new(0) };
 }
 

@@ -24,8 +24,8 @@ const MAX_VALUE: u64 = 64 << 10;
 /// value would match too much unrelated text.
 const MIN_HIDDEN: usize = 8;
 
-/// The minimum length of a secret's suffix that is removed from the start of a truncated log, in
-/// bytes.
+/// The minimum length of a partial secret that is redacted, in bytes. A truncated log can begin
+/// with the last part of a secret.
 const MIN_END: usize = 4;
 
 /// Looks up secrets, first in directories with one file per secret and then in the environment.
@@ -87,7 +87,8 @@ impl Secrets {
     }
 }
 
-/// Why a secret cannot be used. The field is the message without its code, and never the value.
+/// The error for a secret that cannot be used. It holds the error message without an error code,
+/// and never contains the secret's value.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} [start-failed]")]
 pub struct SecretError(pub String);

@@ -152,8 +152,8 @@ impl Log {
         }
     }
 
-    /// Clears the separate copy of standard error, so that a failure is explained only by output of
-    /// its own call. The main log is kept.
+    /// Clears the separate copy of standard error at the start of a call, so that earlier output is
+    /// not reported as the cause of a failure. The main log is kept.
     pub(crate) fn begin_call(&self) {
         self.0.lock().errors = Tail::new(ERROR_TAIL);
     }

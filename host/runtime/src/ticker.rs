@@ -17,8 +17,8 @@ use wasmtime::{Engine, EngineWeak};
 /// The interval between epoch ticks, which is how long a guest runs before it yields.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 
-/// The number of ticks without a running guest before the thread parks. The delay avoids a wake-up
-/// after each short pause between messages.
+/// The number of ticks without a running guest after which the ticker thread parks. The delay
+/// avoids parking and waking the thread for each short pause between messages.
 const IDLE_TICKS: u32 = 20;
 
 /// The handle of the thread that advances the epochs. Dropping it stops the thread.
@@ -67,7 +67,8 @@ impl IdleTimeout {
 }
 
 impl TickerState {
-    /// Advances the tick count and wakes the tasks that are due. Returns whether any still wait.
+    /// Advances the tick count and wakes the tasks that are due. Returns whether any task is still
+    /// waiting.
     fn tick(&self) -> bool {
         let ticks = self.ticks.fetch_add(1, Ordering::SeqCst) + 1;
         let (mut due, mut others) = (Vec::new(), false);

@@ -3,7 +3,7 @@
 
 use crate::sink::cut;
 
-/// The maximum lengths of the message and of its source location, in bytes.
+/// The maximum length of an extracted panic or exception message, in bytes.
 const MAX_MESSAGE: usize = 300;
 const MAX_LOCATION: usize = 120;
 
@@ -52,9 +52,9 @@ fn is_own(file: &str) -> bool {
     !NOT_OWN.iter().any(|folder| file.starts_with(folder))
 }
 
-/// Parses a Python exception, which is the first unindented line after the last traceback. The
-/// interpreter's own panic always follows it. A second panic belongs to another message, so the
-/// traceback is then ignored.
+/// Parses a Python exception, which is the first unindented line after the last traceback. One
+/// panic from the interpreter always follows the traceback. If a second panic follows, the
+/// traceback came from an earlier message and is ignored.
 fn python(text: &str) -> Option<Cause> {
     let (_, traceback) = text.rsplit_once(TRACEBACK)?;
     if traceback.matches(PANIC).count() > 1 {

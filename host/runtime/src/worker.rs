@@ -30,9 +30,9 @@ pub(crate) mod meter;
 
 /// The number of times that an idle executor thread yields and checks for work before it sleeps.
 ///
-/// On a saturated machine, the producer of the next messages needs this core. A sleeping thread
-/// would be woken by the first message, preempt the producer, and find only that message. On an
-/// idle machine, each check takes less than a microsecond.
+/// On a saturated machine, yielding lets the producer use this core to put several messages. A
+/// sleeping thread would instead wake at the first message, preempt the producer, and find only
+/// that message. On an idle machine, each check takes less than a microsecond.
 const IDLE_POLLS: u32 = 4;
 
 type Future_ = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -90,11 +90,13 @@ impl Drop for LiveTaskGuard {
 struct Lanes {
     high: VecDeque<Arc<WorkerTask>>,
     low: VecDeque<Arc<WorkerTask>>,
-    /// The number of sleeping threads that serve both lanes.
+    /// The number of sleeping threads that poll both the high-priority and the low-priority run
+    /// queue.
     idle: usize,
-    /// The number of sleeping threads that serve only the high-priority lane.
+    /// The number of sleeping threads that poll only the high-priority run queue.
     high_idle: usize,
-    /// Alternates the lane that is tried first by threads that serve both lanes.
+    /// Whether the low-priority run queue is tried first next time. It alternates so that neither
+    /// queue starves.
     low_turn: bool,
     closed: bool,
 }
@@ -130,13 +132,13 @@ impl Lanes {
 
 struct WorkerPool {
     lanes: Mutex<Lanes>,
-    /// Wakes the threads that serve both lanes.
+    /// Wakes the threads that poll both the high-priority and the low-priority run queue.
     both: Condvar,
-    /// Wakes the thread that serves only the high-priority lane.
+    /// Wakes the thread that polls only the high-priority run queue.
     high: Condvar,
     sandbox: Sandbox,
-    /// The live tasks by spawn number. The references are weak, so only its waker keeps a waiting
-    /// task alive.
+    /// The unfinished tasks, keyed by spawn number. The references are weak, so a waiting task is
+    /// kept alive only by its waker.
     tasks: Mutex<HashMap<u64, Weak<WorkerTask>>>,
     started: AtomicU64,
 }

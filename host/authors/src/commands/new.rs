@@ -20,8 +20,8 @@ use crate::wit;
 /// The name of the file that holds a project's build settings.
 const PROJECT: &str = "oncue-project.toml";
 
-/// Valid plugin names that cannot name a Rust crate: keywords, and the crates that come with the
-/// compiler or the template.
+/// Names that are valid for a plugin but not for a Rust crate. They are Rust's keywords and the
+/// names of crates that the compiler or the template provides.
 const RESERVED_CRATE_NAMES: &[&str] = &[
     "abstract",
     "alloc",

@@ -41,7 +41,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout for one run. It is just above one hour, the largest deadline that a task can have.
 const MAX_RUN: Duration = Duration::from_secs(3_700);
 
-/// The minimum time by which the clock is advanced to make failed messages due, in milliseconds.
+/// The minimum step by which the test clock is advanced so that failed messages can be retried, in
+/// milliseconds.
 const MIN_CLOCK_STEP: u64 = 60_000;
 
 /// The maximum number of concurrent tasks in a run. This is far more than one queue needs.
@@ -82,9 +83,10 @@ impl Bench {
         ActiveRun::start(self, job, injected)
     }
 
-    /// Puts all of the job's messages and runs the handler until the queue is idle. If the handler
-    /// uses an undefined queue that a grant pattern covers, that queue is added and the run
-    /// restarts.
+    /// Puts all of the job's messages and runs the handler until the queue is idle.
+    ///
+    /// The handler may use a queue that a grant pattern allows but that is not defined yet. That
+    /// queue is then defined, and the run restarts.
     pub(super) fn run(
         &self,
         job: &mut Job,
@@ -166,8 +168,8 @@ impl<'a> ActiveRun<'a> {
         Ok(())
     }
 
-    /// Adds to the job the queues that the handler used and that a grant covers. Returns whether
-    /// any of them was new.
+    /// Adds the queues that the handler used to the job, if the plugin's grants allow them. Returns
+    /// whether any queue was new.
     pub(super) fn add_discovered_queues(&self, job: &mut Job) -> bool {
         let known = job.queues.len();
         let grants = &self.bench.plugin.attributes.grants;
@@ -217,8 +219,8 @@ impl<'a> ActiveRun<'a> {
         self.settle()
     }
 
-    /// Runs the retries of a job with [`Job::with_quick_retries`], and leaves delayed messages
-    /// waiting.
+    /// Retries the failed messages of a job that was made by [`Job::with_quick_retries`]. Messages
+    /// that the handler put with a delay are not delivered.
     pub(super) fn retry_quickly(&self) -> Result<(), Failure> {
         // Twice the delay covers any jitter.
         self.clock.advance(2 * QUICK_RETRY);

@@ -53,7 +53,7 @@ impl InputBody {
     /// Returns the body's bytes. A `file` is resolved relative to `folder`.
     ///
     /// # Errors
-    /// Returns the problem as the rest of a sentence whose subject the caller supplies.
+    /// Returns an error message without a subject, such as "has invalid base64".
     pub(super) fn bytes(&self, folder: &Path) -> Result<Bytes, String> {
         let Self {
             text,

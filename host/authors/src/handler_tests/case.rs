@@ -139,8 +139,8 @@ pub(super) struct Expected {
     /// The plugin's complete key-value state after the run.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) state: BTreeMap<String, ExpectedBody>,
-    /// The calls that may be refused for lack of a grant, such as `put invoices`. If the list is
-    /// absent, a refusal causes only a warning.
+    /// The calls that the test expects the host to refuse because the plugin lacks a grant, such as
+    /// `put invoices`. If the list is absent, a refused call causes only a warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) refused: Option<Vec<String>>,
 }
@@ -169,8 +169,8 @@ pub(super) struct ExpectedPut {
 }
 
 impl Expected {
-    /// Prepares these actual results for comparison with `wanted`. Parses the bodies that `wanted`
-    /// gives as JSON, and copies its list of allowed refusals.
+    /// Prepares these actual results for comparison with `wanted`. A body is parsed as JSON if
+    /// `wanted` expects JSON. The list of expected refused calls is copied from `wanted`.
     pub(super) fn like(mut self, wanted: &Self) -> Self {
         self.refused.clone_from(&wanted.refused);
         let lists = [
@@ -226,7 +226,7 @@ impl Case {
         })
     }
 
-    /// Returns the calls that this case allows to be refused, if it lists them.
+    /// Returns the case's list of calls that the host is expected to refuse, if it has such a list.
     pub(super) fn refused(&self) -> Option<&[String]> {
         self.expected.as_ref()?.refused.as_deref()
     }
@@ -342,8 +342,9 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     Err(unknown.iter().map(told).collect())
 }
 
-/// Collects the paths of fields that deserialization ignored. These are the non-empty fields of
-/// `given` that are missing from `known`, which is the same value serialized again.
+/// Collects the paths of unknown JSON fields into `unknown`. `given` is the original JSON, and
+/// `known` is the parsed value serialized again. A non-empty field that is only in `given` is
+/// unknown.
 fn unknown_names(path: &str, given: &Value, known: &Value, unknown: &mut Vec<String>) {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 pub enum FaultKind {
     /// The unit of work is rolled back at its commit, and the message is delivered again.
     Redelivery,
-    /// Each put in turn is refused as if its queue were full.
+    /// One of the handler's puts is refused as if its queue were full. Each put is tried in its own
+    /// run.
     RefusedPut,
-    /// The handler is stopped at each of its host calls in turn.
+    /// The handler is terminated at one of its host calls. Each call is tried in its own run.
     CutOff,
     /// The fuel limit is lowered to find the minimum with which the case passes.
     Fuel,

@@ -25,8 +25,8 @@ use super::probe::InjectedFault;
 use super::trial::{Trial, describe_failure};
 use super::{fuel, verdict};
 
-/// The maximum number of runs for one kind of fault. If there are more places to inject it, this
-/// many are chosen at equal intervals.
+/// The maximum number of test runs for one kind of fault. If there are more injection points than
+/// this, evenly spaced points are chosen.
 const MAX_RUNS: usize = 200;
 
 /// The number of failed runs after which one kind of fault is no longer injected.
@@ -43,14 +43,16 @@ pub(super) struct Rig<'a> {
     pub(super) golden: Expected,
     /// Whether the input messages are put one at a time instead of together.
     one_by_one: bool,
-    /// Whether the handler puts messages to its own queue.
+    /// Whether the handler puts messages to the queue that triggers it.
     has_follow_ups: bool,
-    /// Whether the handler puts delayed messages to its own queue. Those stay on the queue even in
-    /// a run without faults.
+    /// Whether the handler puts delayed messages to the queue that triggers it. Such messages stay
+    /// queued even in a run without faults.
     has_delayed_follow_ups: bool,
-    /// The handler's puts to its own queue whose handling fails even without an injected fault.
+    /// The messages that the handler puts to its own queue and then fails to process, even without
+    /// an injected fault.
     failing_follow_ups: Vec<ExpectedPut>,
-    /// The handler's puts in each step of the run without faults. A step is one batch of input.
+    /// The messages that the handler puts in the run without faults, grouped by step. A step is one
+    /// batch of input messages.
     steps: Vec<Vec<ExpectedPut>>,
     calls: (Vec<String>, usize),
     puts: usize,
@@ -59,7 +61,8 @@ pub(super) struct Rig<'a> {
     pub(super) fuel: u64,
 }
 
-/// The step in which a fault was injected, and the run's results before and after that step.
+/// The batch of input (step) during which a fault was injected, with snapshots of the run's results
+/// before and after that batch.
 pub(super) struct Injection {
     pub(super) step: usize,
     pub(super) before: Observed,
@@ -74,7 +77,8 @@ pub(super) struct FaultRun {
     pub(super) last: Observed,
 }
 
-/// Runs one trial of the job for each kind of fault. `seen` holds its results without faults.
+/// Runs the job with each kind of injected fault, and returns one trial result per kind. `seen`
+/// holds the results of the run without faults.
 pub(super) fn run_trials(
     bench: &Bench,
     job: &Job,
@@ -129,8 +133,8 @@ impl<'a> Rig<'a> {
         Ok(rig)
     }
 
-    /// Runs the job step by step without faults, and records its puts, calls and fuel. Returns
-    /// whether the results equal those of putting all messages together.
+    /// Runs the job without faults, one batch of input at a time, and records its puts, calls and
+    /// fuel. Returns whether the results are the same as when all input messages are put at once.
     fn record_baseline(&mut self) -> Result<bool, Failure> {
         let mut running = self.bench.begin(&self.job, InjectedFault::None)?;
         self.steps.clear();
@@ -158,13 +162,14 @@ impl<'a> Rig<'a> {
         }
     }
 
-    /// Returns whether a retry cannot reorder messages, so that results must match in exact order.
+    /// Returns whether results must match the baseline in exact order. This is the case if a retry
+    /// cannot reorder messages.
     pub(super) fn is_exact(&self) -> bool {
         !self.has_follow_ups && (self.one_by_one || self.job.puts.len() == 1)
     }
 
-    /// Returns the puts to the handler's own queue that failed in this run, and do not fail without
-    /// a fault.
+    /// Returns the messages that the handler put to its own queue and then failed to process
+    /// because of the injected fault.
     pub(super) fn follow_ups_failed_by_fault<'o>(
         &self,
         seen: &'o Observed,

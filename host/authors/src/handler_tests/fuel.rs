@@ -15,13 +15,15 @@ use super::probe::InjectedFault;
 use super::trial::Trial;
 use super::verdict::missing;
 
-/// The precision of the fuel search: it ends once the range is at most `1 / PARTS` of the result.
+/// The precision of the binary search for the minimum fuel. The search ends once its remaining
+/// range is at most `1 / PARTS` of the upper bound.
 const PARTS: u64 = 256;
 
 /// The maximum number of steps in the binary search, which is enough for any `u64` fuel limit.
 const MAX_HALVINGS: usize = 64;
 
-/// Searches for the minimum fuel that the case needs, and checks each run that has too little.
+/// Finds the minimum fuel with which the test case passes. Also checks that the handler fails
+/// cleanly in each run that has too little fuel.
 pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
     let mut trial = Trial {
         fault: Some(FaultKind::Fuel),
@@ -79,8 +81,8 @@ fn passes(rig: &Rig<'_>, seen: &Observed) -> bool {
     differences(&rig.golden, &seen.expected()).is_empty()
 }
 
-/// Checks a run that had too little fuel, and returns the problems found. The handler must fail,
-/// and must put nothing that it does not put with enough fuel.
+/// Checks a run that had too little fuel, and returns the problems found. The handler must fail.
+/// Any message that it put must also appear in the run with enough fuel.
 fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     let ended = |outcome| {
         any_ended(seen, outcome) || seen.tasks.iter().any(|task| task.outcome == Some(outcome))
@@ -108,8 +110,9 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     lines
 }
 
-/// Checks that a message that ran out of fuel gives the expected results when it is retried with
-/// enough. `enough` is the manifest's limit, because an interpreter's fuel use varies between runs.
+/// Runs the handler out of fuel, retries with `enough` fuel, and checks that the results are the
+/// expected ones. `enough` is the manifest's limit, because an interpreter's fuel use varies
+/// between runs.
 fn retry_with_enough_fuel(
     rig: &mut Rig<'_>,
     job: &Job,

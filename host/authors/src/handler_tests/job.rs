@@ -25,7 +25,8 @@ pub(super) const TEST_TIME: Timestamp = Timestamp(1_767_225_600_000);
 /// up a message's attempts.
 const MIN_ATTEMPTS: u32 = 10;
 
-/// A retry delay, in milliseconds, that ends before any delay that a handler gives a put.
+/// The retry delay in milliseconds for tests in which retries must happen before the handler's
+/// delayed messages become due.
 pub(super) const QUICK_RETRY: u64 = 1;
 
 /// The validated input of one test run: messages, definitions and initial state.
@@ -100,7 +101,8 @@ impl Job {
         layers.resolve()
     }
 
-    /// Returns a copy of the job whose messages have enough attempts to survive an injected fault.
+    /// Returns a copy of the job with a backout threshold high enough that an injected fault cannot
+    /// exhaust a message's delivery attempts.
     pub(super) fn with_spare_attempts(&self) -> Self {
         let mut job = self.clone();
         let threshold = self.attributes().backout_threshold.max(MIN_ATTEMPTS);
@@ -229,8 +231,9 @@ impl Job {
         }
     }
 
-    /// Collects every queue that the grants, replies, messages and attributes name. Queues that
-    /// only a grant pattern covers are added later, when the handler uses them.
+    /// Collects the names of all queues that appear in the plugin's grants or in the job's replies,
+    /// messages and attributes. A queue that only matches a grant pattern is added later, when the
+    /// handler uses it.
     fn find_queues(&mut self, plugin: &SinglePlugin) {
         let grants = &plugin.attributes.grants;
         let granted = grants.put.iter().chain(&grants.get).chain(&grants.browse);

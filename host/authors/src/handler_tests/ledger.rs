@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::probe::InjectedFault;
 
-/// The parts of one store commit that matter to a handler test.
+/// The puts, message removals and state writes of one store commit, recorded for a handler test.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Committed {
     /// Whether the commit is a handler's unit of work.
@@ -38,7 +38,8 @@ pub(super) struct LedgerStore {
 }
 
 impl LedgerStore {
-    /// Wraps `behind`. If `injected` is a redelivery, the store refuses that commit.
+    /// Wraps the store `behind`. If `injected` is a redelivery fault, the wrapper refuses the
+    /// commit that the fault specifies.
     pub(super) fn new(behind: MemoryStore, injected: InjectedFault) -> Self {
         Self {
             behind,
@@ -59,7 +60,8 @@ impl LedgerStore {
         self.was_injected.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of the handler's commits that removed messages, including a refused one.
+    /// Returns the number of handler commits that removed messages from a queue. A commit that was
+    /// refused to inject a fault is counted too.
     pub(super) fn done(&self) -> usize {
         self.done.load(Ordering::SeqCst)
     }

@@ -40,7 +40,8 @@ pub(super) struct InputMessage {
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
     pub(super) messages: Vec<InputMessage>,
-    /// The messages that the handler put to its own queue. Each is a unit of work of its own.
+    /// The messages that the handler put to its own queue, with the outcome of processing each of
+    /// them.
     pub(super) follow_ups: Vec<InputMessage>,
     /// The messages that the handler put and committed, in commit order.
     pub(super) puts: Vec<Put>,
@@ -52,7 +53,7 @@ pub(super) struct Observed {
     pub(super) state: BTreeMap<String, Bytes>,
     /// The records of the run's tasks, oldest first.
     pub(super) tasks: Vec<TaskRecord>,
-    /// The queue manager's explanation of why the queue starts no further task.
+    /// The queue manager's explanation of why no further task is started for the queue.
     pub(super) held: Option<String>,
     /// The wall-clock duration of the run.
     pub(super) time: Duration,
@@ -60,8 +61,9 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    /// Assembles the results of a run. `given` lists the input messages, and `follow_ups` the
-    /// handler's puts to its own queue. Each entry includes the message if it is still queued.
+    /// Assembles the results of a run. `given` lists the input messages, and `follow_ups` lists the
+    /// messages that the handler put to its own queue. Each entry includes the message if it is
+    /// still queued.
     pub(super) fn new(
         given: Vec<(MessageId, Option<Browsed>)>,
         follow_ups: Vec<(MessageId, Option<Browsed>)>,
@@ -222,7 +224,8 @@ impl Observed {
         }
     }
 
-    /// Returns the follow-ups whose last attempt failed, each with the put that created it.
+    /// Returns the messages that the handler put to its own queue and then failed to process. Each
+    /// is paired with the put that created it.
     pub(super) fn failed_follow_ups(&self) -> impl Iterator<Item = (&InputMessage, ExpectedPut)> {
         let has_failed =
             |it: &&InputMessage| it.outcome.is_some_and(|end| end != Outcome::Committed);
@@ -235,7 +238,8 @@ impl Observed {
             })
     }
 
-    /// Returns one warning for each queue whose hop limit made a put a dead letter.
+    /// Returns a warning for each queue on which a put exceeded the hop limit and was
+    /// dead-lettered.
     pub(super) fn hop_limit_warnings(&self) -> BTreeSet<String> {
         let puts = self.puts.iter().chain(&self.requests);
         puts.filter_map(|put| put.dead_letter.as_deref())
@@ -259,8 +263,8 @@ impl Observed {
                 .all(|task| !task.outcome.is_some_and(Outcome::is_failure))
     }
 
-    /// Returns the name of the run's overall outcome: that of the first message that was not
-    /// committed, else that of the first failed task, else `committed`.
+    /// Returns the name of the run's overall outcome. This is the outcome of the first uncommitted
+    /// message, or else of the first failed task. If there is neither, it is `committed`.
     pub(super) fn word(&self) -> &'static str {
         let bad = self
             .messages
@@ -356,7 +360,7 @@ fn given_message(
     }
 }
 
-/// The fixed prefix of all message ids in a test run, by which ids are recognized in text.
+/// The fixed prefix of all message ids in a test run. It is used to find message ids in text.
 pub(crate) const ORIGIN: u32 = 0xbe9c_0de5;
 
 /// The prefix of every stored state key: the bucket name `default` and a separator.

@@ -27,8 +27,8 @@ pub(super) enum InjectedFault {
     CutAt(usize),
     /// The put or request with this number is refused as if its queue were full.
     RefusePut(usize),
-    /// The successful commit with this number is refused as a state conflict, which redelivers its
-    /// messages.
+    /// The handler's Nth successful commit is refused as a state conflict, so that its messages are
+    /// delivered again.
     Redeliver(usize),
 }
 

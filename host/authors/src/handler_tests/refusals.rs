@@ -11,11 +11,13 @@ use oncue_runtime::plugin::SinglePlugin;
 use super::case::{Case, EXPECTED};
 use super::observed::Observed;
 
-/// The error code for an invalid queue name. Such a name is refused before grants are checked, so
-/// it appears only in the handler's failure reason and not among the task's refused calls.
+/// The error code for an invalid queue name. The host rejects an invalid name before it checks
+/// grants, so the task's list of refused calls omits it. The code appears only in the handler's
+/// failure reason.
 const INVALID_NAME: &str = Code::InvalidName.as_str();
 
-/// Returns a line with a suggested fix for each refused call that the test case does not allow.
+/// Returns a line with a suggested fix for each call that the host refused unexpectedly in this
+/// test case.
 pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) -> Vec<String> {
     let refused = seen.tasks.iter().flat_map(|task| &task.cost.refused);
     let mut found: BTreeMap<&str, String> = refused
@@ -56,8 +58,8 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
     }
 }
 
-/// Returns a warning if the manifest does not serve the test case's queue. The test runs the
-/// handler on that queue anyway, but a host would not.
+/// Returns a warning if the test case's queue is not among the queues in the plugin's manifest. The
+/// test runs the handler on that queue anyway, but a host would not.
 pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
     let queue = case.input.queue.as_ref()?.as_str();
     let served = plugin.definitions.queues.iter();

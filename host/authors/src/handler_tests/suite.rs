@@ -201,8 +201,8 @@ fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {
     bench.run(job, InjectedFault::None)?.observe()
 }
 
-/// Saves the actual results as the expected ones. The case is run a second time first, and the
-/// inner error lists the differences if the results vary between runs.
+/// Saves the actual results as the case's expected results. First runs the case again to check that
+/// it is deterministic. If it is not, the inner error lists the differences.
 fn bless(
     bench: &Bench,
     case: &Case,

@@ -29,8 +29,8 @@ pub(super) fn judge(
     same_end(rig, &fault_run.last)
 }
 
-/// Checks a run in which a put was refused. The handler must fail, repeat the put or put something
-/// else, and must not commit without it.
+/// Checks a run in which a put was refused. The handler must fail, repeat the put, or put another
+/// message. Committing as if the put had succeeded is an error.
 fn refused_put(
     rig: &Rig<'_>,
     fault_run: &FaultRun,

@@ -26,7 +26,7 @@ use crate::WASMTIME_VERSION;
 /// The directory of the crash records, inside a host's data directory or a worker's cache.
 const DIRECTORY_NAME: &str = "plugin-crashes";
 
-/// The number of crashes after which a version is refused.
+/// The number of process crashes after which a plugin version is no longer loaded.
 const MAX_CRASHES: u64 = 2;
 
 /// The line that each crash appends to the version's crash file.
@@ -36,7 +36,7 @@ const RECORD: &[u8] = b"crashed\n";
 static DIRECTORY: OnceLock<CString> = OnceLock::new();
 
 thread_local! {
-    /// The version whose code this thread is running.
+    /// The plugin version whose code this thread is running.
     static RUNNING: Cell<VersionTag> = const { Cell::new(VersionTag::NONE) };
 }
 
@@ -55,12 +55,13 @@ impl VersionTag {
         number.map_or(Self::NONE, Self)
     }
 
-    /// Polls `call` so that a crash during a poll is recorded against this version.
+    /// Runs the future `call`. If the process crashes while polling it, the crash is recorded
+    /// against this plugin version.
     pub(crate) fn attribute<F: Future>(
         self,
         mut call: Pin<&mut F>,
     ) -> impl Future<Output = F::Output> {
-        /// Clears the variable even when the call panics.
+        /// A guard that resets the thread-local `RUNNING` on drop, even if the call panics.
         struct Running;
         impl Drop for Running {
             fn drop(&mut self) {
@@ -91,7 +92,8 @@ impl VersionTag {
         Some(directory.join(OsStr::from_bytes(self.file_name(&mut [0; 64]))))
     }
 
-    /// Returns why this version must not be loaded, if it has crashed the process too often.
+    /// Returns an error message if this plugin version has crashed the process too often to be
+    /// loaded again.
     pub(crate) fn quarantine_reason(self, plugin_file: &str) -> Option<String> {
         let path = self.file()?;
         let crashes = path.metadata().ok()?.len() / RECORD.len() as u64;

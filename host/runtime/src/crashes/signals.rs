@@ -19,13 +19,14 @@ const SIGNALS: [c_int; 4] = [libc::SIGABRT, libc::SIGSEGV, libc::SIGILL, libc::S
 /// The handlers that were installed before ours, in the order of [`SIGNALS`].
 static PREVIOUS: OnceLock<[libc::sigaction; SIGNALS.len()]> = OnceLock::new();
 
-/// Set by the first crash, so that a fault that leads to an abort counts once.
+/// Whether a crash has been recorded already. This prevents counting one crash twice when a fault
+/// signal is followed by an abort.
 static IS_RECORDED: AtomicBool = AtomicBool::new(false);
 
-/// Installs the handler, once.
+/// Installs the signal handlers that record crashes. Later calls do nothing.
 ///
-/// This must happen before the first wasmtime engine is created. wasmtime's own handler then comes
-/// first, and passes on only the signals that are not a guest's trap.
+/// Call this before the first wasmtime engine is created. wasmtime's own handler then runs first,
+/// and forwards only the signals that are not guest traps.
 pub(crate) fn install_handlers() {
     PREVIOUS.get_or_init(|| {
         SIGNALS.map(|signal| {

@@ -21,7 +21,8 @@ pub(crate) type CallResult = wasmtime::Result<Result<(), Failure>>;
 /// The future of a handler call in progress.
 pub(crate) type Calling<'a> = Pin<Box<dyn Future<Output = CallResult> + Send + 'a>>;
 
-/// Calls a component's handler for one message. Every style except trigger style implements this.
+/// Calls a component's handler for one message. All handler styles implement this except the
+/// trigger style, whose handlers get their own messages.
 pub(crate) trait Caller: Send + Sync {
     /// Checks the types of an instance's handler exports.
     ///
@@ -43,13 +44,14 @@ pub(crate) trait Caller: Send + Sync {
     ) -> Calling<'a>;
 }
 
-/// The context that a style uses to configure WASI for a new instance.
+/// The context that a handler style uses to configure WASI for a new instance.
 pub(crate) struct GuestSetup<'a> {
     /// The session of the task that the instance belongs to.
     pub(crate) session: &'a Arc<oncue_manager::tasks::TaskSession>,
     /// The first message that the instance will handle.
     pub(crate) message: &'a Arc<Delivered>,
-    /// Storage for data that the style needs after the call returns.
+    /// Storage for data that the handler style needs after the call returns, such as captured
+    /// output.
     pub(crate) kept: &'a mut StyleData,
     /// The task's log, which receives the guest's output.
     pub(crate) log: &'a Log,
@@ -65,8 +67,8 @@ impl GuestSetup<'_> {
     }
 }
 
-/// One value of any type that a style stores with an instance from [`Caller::prepare`] until the
-/// end of the call, such as an output buffer.
+/// A slot for one value of any type, such as an output buffer. A handler style fills it in
+/// [`Caller::prepare`] and reads it when the call ends.
 #[derive(Default)]
 pub(crate) struct StyleData(Option<Box<dyn std::any::Any + Send>>);
 

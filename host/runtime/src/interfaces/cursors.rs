@@ -3,7 +3,8 @@
 /// The number of cursors that one instance remembers. Older cursors become invalid.
 const MAX_CURSORS: usize = 256;
 
-/// Maps each numeric cursor to the last key of the page that it was returned with.
+/// The pagination cursors for listing state keys. Each numeric cursor maps to the last key of its
+/// page.
 #[derive(Debug, Default)]
 pub(super) struct Cursors {
     /// The number of the oldest cursor that is still remembered.

@@ -22,11 +22,11 @@ use super::keyvalue::Swap;
 use super::types::{MessageHandle, stop};
 use crate::stop::Stop;
 
-/// The number of epoch ticks between two measurements of a running guest.
+/// The number of epoch ticks between two measurements of a running guest's memory use.
 const TICKS_APART: u32 = 4;
 
-/// The maximum number of headers whose sizes are summed. A longer list is assumed to have the
-/// maximum size.
+/// The maximum number of HTTP headers that are measured individually. A longer header list is
+/// assumed to have the maximum allowed size.
 const COUNTED_HEADERS: usize = 32;
 
 /// The maximum size of the buffer of an HTTP body that is not being read yet, in bytes.
@@ -58,7 +58,8 @@ impl Guest {
     }
 }
 
-/// Returns the bytes of host memory behind one handle, or 0 for types of a small, fixed size.
+/// Returns the bytes of host memory that one resource handle keeps allocated. Returns 0 for small,
+/// fixed-size resources.
 fn weigh(held: &dyn Any) -> u64 {
     if let Some(MessageHandle(message)) = held.downcast_ref() {
         // A message that still belongs to the open unit of work is counted there.

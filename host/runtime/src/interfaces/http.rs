@@ -148,8 +148,9 @@ type Driver = Box<dyn Future<Output = Result<()>> + Send>;
 type Sending = Box<dyn Future<Output = Result<(Response<WasiBody>, Driver)>> + Send>;
 
 impl RequestFilter {
-    /// Rejects requests that are not granted or not ordinary HTTP requests. Returns the normalised
-    /// URI, so that the connection goes to exactly the origin that was checked.
+    /// Rejects a request unless the plugin's grants allow it and it is an ordinary HTTP request.
+    /// Returns the normalised URI, so that the connection goes to exactly the origin that was
+    /// checked.
     fn admit<B>(&self, request: &Request<B>) -> Result<Uri> {
         let uri = request.uri();
         let authority = uri.authority().ok_or(Error::HttpRequestUriInvalid)?;

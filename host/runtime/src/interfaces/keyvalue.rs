@@ -25,8 +25,8 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     first_draft::add_to_linker(linker)
 }
 
-/// The bytes counted for each key-value pair of a batch in addition to its contents, so that short
-/// keys are not free.
+/// The fixed overhead in bytes that each key-value pair of a batch counts against the memory limit.
+/// It bounds the number of very small pairs.
 const PAIR: u64 = 64;
 
 /// The name of the only bucket. An empty name opens it too.
@@ -169,8 +169,9 @@ impl atomics::Host for Guest {
         )
     }
 
-    /// Completes a compare-and-swap. It fails at once only if this unit of work has changed the key
-    /// since. A write by another unit is detected at commit, which then undoes the whole unit.
+    /// Completes a compare-and-swap. The swap fails immediately if this unit of work has changed
+    /// the key since the swap began. A write by another unit of work is detected at commit, and
+    /// this whole unit is then rolled back.
     async fn swap(
         &mut self,
         swap: Resource<Swap>,

@@ -58,7 +58,8 @@ pub(crate) struct Guest {
     pub(crate) fuel: u64,
     /// The fuel consumed before the last refill.
     pub(crate) burnt_before: u64,
-    /// Whether getting a new message refills the fuel and renews the deadline, as in trigger style.
+    /// Whether the fuel and the deadline are reset when the guest gets a new message. This is true
+    /// for trigger-style handlers.
     refills: bool,
     /// The guest's memory limit in bytes, which also limits any one value passed in or out.
     memory: u64,

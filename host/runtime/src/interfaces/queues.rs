@@ -53,7 +53,8 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasm
     }
 }
 
-/// Links synchronous puts. On a host a put never waits, so this avoids the cost of a future.
+/// Links the put functions as synchronous host functions. A put on the local host never waits, so
+/// this avoids the cost of a future.
 fn link_puts(queues: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
     queues.func_wrap(
         "put",

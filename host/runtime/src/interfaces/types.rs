@@ -48,13 +48,13 @@ impl Guest {
         self.part_of_body(delivered, offset, length)
     }
 
-    /// Reads a whole body, for styles that pass it to the handler as one value.
+    /// Reads a whole message body, for handler styles that receive the body as one value.
     pub(crate) fn whole_body(&self, delivered: &Delivered) -> wasmtime::Result<Bytes> {
         self.part_of_body(delivered, 0, u64::MAX)
     }
 
-    /// Reads a whole body for the host to put. The guest's memory limit does not apply, because the
-    /// bytes never enter the guest.
+    /// Reads a whole message body so that the host can put it on another queue. The guest's memory
+    /// limit does not apply, because the bytes never enter the guest.
     pub(crate) fn body_to_put(&self, delivered: &Delivered) -> wasmtime::Result<Bytes> {
         let size = delivered.message.body.len();
         let read = self.session()?.read_body(delivered, 0, size);
@@ -195,8 +195,8 @@ pub(crate) fn failure(failure: types::Failure) -> Failure {
     }
 }
 
-/// Creates the failure for interfaces that have only one kind of error: a retry after the queue's
-/// usual delay, with the reason truncated to [`MAX_REASON`].
+/// Creates a failure that retries the message after the queue's usual delay. It is used for handler
+/// interfaces that have only one kind of error. The reason is truncated to [`MAX_REASON`].
 pub(crate) fn retry(reason: &str) -> Failure {
     let reason = if reason.is_empty() {
         "the handler gave no reason".to_owned()

@@ -20,7 +20,8 @@ use super::Guest;
 use crate::secrets;
 use crate::sink::{Log, cut};
 
-/// The maximum number of sockets that one instance may create. Using any of them is denied.
+/// The maximum number of sockets that one instance may create. A guest can create sockets, but the
+/// host denies all network access through them.
 const MAX_SOCKETS: usize = 4;
 
 /// The maximum number of sockets of all guests together, so that guests cannot exhaust the host's
@@ -106,15 +107,16 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
     wasi
 }
 
-/// Returns whether this is the implicit bind to the wildcard address that precedes a connect. That
-/// bind is harmless and is allowed, because the connect is checked next with its real address.
+/// Returns whether a socket operation is the implicit bind to the wildcard address that precedes a
+/// connect. That bind is harmless, so it is allowed. The connect is checked next, with its real
+/// address.
 fn is_first_step(address: SocketAddr, wanted: SocketAddrUse) -> bool {
     let nowhere = address.ip().is_unspecified() && address.port() == 0;
     nowhere && matches!(wanted, SocketAddrUse::TcpBind)
 }
 
-/// Returns the verb for reporting a denied socket operation, or `None` for operations that can only
-/// follow another denied one.
+/// Returns the verb with which a denied socket operation is reported. Returns `None` if an earlier
+/// operation must have been denied and reported already.
 fn verb(wanted: SocketAddrUse) -> Option<&'static str> {
     match wanted {
         SocketAddrUse::TcpConnect => Some("connect"),

@@ -36,7 +36,8 @@ pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
 /// Converts a core module to a component.
 ///
 /// # Errors
-/// Lists every problem and its fix, as a phrase that follows the file name.
+/// Returns a message that lists every problem and its fix. The caller prefixes it with the file
+/// name.
 pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let refuse = |text: String| format!("{text} [{}]", Code::PluginRefused);
     // An unsupported feature also causes unknown imports, so report the feature first.
@@ -75,7 +76,8 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
     Ok(repair(&component)?.into_owned())
 }
 
-/// Decodes the world that bindings embedded in the module. Returns an empty world if there is none.
+/// Decodes the WIT world that a bindings generator embedded in the module. Returns an empty world
+/// if there is none.
 fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let decoded = wit_component::metadata::decode(bytes);
     let (_, world) = decoded.map_err(|error| {
@@ -107,8 +109,8 @@ fn neither(module: &Module<'_>) -> String {
     )
 }
 
-/// Returns an error message that lists the imports which neither the adapter nor the embedded world
-/// provides, if there are any.
+/// Returns an error message if the module has imports that neither the WASI adapter nor its
+/// embedded WIT world provides.
 fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String>, String> {
     let adapted = Module::read(REACTOR)?;
     let has: BTreeSet<&str> = adapted.exports.iter().copied().collect();
@@ -161,8 +163,7 @@ fn fix(from: &str) -> &'static str {
     }
 }
 
-/// Returns an error message that lists the embedded world's exports which the module lacks, if
-/// there are any.
+/// Returns an error message if the module lacks exports that its embedded WIT world requires.
 fn missing_exports(module: &Module<'_>, bindgen: &Bindgen) -> Option<String> {
     // Leave other name manglings to the encoder, although it reports only the first problem.
     let is_other = |name: &&str| name.starts_with("cm32p2") || name.starts_with("[async");
@@ -213,8 +214,8 @@ fn unversioned(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
-/// Returns the message for an encoder error. After the earlier checks, such an error means that the
-/// module does not match its own world.
+/// Returns the message for an error from the component encoder. Other causes were checked earlier,
+/// so the error means that the module does not match its embedded WIT world.
 fn misfit(cause: &dyn Error) -> String {
     let text = cause.to_string().replace('\n', " ");
     format!(

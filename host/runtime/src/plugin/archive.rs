@@ -24,7 +24,7 @@ use super::storage::{make_private, remove, replace, sweep};
 /// The name of the archive's directory within the data directory.
 pub(crate) const FOLDER: &str = "plugins-kept";
 
-/// An archived plugin version that once passed its check.
+/// An archived plugin version. Only versions that loaded and passed their smoke test are archived.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ArchivedVersion {
     pub(crate) component: Digest,
@@ -38,21 +38,22 @@ pub(crate) struct ArchivedVersion {
     pub(crate) embedded: Option<String>,
 }
 
-/// Makes an archived version serve instead of the version in the file, after a rollback or during a
-/// rollout.
+/// An override that keeps an archived plugin version running instead of the version in the plugins
+/// directory. It is set by a rollback or during a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
-    /// The digest of the version that serves.
+    /// The digest of the pinned version, which runs the plugin's tasks.
     pub(crate) component: Digest,
-    /// The digest of the component file when the pin was set. The pin ends if the file changes.
+    /// The digest of the component file when the pin was set. The pin is removed if the file
+    /// changes.
     pub(crate) instead_of: Digest,
-    /// The state of the rollout of the file's version, or `None` if this pin is a rollback.
+    /// The progress of the rollout that set this pin, or `None` if a rollback set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rollout: Option<Box<RolloutState>>,
 }
 
 impl Pin {
-    /// Returns whether this is a rollout that has been neither promoted nor taken back.
+    /// Returns whether this pin belongs to a rollout that has been neither promoted nor aborted.
     pub(crate) fn is_open_rollout(&self) -> bool {
         let rollout = self.rollout.as_ref();
         rollout.is_some_and(|rollout| rollout.taken_back.is_none())
@@ -70,7 +71,7 @@ pub(crate) struct RolloutState {
 /// The stored version history of one plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The versions that passed their check, newest first.
+    /// The versions that loaded and passed their smoke test, newest first.
     pub(crate) versions: Vec<ArchivedVersion>,
     /// The rollback or rollout in effect, if any.
     #[serde(default)]
@@ -85,7 +86,8 @@ pub(crate) struct VersionArchive {
     held: BTreeMap<Digest, Arc<[u8]>>,
     /// Whether the last write failed. Only the first of consecutive failures is logged.
     failing: bool,
-    /// Whether a record could not be read. If so, no component is deleted, since it may be needed.
+    /// Whether a version history file could not be read. If so, no component is deleted, because
+    /// that history may refer to it.
     lacks_records: bool,
 }
 
@@ -173,7 +175,7 @@ impl VersionArchive {
         }
     }
 
-    /// Writes a plugin's record and syncs it to disk.
+    /// Writes a plugin's version history and syncs it to disk.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -182,13 +184,14 @@ impl VersionArchive {
         replace(&self.record(plugin), &bytes, true)
     }
 
-    /// Deletes a plugin's record. The next [`collect`](Self::collect) deletes its components.
+    /// Deletes a plugin's version history. The next [`collect`](Self::collect) deletes its
+    /// components.
     pub(crate) fn remove_record(&self, plugin: &PluginName) -> io::Result<()> {
         remove(&self.record(plugin))
     }
 
-    /// Reads all records. An unreadable record is skipped with a warning, and its plugin is treated
-    /// as new.
+    /// Reads the version histories of all plugins. An unreadable history is skipped with a warning,
+    /// and its plugin is treated as new.
     pub(crate) fn read_records(&mut self) -> BTreeMap<PluginName, Record> {
         let mut records = BTreeMap::new();
         let folder = self.folder.join("records");
@@ -217,8 +220,9 @@ impl VersionArchive {
         records
     }
 
-    /// Logs an unreadable record. An I/O error may be temporary, so it also disables cleanup. A
-    /// corrupt record does not.
+    /// Logs that a version history file is unreadable. After an I/O error, which may be temporary,
+    /// this also disables the deletion of unused components. Deletion stays enabled if the file is
+    /// corrupt.
     fn skip(&mut self, path: &Path, error: &io::Error) {
         warn!(
             "\"{}\" cannot be read and is ignored ({error})",

@@ -11,7 +11,8 @@ use oncue_core::quantity::format_bytes;
 use super::bounds::{MAX_COMPONENT_BYTES, MAX_METADATA_BYTES};
 use super::{adapt, bridge, introspect};
 
-/// The section of compiled code that wasmtime decodes onto the heap. The others are only mapped.
+/// The name of the section in a compiled component that wasmtime decodes onto the heap. All other
+/// sections are only memory-mapped.
 const METADATA_SECTION: &str = ".wasmtime.info";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,8 +11,8 @@ pub(super) const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 pub(super) const MAX_ENTRIES: usize = 10_000;
 /// The number of earlier good versions of each plugin that are kept for rollbacks.
 pub(super) const KEPT_VERSIONS: usize = 3;
-/// The maximum disk space for all archived versions, in bytes. A version that is serving is never
-/// evicted.
+/// The maximum disk space for all archived plugin versions, in bytes. A plugin's active version is
+/// never evicted.
 pub(super) const MAX_KEPT_BYTES: u64 = 4 << 30;
 /// The maximum total size of components that are held in memory because the disk is full, in bytes.
 pub(super) const MAX_HELD_BYTES: usize = 512 << 20;
@@ -34,8 +34,8 @@ pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
 pub(super) const COMPILE_MEMORY: u64 = 2 << 30;
 /// The default processor time limit for one compilation.
 pub(super) const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The multiple of its processor time limit that a compiler process may take in real time. A
-/// process that is starved for longer is killed, and the compilation is retried later.
+/// The factor by which a compilation's wall-clock time may exceed its CPU time limit. After that,
+/// the compiler process is killed and the compilation is retried later.
 pub(super) const COMPILE_WAIT_FACTOR: u32 = 12;
 /// The maximum number of bytes that are kept of the compiler process's standard error.
 pub(super) const MAX_COMPILE_STDERR: u64 = 16 << 10;
@@ -50,15 +50,17 @@ pub(super) const RESCAN: Duration = Duration::from_secs(5);
 pub(super) const RESCAN_WITHOUT_HINTS: Duration = Duration::from_secs(1);
 /// The delay between a change notification and the scan, so that a burst causes only one scan.
 pub(super) const DEBOUNCE: Duration = Duration::from_millis(20);
-/// The time after which a warning is logged, once, about a file that is still being written.
+/// The time for which a file may be incomplete before a warning is logged. The warning is logged
+/// once.
 pub(super) const SLOW_FILE: Duration = Duration::from_secs(5);
 /// The capacity of the event channel to the plugins directory's thread.
 pub(super) const MAX_COMMANDS: usize = 1024;
-/// The maximum number of decision rounds after one change. Each round reacts to the previous one,
-/// and three rounds normally suffice.
+/// The maximum number of times that the catalog is asked for further actions after one change.
+/// Actions can cause further actions, but three rounds normally suffice.
 pub(super) const MAX_ROUNDS: usize = 64;
 
 /// The number of names that a message lists before it says "and N more".
 pub(super) const MAX_LISTED: usize = 8;
-/// The maximum number of ignored files that are reported. The log lists all of them.
+/// The maximum number of ignored files that are reported to the manager. The log lists every
+/// ignored file.
 pub(super) const MAX_IGNORED: usize = 100;

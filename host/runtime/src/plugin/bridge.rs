@@ -22,8 +22,8 @@ pub(crate) fn compatibility() -> Result<String, PluginError> {
     engine::compile_compatibility()
 }
 
-/// Compiles a component in this process. If it uses an unsupported feature, the error names it.
-/// The error is a phrase that follows the file name.
+/// Compiles a component in this process. If it uses an unsupported feature, the error names the
+/// feature. The caller prefixes the error with the file name.
 pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
     engine::compile(component).map_err(|error| match unsupported::explain(component) {
         Some(text) => format!("{text} [{}]", error.code()),

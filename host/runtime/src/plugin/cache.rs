@@ -38,8 +38,8 @@ pub(crate) struct Cache {
 #[derive(Debug)]
 pub(crate) struct Compiled {
     path: PathBuf,
-    /// Deletes the file on drop if it is not in the cache. Code that was loaded from it stays
-    /// mapped.
+    /// A guard that deletes the file on drop, set only if the file is outside the cache. Code that
+    /// was loaded from the file stays mapped.
     _temporary: Option<NamedTempFile>,
 }
 

@@ -38,7 +38,7 @@ pub struct CheckReport {
     pub embedded_manifest: bool,
     /// The handler's style, such as `message` or `trigger`.
     pub style: Option<String>,
-    /// The export from which the style was detected.
+    /// A description of the export from which the handler style was detected.
     pub why: Option<String>,
     /// The name of the style's WIT world.
     pub world: Option<String>,
@@ -58,7 +58,8 @@ pub struct CheckReport {
     pub compile_time: Option<u64>,
     /// Warnings about things that are valid but probably unintended.
     pub warnings: Vec<String>,
-    /// The errors for which a host would quarantine the plugin. Empty if it would serve.
+    /// The errors for which a host would quarantine the plugin. The list is empty if a host would
+    /// run it.
     pub faults: Vec<String>,
     /// Whether the only error is that the path does not exist.
     #[serde(skip)]
@@ -73,9 +74,9 @@ impl CheckReport {
     }
 }
 
-/// Checks every plugin in `paths`, which may be directories, components or manifests. A component
-/// is checked with the manifest next to it, and a manifest with the component that it names.
-/// `compiling` is called before each file that is not in `cache` is compiled.
+/// Checks every plugin in `paths`, which may be directories, components or manifests. For a
+/// component or manifest, the plugin's other file is found automatically. `compiling` is called
+/// before each compilation, which happens only if the file is not in `cache`.
 ///
 /// # Errors
 /// Fails only if no check can be run. A plugin's own errors are in its report.

@@ -46,7 +46,7 @@ const OWN_EXECUTABLE: &str = "/proc/self/exe";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompileCommand {
     pub program: PathBuf,
-    /// The arguments that precede those which the host adds for each compilation.
+    /// The leading command-line arguments. The host appends further arguments for each compilation.
     pub arguments: Vec<OsString>,
 }
 
@@ -80,15 +80,16 @@ pub enum Compiler {
 /// The resource limits for one compilation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileBounds {
-    /// The time limit. A file is refused once both the elapsed time and the processor time exceed
-    /// it.
+    /// The time limit for one compilation. A file is refused once both the elapsed time and the CPU
+    /// time exceed this limit.
     pub timeout: Duration,
     /// The memory limit of the compiler process, in bytes.
     pub memory: u64,
 }
 
 impl CompileBounds {
-    /// Returns the maximum real time to wait for a child, even if it gets little processor time.
+    /// Returns the maximum wall-clock time to wait for the compiler process, however little CPU
+    /// time it has used.
     fn max_wait(self) -> Duration {
         self.timeout.saturating_mul(COMPILE_WAIT_FACTOR)
     }
@@ -112,7 +113,7 @@ impl Compiler {
     /// Builds an artifact from a file's bytes and writes it to `output`, which must be empty.
     ///
     /// # Errors
-    /// The error's message is a phrase that follows the file name.
+    /// The caller must prefix the error's message with the file name.
     pub(crate) fn make(
         &self,
         artifact: Artifact,
@@ -248,7 +249,7 @@ fn supervise(
     })
 }
 
-/// Kills a child and waits for it, so that its pipes close and no zombie stays.
+/// Kills a child process and reaps it, so that its pipes close and it does not become a zombie.
 fn end(child: &mut Child) {
     // Both fail only when it has ended already.
     let _ = child.kill();

@@ -94,8 +94,9 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     ))
 }
 
-/// Finds an export from a style's package in an unsupported version. Only the package is compared,
-/// because interfaces get renamed: `incoming-handler` in `wasi:http` 0.2 is `handler` in 0.3.
+/// Finds an export that belongs to a known handler package but has an unsupported version.
+/// Interface names are not compared, because they can change: `incoming-handler` in `wasi:http` 0.2
+/// is `handler` in 0.3.
 fn of_another_version(
     interfaces: &Interfaces,
 ) -> Option<(&'static StyleDef, &'static HandlerExport, &Export)> {
@@ -110,7 +111,8 @@ fn of_another_version(
     })
 }
 
-/// Returns the warning that several styles fit, which explains how to select another.
+/// Returns the warning for a component that supports several handler styles. The warning explains
+/// how to select one.
 fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
     let exports: Vec<String> = fits.iter().map(|(_, by)| by.full()).collect();
     let others: Vec<String> = fits
@@ -242,8 +244,8 @@ fn all_wanted() -> impl Iterator<Item = (&'static StyleDef, &'static HandlerExpo
         .flat_map(|def| def.exports.iter().map(|wanted| (*def, wanted)))
 }
 
-/// Guesses the world that the author intended. Returns its style, its export, and a description of
-/// the mismatch with advice.
+/// Guesses which WIT world the author meant to implement. Returns that world's handler style, its
+/// required export, and a description of the mismatch with advice.
 fn nearest_world(
     interfaces: &Interfaces,
     wanted: Style,
@@ -313,8 +315,8 @@ fn nearest_world(
     )
 }
 
-/// Ranks the similarity of an export to a handler export: first whether the function types match,
-/// then whether the package names match without their namespaces.
+/// Scores how closely an export resembles a handler export. The first value says whether the
+/// function types match. The second says whether the package names match, ignoring namespaces.
 fn likeness(export: &Export, wanted: &HandlerExport) -> (bool, bool) {
     let function = match &export.kind {
         ExportKind::Interface(functions) => functions.get(wanted.function),

@@ -61,11 +61,11 @@ pub struct PluginDirectoryConfig {
     pub capacity: Capacity,
     /// The keys with which plugins must be signed. By default no signature is required.
     pub keys: PluginKeys,
-    /// Whether rollouts are enabled. If not, a new version takes over at once, regardless of
-    /// `rollout.share`.
+    /// Whether gradual rollouts are enabled. If not, a new version replaces the old version
+    /// immediately, regardless of `rollout.share`.
     pub rollouts: bool,
-    /// On a shared store, the plugin files common to all hosts. They are served instead of the
-    /// directory's.
+    /// The plugin files that all hosts on a shared store have in common. If set, plugins are loaded
+    /// from these files instead of the local directory.
     pub shared: Option<Arc<SharedPlugins>>,
 }
 
@@ -102,7 +102,7 @@ pub(crate) enum Event {
     Stop,
 }
 
-/// Signals that the plugins directory has been idle at least once since start-up.
+/// Signals that the initial loading of the plugins directory has finished.
 #[derive(Default)]
 struct IdleSignal {
     reached: Mutex<bool>,
@@ -298,7 +298,8 @@ fn compile(
 }
 
 impl CheckError {
-    /// Runs a check, and reports its panic as a failure: no plugin file may end the host.
+    /// Runs a plugin check and converts a panic into an error, so that a bad plugin file cannot
+    /// crash the host.
     pub(super) fn on_panic<T>(
         file: &str,
         check: impl FnOnce() -> Result<T, Self>,
@@ -318,7 +319,8 @@ struct Thread {
     /// The number of compile threads that have no job.
     idle: usize,
     idle_signal: Arc<IdleSignal>,
-    /// Set on shutdown. It works even if the channel is too full for a stop event.
+    /// The shutdown flag. A flag is used because the event channel may be too full for a stop
+    /// event.
     stopping: Cancelled,
     /// Whether the manager has been notified that the initial scan is complete.
     is_read: bool,
@@ -500,7 +502,8 @@ impl Thread {
     }
 }
 
-/// Stores the plugin's pin, so that the next backup has it, and passes the update to the manager.
+/// Saves the plugin's version pin in the store so that backups include it, then passes the update
+/// to the manager.
 async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
     let pin = update.pin.as_ref();
     let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
@@ -525,8 +528,8 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     pins
 }
 
-/// Returns the `rollout.share` that overrides the plugin's manifest, if any. Fails if the manager
-/// cannot be asked, because a new version must not pass its check without this value.
+/// Returns the operator's override of the plugin's `rollout.share`, if any. Fails if the manager is
+/// unreachable, because a new version must not be accepted without this value.
 async fn overriding_share(
     config: &PluginDirectoryConfig,
     handle: &Handle,
@@ -544,8 +547,8 @@ async fn overriding_share(
     Ok(is_operators.then_some(process.attributes.rollout.share))
 }
 
-/// Waits until a successful rollback or promotion is in the shared database, where the next owner
-/// will find it. Returns an error if that is not confirmed in time.
+/// Waits until a successful rollback or promotion is saved in the shared database, so that it
+/// survives a failover. Returns an error if the database does not confirm it in time.
 fn stored<T>(
     shared: Option<&SharedPlugins>,
     result: Result<T, (Code, String)>,

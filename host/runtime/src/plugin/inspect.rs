@@ -204,7 +204,8 @@ fn name_of(path: &Path) -> PluginName {
         .unwrap_or_else(|| PluginName::new("inspected").expect("a name"))
 }
 
-/// Returns the process definition with a single default queue that is named after the plugin.
+/// Returns definitions that keep the given process but have only one queue. That queue is named
+/// after the plugin and has default attributes.
 fn alone(name: &PluginName, definitions: Definitions) -> PluginDefinitions {
     PluginDefinitions {
         process: definitions.process,

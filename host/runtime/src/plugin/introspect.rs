@@ -30,8 +30,8 @@ const ELF: &[u8; 4] = b"\x7fELF";
 /// The length of a component's header (magic number, version and layer), in bytes.
 const HEADER: usize = 8;
 
-/// The memory limit for the types of a component's exports, in bytes. A type that the file defines
-/// once is expanded here at every use.
+/// The memory limit for reading the types of a component's exports, in bytes. It is needed because
+/// a type that is defined once in the file is copied at every use.
 const MAX_TYPE_BYTES: usize = 16 << 20;
 
 /// The imports and exports of a component.
@@ -78,8 +78,8 @@ pub(crate) fn read(bytes: &[u8], file: &str) -> Result<Interfaces, String> {
     parse(bytes).map_err(|problem| format!("\"{file}\" {problem}"))
 }
 
-/// Reads a component's imports and exports, and serializes them for [`decode`]. An error is a
-/// phrase that follows the file name.
+/// Reads a component's imports and exports, and serializes them for [`decode`]. The caller prefixes
+/// an error with the file name.
 pub(super) fn encoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
     Ok(postcard::to_stdvec(&parse(bytes)?).expect("texts and lists can be encoded"))
 }
@@ -301,7 +301,8 @@ impl TypeReader<'_> {
         })
     }
 
-    /// Converts one type. The validator's limits on types bound the recursion.
+    /// Converts one value type recursively. The recursion depth is bounded because the validator
+    /// limits the nesting of types.
     fn read(&self, ty: ComponentValType) -> Type {
         if !self.has_room_for(size_of::<Type>()) {
             return Type::Other("too large a type".to_owned());

@@ -323,7 +323,8 @@ struct Positions<'a> {
 }
 
 impl Positions<'_> {
-    /// Adds the position of the offending value to an error, or else that of its nearest parent.
+    /// Adds a line and column to a manifest error. If the offending value is not in the text, the
+    /// position of its nearest parent is used.
     fn place(&self, fault: &Fault) -> ManifestFault {
         let mut lengths = (1..=fault.path.len()).rev();
         let start = lengths.find_map(|length| start_of(self.root, &fault.path[..length].join(".")));

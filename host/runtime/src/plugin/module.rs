@@ -79,7 +79,8 @@ impl<'a> Module<'a> {
     }
 }
 
-/// Describes a truncated or invalid file, as a phrase that follows the file name.
+/// Returns the error message for a truncated or invalid file. The caller prefixes it with the file
+/// name.
 pub(crate) fn malformed(error: &wasmparser::Error, length: usize, what: &str) -> String {
     let (text, offset) = (error.message(), error.offset());
     if text.contains("unexpected end") {

@@ -45,7 +45,8 @@ pub(crate) struct Reconciler<T> {
     jobs: VecDeque<CheckJob>,
     /// The digests of the components that checks have loaded.
     loaded: BTreeSet<Digest>,
-    /// The components that the archive retained at the last cleanup, or `None` before the first.
+    /// The digests of the components that the archive kept at the last cleanup, or `None` before
+    /// the first cleanup.
     components: Option<BTreeSet<Digest>>,
     /// The files that could not be read. Each retry reads them again.
     unreadable: BTreeSet<String>,
@@ -55,7 +56,8 @@ pub(crate) struct Reconciler<T> {
     scan_error: Option<String>,
     skipped: usize,
     keys: PluginKeys,
-    /// On a shared store, the common plugin files, which are used instead of the directory's.
+    /// The plugin files that all hosts on a shared store have in common. If set, they are used
+    /// instead of the local directory.
     shared: Option<Arc<SharedPlugins>>,
     /// The state of the shared plugin files at the last scan.
     view: Arc<View>,
@@ -304,7 +306,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         self.reconcile().await;
     }
 
-    /// Rolls a plugin back. `answer` is called once the previous version serves or has failed.
+    /// Rolls a plugin back. `answer` is called once the previous version is active or has failed to
+    /// load.
     pub(crate) async fn roll_back(&mut self, plugin: &PluginName, answer: RollbackReply) {
         if let Some(record) = self.catalog.withdrawn(plugin) {
             let kept = self.keep_rollout(plugin, record).await;
@@ -323,7 +326,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         self.catalog.override_share(plugin, share);
     }
 
-    /// Promotes the new version of a rollout, and returns its digest once it serves.
+    /// Promotes the new version of a rollout, and returns its digest once it is active.
     pub(crate) async fn promote(
         &mut self,
         plugin: &PluginName,
@@ -344,7 +347,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         }
     }
 
-    /// Writes a rollout's record and then applies it, so that a restart cannot undo the decision.
+    /// Saves a rollout decision in the plugin's version history before applying it, so that a
+    /// restart cannot undo the decision.
     async fn keep_rollout(
         &mut self,
         plugin: &PluginName,

@@ -179,7 +179,8 @@ pub(crate) fn stat(path: &Path) -> Option<FileStamp> {
 pub(crate) enum Content {
     /// The contents of the file, which did not change during the read.
     Bytes(Vec<u8>),
-    /// The file changed before or during the read, so it must settle again.
+    /// The file changed before or during the read. It must be read again once it has stopped
+    /// changing.
     Changed,
 }
 

@@ -55,8 +55,8 @@ impl Schedule {
         self.start.elapsed()
     }
 
-    /// Returns the time of the next scan: the earliest of `settles`, a debounced notification, and
-    /// the periodic scan.
+    /// Returns the time of the next scan. It is the earliest of three times: `settles`, the scan
+    /// requested by a change notification, and the periodic scan.
     pub(crate) fn due(&self, settles: Option<Moment>) -> Instant {
         let settles = settles.map(|moment| self.start + moment);
         let others = [settles, self.hinted].into_iter().flatten();

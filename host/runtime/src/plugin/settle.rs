@@ -19,7 +19,7 @@ struct Watched {
     look: Option<FileStamp>,
     /// The time since which the file has been unchanged.
     since: Moment,
-    /// The time at which the file first changed after it was last settled.
+    /// The time at which the current series of changes to the file began.
     unsettled_since: Moment,
     settled: bool,
     warned: bool,
@@ -35,18 +35,20 @@ pub(crate) struct Settler {
 /// The changes in file states that one scan produced.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
-    /// The files that have just settled, with their state. `None` means that the file was removed.
+    /// The files that have just stopped changing, with their state. `None` means that the file was
+    /// removed.
     pub(crate) settled: Vec<(String, Option<FileStamp>)>,
-    /// The files that have just settled after being reported as slow.
+    /// The files that were reported as slow and have now stopped changing.
     pub(crate) recovered: Vec<String>,
-    /// The files that have been changing for a long time. Each is reported once until it settles.
+    /// The files that have been changing for a long time. Each file is reported once per series of
+    /// changes.
     pub(crate) slow: Vec<String>,
-    /// The files that would have settled, but are still open for writing.
+    /// The files that have stopped changing but are still open for writing.
     pub(crate) held_open: Vec<String>,
 }
 
 impl Settler {
-    /// Creates a settler that requires a file to stay unchanged for `interval`.
+    /// Creates a tracker that treats a file as complete once it has been unchanged for `interval`.
     pub(crate) fn new(interval: Duration) -> Self {
         Self {
             interval,
@@ -54,8 +56,8 @@ impl Settler {
         }
     }
 
-    /// Processes one scan of the directory. `is_writing` is called for each file that is about to
-    /// settle.
+    /// Processes one scan of the directory. `is_writing` is called for each file that has stopped
+    /// changing, to check whether it is still open for writing.
     pub(crate) fn scan(
         &mut self,
         files: &BTreeMap<String, FileStamp>,
@@ -90,7 +92,7 @@ impl Settler {
         round
     }
 
-    /// Marks a file as changed, so that it must settle and be read again.
+    /// Marks a file as changed, so that it is read again once it has stopped changing.
     pub(crate) fn disturb(&mut self, name: &str, now: Moment) {
         if let Some(watched) = self.files.get_mut(name) {
             watched.settled = false;
@@ -105,8 +107,8 @@ impl Settler {
         unsettled.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the earliest time at which a scan could settle a file, or `None` if all have
-    /// settled.
+    /// Returns the earliest time at which a changing file could count as complete, or `None` if no
+    /// file is changing.
     pub(crate) fn next(&self) -> Option<Moment> {
         let unsettled = self.files.values().filter(|watched| !watched.settled);
         unsettled

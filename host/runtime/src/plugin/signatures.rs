@@ -74,7 +74,8 @@ impl PluginKeys {
     /// if no keys are configured.
     ///
     /// # Errors
-    /// Describes the missing or invalid signature, as a phrase that follows the file name.
+    /// Fails if the signature is missing or invalid. The caller prefixes the message with the file
+    /// name.
     pub(crate) fn check(&self, path: &Path, bytes: &[u8]) -> Result<Option<String>, String> {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         self.check_with(&file, bytes, || read(&beside(path)))

@@ -9,7 +9,8 @@ use oncue_manager::contract::task::ComponentVersion;
 use super::digest::Digest;
 use super::{archive, signatures};
 
-/// Reads the component files and signatures of serving versions, to send them to remote workers.
+/// Reads the component files and signatures of active plugin versions, to send them to remote
+/// workers.
 #[derive(Debug)]
 pub struct PluginFiles {
     plugins: PathBuf,
@@ -60,8 +61,8 @@ impl PluginFiles {
         Ok(piece)
     }
 
-    /// Returns the signatures that may belong to a version. A host without keys archives no
-    /// signatures, so the one in the plugins directory is included.
+    /// Returns the candidate signatures for a plugin version. The signature in the plugins
+    /// directory is included, because a host without keys does not archive signatures.
     #[must_use]
     pub fn signatures(&self, version: &ComponentVersion) -> Vec<String> {
         let read = |path: PathBuf| signatures::read(&signatures::beside(&path));

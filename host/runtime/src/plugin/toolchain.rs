@@ -11,11 +11,12 @@ use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
 /// The name of the module that componentize-py adds to the interpreter.
 const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
 
-/// The name of the Python library with which the guard against dropped coroutines is tested.
+/// The name of the Python library version for which the host's detection of unawaited coroutines is
+/// tested.
 const KNOWN_PYTHON: &[u8] = b"libpython3.14";
 
-/// Returns a warning if the component's toolchain needs a guard that cannot be applied. The text
-/// follows the file name.
+/// Returns a warning if the host cannot protect the component from known defects of its toolchain.
+/// The caller prefixes the warning with the file name.
 pub(super) fn unguarded(component: &[u8], interfaces: &Interfaces) -> Option<String> {
     repair::unguarded(component).or_else(|| unguarded_python(component, interfaces))
 }

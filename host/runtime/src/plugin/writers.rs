@@ -27,8 +27,9 @@ const EVENT_BYTES: usize = 4096;
 /// The `fcntl` command that chooses a descriptor's signal; the libc crate lacks it.
 const F_SETSIG: libc::c_int = 10;
 
-/// File systems on which a refused lease means a writer: ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS
-/// and F2FS. NFS and SMB refuse with the same error when their server has not delegated the file.
+/// The file systems on which a refused read lease proves that the file is open for writing: ext4,
+/// XFS, Btrfs, tmpfs, overlayfs, ZFS and F2FS. NFS and SMB are excluded because they also refuse a
+/// lease when the server has not delegated the file.
 const LOCAL_FILE_SYSTEMS: [u32; 7] = [
     0xEF53,
     0x5846_5342,
@@ -86,7 +87,7 @@ impl Writers {
     }
 
     /// Watches the target of `file` if it is a symbolic link, because the directory's events do not
-    /// cover link targets. Called whenever a file has settled or was removed.
+    /// cover link targets. Called whenever a file has stopped changing or was removed.
     pub(crate) fn watch_link(&mut self, file: &str) {
         let Some(events) = &self.events else { return };
         let old = self.links.remove(file);
@@ -152,7 +153,8 @@ fn target_key(watch: i32) -> String {
     format!("/{watch}")
 }
 
-/// Applies one event. `moving` carries a file from the first event of a rename to the second.
+/// Applies one inotify event. A rename produces two events, and `moving` holds the file's state
+/// between them.
 fn follow(
     files: &mut BTreeMap<String, Usage>,
     moving: &mut Option<(u32, Usage)>,

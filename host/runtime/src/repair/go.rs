@@ -16,7 +16,7 @@ use wasmparser::{Data, DataKind, Export, FunctionBody, MemoryType, Operator, Typ
 
 use super::binary::{Binary, contains, encoded};
 
-/// The minor versions of Go 1 whose `runtime.moduledata` is known.
+/// The Go 1.x minor versions for which the host knows the layout of `runtime.moduledata`.
 const KNOWN_VERSIONS: std::ops::RangeInclusive<u8> = 21..=27;
 
 /// The size of a page of linear memory, in bytes.
@@ -25,20 +25,21 @@ const PAGE: i32 = 64 << 10;
 /// The number of pages that the WASI adapter needs: one for its stack and one for its state.
 const ADAPTER_PAGES: u8 = 2;
 
-/// The maximum size of a program's initialised data that is searched, in bytes.
+/// The maximum size of a Go program's initialised data that is searched for `runtime.moduledata`,
+/// in bytes.
 const MAX_DATA: usize = 256 << 20;
 
 /// The size of a Go pointer, in bytes.
 const WORD: usize = 8;
 
-/// The word offsets in Go's `runtime.moduledata` of the start and end addresses of its four data
-/// segments.
+/// The fields of Go's `runtime.moduledata` that hold the start and end addresses of the four data
+/// segments, as a range of word offsets.
 const VARIABLES: std::ops::Range<usize> = 24..32;
 /// The word offset of the field `end` in Go's `runtime.moduledata`.
 const END: usize = 34;
 
-/// The header of the table that the first word of Go's `runtime.moduledata` points to: a magic
-/// number, padding, the instruction size and the pointer size.
+/// The expected header of the table that the first word of Go's `runtime.moduledata` points to. It
+/// consists of a magic number, padding, the instruction size and the pointer size.
 const TABLE_HEADER: [u8; WORD] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
 
 /// Separates Go's heap from the WASI adapter's memory, if `modules` contains both a Go program and
@@ -67,8 +68,8 @@ pub(super) fn separate(modules: &mut [&mut Cow<'_, [u8]>]) -> Result<(), String>
     Ok(())
 }
 
-/// Checks the result of [`separate`]. Returns a warning, as the rest of a sentence about the file,
-/// if the heap and the adapter may still overlap.
+/// Checks the result of [`separate`]. Returns a warning if Go's heap and the WASI adapter's memory
+/// may still overlap. The caller prefixes the warning with the file name.
 pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
     let program = modules.iter().find(|module| is_go(module))?;
     let allocators = modules
@@ -90,7 +91,8 @@ pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
     ))
 }
 
-/// Returns the highest minor version that the program names, as in `go1.27.3`.
+/// Returns the highest Go minor version among the program's version strings, such as 27 for
+/// `go1.27.3`.
 fn version(program: &[u8]) -> Option<u8> {
     const PREFIX: &[u8] = b"go1.";
     let minor = |at: usize| {
@@ -102,8 +104,8 @@ fn version(program: &[u8]) -> Option<u8> {
         .max()
 }
 
-/// Returns whether all functions that grow an imported memory start with the code of [`confine`],
-/// or `None` if the module has no such function.
+/// Returns whether [`confine`] has patched every function that grows an imported memory. Returns
+/// `None` if the module has no such function.
 fn are_allocators_confined(bytes: &[u8]) -> Option<bool> {
     let module = Binary::read(bytes)?;
     let imports = module.imports()?;

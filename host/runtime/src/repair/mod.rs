@@ -31,14 +31,14 @@ const MAX_DEPTH: usize = 32;
 /// input is returned unchanged for the validator to report.
 ///
 /// # Errors
-/// Describes a defect that cannot be corrected, as a phrase that follows the file name.
+/// Fails if a defect cannot be corrected. The caller prefixes the message with the file name.
 pub(crate) fn repair(component: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let corrected = repaired(component, 0, &mut None)?;
     Ok(corrected.map_or(Cow::Borrowed(component), Cow::Owned))
 }
 
-/// Returns a warning, as the rest of a sentence about the file, if the component needs a guard that
-/// [`repair`] cannot apply with certainty.
+/// Returns a warning if the component may have a toolchain defect that [`repair`] cannot reliably
+/// correct. The caller prefixes the warning with the file name.
 pub(crate) fn unguarded(component: &[u8]) -> Option<String> {
     let mut warning = None;
     // A component that is refused needs no warning; compiling it reports the error.

@@ -49,7 +49,7 @@ pub(super) const DEF: StyleDef = StyleDef {
     fresh: true,
 };
 
-/// The prefix with which the last line of standard error rejects the message.
+/// The prefix that a program writes on the last line of standard error to reject its message.
 const REJECT: &str = "oncue-reject:";
 
 /// The reason that is recorded if a program fails without writing to standard error.
@@ -178,7 +178,7 @@ fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) ->
     }
 }
 
-/// Returns the reason if the last line of standard error rejects the message.
+/// Returns the rejection reason if the last line of standard error starts with [`REJECT`].
 fn rejection(log: &Log) -> Option<String> {
     let text = log.error_tail();
     let line = text.trim_end().lines().next_back()?;
@@ -196,8 +196,8 @@ fn reason(log: &Log) -> String {
     }
 }
 
-/// Holds a run's captured standard output. On drop, output that was not put is written to the log,
-/// where the program's author will look for it.
+/// Holds a program's captured standard output. If the output was not put to a queue, dropping this
+/// writes it to the task's log, where the program's author can find it.
 struct CapturedOutput {
     capture: Option<Capture>,
     log: Log,

@@ -19,7 +19,7 @@ pub(crate) struct StyleDef {
     pub(crate) offers: &'static [Offer],
     /// Links the style's additional interfaces. Called once for each pool's linker.
     pub(crate) link: fn(&mut Linker<Guest>) -> wasmtime::Result<()>,
-    /// Looks up the style's exports in a component. Fails if the component lacks them.
+    /// Looks up this style's handler exports in a component. Fails if the component lacks them.
     pub(crate) bind: fn(&InstancePre<Guest>) -> wasmtime::Result<Bound>,
     /// Whether every message needs a new instance, regardless of the `reuse` attribute.
     pub(crate) fresh: bool,

@@ -28,9 +28,9 @@ mod wasmcloud_messaging;
 pub(crate) use def::{Bound, HandlerExport, StyleDef};
 pub(crate) use offers::is_offered;
 
-/// All styles, in order of preference. If several fit a component, the first is used with a
-/// warning. Our own worlds come first because they are the most expressive, and a plain command
-/// comes last.
+/// All handler styles, in order of preference. If a component supports several, the first is used
+/// and a warning is given. oncue's own WIT worlds come first because they are the most expressive,
+/// and plain commands come last.
 pub(crate) const STYLES: &[&StyleDef] = &[
     &message::DEF,
     &trigger::DEF,

@@ -37,9 +37,9 @@ pub(super) async fn put(
     }
 }
 
-/// Completes a successful call that produced no body. If output would go to the message's
-/// `reply-to` queue, puts an empty reply, because the requester is waiting. An `output` queue gets
-/// nothing.
+/// Completes a successful call that produced no output. If the destination is the message's
+/// `reply-to` queue, puts an empty reply, because the requester is waiting. Nothing is put to an
+/// `output` queue.
 ///
 /// A handler that never replies needs no grant for the reply queue, so a missing grant is only
 /// logged.

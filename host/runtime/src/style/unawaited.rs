@@ -26,7 +26,8 @@ pub(crate) const INIT_EXPORT: (&str, &str) = ("exports", "init");
 /// The end of Python's warning about a coroutine that was never awaited.
 pub(crate) const WARNING_END: &str = "' was never awaited";
 
-/// Wraps a caller as a bound handler. For a Python component, adds [`check`] after each call.
+/// Converts `caller` to a [`Bound`] handler. For a Python component, each call is followed by a
+/// [`check`] for unawaited coroutines.
 pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'static) -> Bound {
     match is_python(pre) {
         true => Bound::EachMessage(Box::new(Checked(caller))),
@@ -34,7 +35,7 @@ pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'stat
     }
 }
 
-/// Applies [`check`] to the successful calls of another caller.
+/// Wraps a caller, and runs [`check`] for unawaited Python coroutines after each successful call.
 struct Checked<C>(C);
 
 impl<C: Caller> Caller for Checked<C> {

@@ -18,15 +18,15 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::worker::meter::Meter;
 
-/// The time at which a guest is terminated. It is shared by the future that enforces it and by the
-/// guest, whose gets may extend it.
+/// The time at which a guest is terminated. The future that enforces the deadline shares it with
+/// the guest, because getting a new message can extend it.
 #[derive(Debug)]
 pub(crate) struct Deadline {
     task: Instant,
     each: Duration,
     unit: Mutex<Instant>,
-    /// The time that a remote worker spent on round trips to the store's owner. It extends the
-    /// deadline of the message or unit of work, but not that of the task.
+    /// The time that a remote worker spent waiting for the host that owns the store. This time is
+    /// added to the per-message deadline, but not to the task deadline.
     round_trips: Option<Arc<RoundTrips>>,
     meter: Arc<Meter>,
     /// Whether the guest has just yielded and will continue as soon as it is polled.
@@ -69,8 +69,8 @@ impl Deadline {
         }
     }
 
-    /// Returns a deadline with more time for the task, if this one would cut short a call that
-    /// starts now.
+    /// Returns a copy with a later task deadline, if a call starting now would not get its full
+    /// per-message time. Otherwise returns `None`.
     pub(crate) fn prolonged(&self) -> Option<Self> {
         let is_short = self.task < Instant::now() + self.each;
         let longer = || Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter));

@@ -29,10 +29,11 @@ const IDLE_WAIT_TICKS: u64 = 3;
 pub(super) struct EachMessage<'a> {
     run: Run,
     sandbox: &'a Sandbox,
-    /// The version that is currently called. `side` says which version of a rollout it is.
+    /// The plugin version that handles the current message. During a rollout, `side` says whether
+    /// it is the old or the new version.
     version: Version<'a>,
     side: Side,
-    /// During a rollout, the version that is not currently called.
+    /// During a rollout, the plugin version that is not handling the current message.
     other: Option<Version<'a>>,
     /// The instance from the previous call, if it may be reused.
     live: Option<LiveInstance<'a>>,
@@ -58,7 +59,7 @@ impl<'a> Version<'a> {
     }
 }
 
-/// A store and its instance. The instance is created by the first call.
+/// A wasmtime store and its component instance. The instance is created by the first handler call.
 struct LiveInstance<'a> {
     store: Store<Guest>,
     instance: Option<Instance>,

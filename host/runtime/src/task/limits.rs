@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use oncue_core::definition::ProcessAttributes;
 
-/// The bytes that one host call may pass in addition to a body as large as the guest's memory.
+/// The number of bytes by which the arguments of one host call may exceed the guest's memory limit.
 const HOST_CALL_SPARE: u64 = 64 << 10;
 
-/// Extra handles allowed for those that the host creates: the current message, the standard streams
-/// and their pollables.
+/// The number of resource handles allowed beyond the guest's limit. They cover the handles that the
+/// host creates: the current message, the standard streams and their pollables.
 const SPARE_HANDLES: usize = 8;
 
 /// The resource limits of one task.
@@ -53,9 +53,9 @@ impl Limits {
         self.handles.saturating_add(SPARE_HANDLES)
     }
 
-    /// Returns the maximum number of bytes that the guest may pass in one host call. A body always
-    /// fits, but a list that refers to the same string many times could be far larger than the
-    /// guest's memory.
+    /// Returns the maximum number of bytes that the guest may pass in one host call. Any message
+    /// body fits within this limit. The limit exists because a list can refer to one string many
+    /// times, and so expand far beyond the guest's memory.
     pub(crate) fn host_call_bytes(&self) -> u64 {
         self.memory.saturating_add(HOST_CALL_SPARE)
     }

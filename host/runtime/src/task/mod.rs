@@ -97,8 +97,8 @@ impl Run {
         }
     }
 
-    /// Creates the store for a new instance in the given pool slot. If `message` is set, its style
-    /// configures WASI for that message.
+    /// Creates the wasmtime store for a new instance in the given pool slot. If `message` is set,
+    /// the handler style configures WASI for that message.
     fn open(
         &self,
         slot: &PoolSlot<'_>,

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// The run time after which a task moves to the low-priority lane, in microseconds.
+/// The run time after which a task moves to the low-priority run queue, in microseconds.
 const HIGH_LANE: u64 = 5_000;
 
-/// A long-running task stays in the high-priority lane while its messages average at most this many
-/// microseconds, and the current message is within [`HIGH_LANE`].
+/// The maximum average run time per message, in microseconds, for a long-running task to keep high
+/// priority. The current message must also have run for no longer than [`HIGH_LANE`].
 const SHORT_MESSAGE: u64 = 1_000;
 
 /// Measures the time that a task has run on executor threads, excluding time spent waiting.
@@ -51,7 +51,7 @@ impl Meter {
         self.fresh.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the task still belongs in the high-priority lane.
+    /// Returns whether the task still belongs in the high-priority run queue.
     pub(super) fn is_high(&self) -> bool {
         let spent = self.micros();
         let short = || {

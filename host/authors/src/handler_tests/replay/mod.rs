@@ -25,16 +25,17 @@ use crate::project::Project;
 mod report;
 mod seeds;
 
-/// The time after which no further random seeds are tried.
+/// The time limit for repeating a replay with different random seeds.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Attributes that only limit a call. Changing them cannot change which random numbers it gets.
+/// The process attributes that are only resource limits. Changing them does not affect the random
+/// numbers that a handler receives.
 const LIMITS: [&str; 4] = ["deadline", "fuel", "memory", "table-elements"];
 
 /// Parses a recording from JSON.
 ///
 /// # Errors
-/// Returns the problem as the rest of a sentence whose subject is the file.
+/// Returns an error message that the caller prefixes with the file name.
 pub fn parse(text: &str) -> Result<Recording, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case", expecting = "a recording")]
@@ -131,11 +132,12 @@ pub fn run(
     }
 }
 
-/// Checks that the success of `tried` is due to the change, and not to the machine's speed, a gap
-/// in the recording or other random numbers. Returns a note about the evidence, if any was needed.
+/// Checks that the replay of `tried` succeeded because of the new version or manifest. Other
+/// possible causes are a faster machine, a gap in the recording, and different random numbers. May
+/// return a note that describes the extra checks.
 ///
 /// # Errors
-/// The reason why the success proves nothing.
+/// Returns the reason why the successful replay does not prove a fix.
 fn confirm_fix(
     screen: &Screen,
     bench: &Bench,
@@ -193,7 +195,8 @@ fn attempt(bench: &Bench, recording: Recording) -> Attempt {
     }
 }
 
-/// Loads the version that failed, if a host on this machine or the current folder has it.
+/// Loads the plugin version whose failure was recorded, if it is found in a local host's
+/// directories or in the current folder.
 fn load_failed_version(
     screen: &Screen,
     recorded: &Recording,
@@ -207,7 +210,8 @@ fn load_failed_version(
     load_component(screen, recorded, file, None).ok()
 }
 
-/// Adds the `--state` values to the recording, for keys that the failed version never read.
+/// Adds the values given with `--state` to the recording. They supply state keys that the recorded
+/// run never read.
 fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure> {
     for text in given {
         let (key, value) = match text.split_once('=') {

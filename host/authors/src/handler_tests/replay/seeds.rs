@@ -10,19 +10,20 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use oncue_manager::contract::recording::{Blob, Recording};
 
-/// The most seeds that are tried. Without the failed version, the fix must succeed with them all.
+/// The maximum number of random seeds to try. If the original, failing version is unavailable, the
+/// new version must succeed with this many seeds.
 const MAX_SEEDS: u32 = 1_000;
 
-/// The seeds that suffice if the failed version fails with each of them. A version that fixes
-/// nothing passes this test with a probability of at most 4⁻⁵.
+/// The number of seeds needed to confirm a fix if the original version fails with every seed. The
+/// probability of wrongly confirming a fix is at most 4⁻⁵.
 const CONSECUTIVE_FAILURES: u32 = 5;
 
-/// The failures of the failed version that suffice if it succeeds with some seeds. A version that
-/// fixes nothing passes this test with a probability of at most 2⁻¹².
+/// The number of times that the original version must fail to confirm a fix, if it fails with only
+/// some seeds. The probability of wrongly confirming a fix is at most 2⁻¹².
 const SCATTERED_FAILURES: u32 = 12;
 
-/// The fewest random bytes in a reseeded recording. An instance that was reused drew its seed
-/// before the recording began, and draws it again in a replay.
+/// The minimum number of random bytes in a reseeded recording. A reused instance read its seed
+/// before the recording began, so a replay can need more random bytes than were recorded.
 const MIN_RANDOM_BYTES: usize = 4 << 10;
 
 /// The largest shift of the wall clock, in nanoseconds.
@@ -35,14 +36,15 @@ pub(super) enum Attempt {
     Failed(String),
 }
 
-/// The reason why a success could not be confirmed.
+/// The reason why a successful replay could not be confirmed as a fix.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
-    /// The new version does not succeed with another seed.
+    /// The new version fails when it is replayed with a different random seed.
     FailsWithOtherSeed(String),
-    /// The failed version fails too rarely to be told apart from the new version.
+    /// The original version fails with too few seeds to show that the new version is better.
     RareFailure { seeds: u32, failures: u32 },
-    /// The failed version is not available, and time ran out before all seeds were tried.
+    /// The original version is not available for comparison, and time ran out before all seeds were
+    /// tried.
     TooFewSeeds { seeds: u32 },
 }
 
@@ -68,8 +70,8 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// Returns whether the handler may have seeded a generator, from random bytes or from the clock.
-/// A recording with notes may be incomplete, so it counts too.
+/// Returns whether the handler may have seeded a random number generator from random bytes or from
+/// the clock. Also returns true if the recording has notes, because it may then be incomplete.
 pub(super) fn may_be_seeded(recording: &Recording) -> bool {
     !(recording.random.0.is_empty()
         && recording.clocks.wall.is_empty()
@@ -95,10 +97,10 @@ pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     copy
 }
 
-/// Replays both versions with one seed after another, until luck is ruled out. Returns the number
-/// of seeds with which the new version succeeded.
+/// Replays the original and the new version with different seeds, until the new version's success
+/// is unlikely to be chance. Returns the number of seeds with which the new version succeeded.
 ///
-/// `old_version_fails` is `None` if the failed version is not available.
+/// `old_version_fails` is `None` if the original version is not available.
 pub(super) fn confirm(
     new_version: impl Fn(u32) -> Attempt,
     old_version_fails: Option<impl Fn(u32) -> bool>,

@@ -8,12 +8,13 @@ use wasmtime_wasi_http::{Error, WasiHttpHooks as _};
 
 use super::RequestFilter;
 
-/// The recorded forms of the errors for a host name that is not found and for an invalid one.
+/// The text that a recording stores for a host name that was not found. The next constant is the
+/// text for an invalid host name.
 const NOT_FOUND: &str = "DNS-error address not available";
 const INVALID_NAME: &str = "DNS-error invalid dns name";
 
-/// Generates conversions for the listed error codes: first those without a value, then those with a
-/// size.
+/// Generates conversions between HTTP error codes and their recorded text. Codes without a payload
+/// are listed before the `;`, and codes that carry a size after it.
 macro_rules! codes {
     ($($plain:ident = $name:literal),+; $($sized:ident = $sized_name:literal),+) => {
         fn code_of(error: &Error) -> ErrorCode {
@@ -33,7 +34,8 @@ macro_rules! codes {
             }
         }
 
-        /// Parses a recorded error into one that looks the same to the guest.
+        /// Parses an HTTP error from a recording. The guest sees the same error code as in the
+        /// original run.
         pub(super) fn read(text: &str) -> Error {
             let (name, value) = text.split_once(' ').unwrap_or((text, ""));
             match name {
@@ -76,8 +78,8 @@ pub(super) fn write(error: &Error) -> String {
     })
 }
 
-/// Returns whether a DNS lookup failed. There is no `ErrorKind` for this, so the test repeats the
-/// one that wasmtime makes before it calls our hooks.
+/// Returns whether an I/O error is a failed DNS lookup. There is no `ErrorKind` for this, so the
+/// function uses the same check as wasmtime.
 fn is_not_found(error: &std::io::Error) -> bool {
     error.kind() == ErrorKind::AddrNotAvailable || error.to_string().starts_with("failed to lookup")
 }

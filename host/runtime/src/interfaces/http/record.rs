@@ -142,8 +142,8 @@ impl Body for NotedBody {
     }
 }
 
-/// Records whatever has already arrived of a body that the guest never read. A handler often fails
-/// on the status alone, while its corrected version reads the body during a replay.
+/// Records the part of an unread response body that has already arrived. A handler often fails on
+/// the status alone, but its corrected version may read the body during a replay.
 impl Drop for NotedBody {
     fn drop(&mut self) {
         if self.is_read {

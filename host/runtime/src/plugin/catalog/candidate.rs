@@ -132,8 +132,9 @@ impl Candidate {
         Self::new(plugin, file, component, beside.as_ref(), embedded.as_ref())
     }
 
-    /// Returns this candidate as it applies to an archived version of its component. A manifest
-    /// file still applies, but an embedded manifest is replaced by that version's own.
+    /// Returns a copy of this candidate that refers to an archived version of the component. The
+    /// archived version's embedded manifest replaces the current embedded manifest. A separate
+    /// manifest file still applies.
     pub(crate) fn with_version(
         &self,
         plugin: &PluginName,
@@ -212,7 +213,8 @@ impl Candidate {
         }
     }
 
-    /// Returns the queues that the plugin claims. The set is empty if the manifest is invalid.
+    /// Returns the queues that the plugin's manifest asks to serve. The set is empty if the
+    /// manifest is invalid.
     pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
         self.definitions.as_deref().map(queues).unwrap_or_default()
     }
@@ -303,7 +305,7 @@ impl Capacity {
     }
 }
 
-/// The plugins that were derived from the files in the plugins directory.
+/// The plugins that were found by pairing the components and manifests in the plugins directory.
 #[derive(Debug, Default)]
 pub(crate) struct Derived {
     pub(crate) candidates: BTreeMap<PluginName, Candidate>,
@@ -313,8 +315,9 @@ pub(crate) struct Derived {
     pub(crate) arriving: BTreeSet<PluginName>,
 }
 
-/// Pairs manifests with components. A component that another plugin's manifest refers to is not a
-/// plugin itself. A component whose manifest is still being written is left out for now.
+/// Finds the plugins among `files` by pairing manifests with components. A component that another
+/// plugin's manifest refers to is not a plugin itself. A component is skipped while its manifest is
+/// still being written.
 pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<String>) -> Derived {
     let mut derived = Derived::default();
     let mut named = BTreeSet::new();
@@ -370,9 +373,9 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<S
     derived
 }
 
-/// Returns the plugins whose first component or first manifest is still being written. A new
-/// component is left out while another plugin's manifest is being written, because that manifest
-/// may refer to it.
+/// Returns the new plugins whose component or manifest is still being written. While another
+/// plugin's manifest is being written, new components are omitted, because that manifest may refer
+/// to them.
 fn arriving(
     files: &BTreeMap<String, FileState>,
     unsettled: &BTreeSet<String>,

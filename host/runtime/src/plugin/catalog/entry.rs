@@ -16,7 +16,8 @@ use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Component, Key, queues};
 use super::{Action, PINNED, RollbackId, ServingState, Update, Version};
 
-/// The maximum number of updates refused by the manager that are remembered until the next retry.
+/// The maximum number of refused updates to remember per plugin. An update that the manager refused
+/// is not sent again until the next retry.
 const MAX_REFUSALS: usize = 4;
 
 /// The state of the check that loads and smoke-tests a version.
@@ -28,7 +29,8 @@ pub(super) enum VersionCheck {
     Passed(Passed),
     /// The version can never run, for the given reason.
     Failed(String),
-    /// The check failed because of the host, and is repeated once `is_due` is set.
+    /// The check failed because of a problem on the host, not in the plugin. It is repeated once
+    /// `is_due` is set.
     Deferred { reason: String, is_due: bool },
 }
 
@@ -41,7 +43,7 @@ pub(crate) struct Passed {
     pub(crate) facts: Vec<(String, String)>,
 }
 
-/// A version that passed its check, with the definitions that it runs under.
+/// A plugin version that loaded and passed its smoke test, with its process and queue definitions.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct GoodVersion {
     pub(super) key: Key,
@@ -66,7 +68,7 @@ pub(super) struct PendingRollback {
     pub(super) before: Option<Pin>,
 }
 
-/// Returns the facts about the version itself, without those about a rollback or rollout.
+/// Filters a version's display details, removing those that describe a rollback or rollout.
 fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
     let lasts = |fact: &&(String, String)| fact.0 != PINNED && fact.0 != NEXT_UNGUARDED;
     facts.iter().filter(lasts).cloned().collect()
@@ -101,7 +103,8 @@ pub(super) struct PluginEntry {
     pub(super) refusals: Vec<RefusedUpdate>,
     /// The last refusal that was logged, so that retries do not repeat the warning.
     last_denial: Option<String>,
-    /// Whether an archived version may serve in place of a bad file. Only true after start-up.
+    /// Whether an archived version may run if the plugin's file is invalid. This fallback applies
+    /// only just after start-up.
     pub(super) may_restore: bool,
     /// The value of `rollout.share` that overrides the manifest's, if there is one.
     pub(super) share: Option<u8>,
@@ -124,7 +127,8 @@ impl PluginEntry {
         }
     }
 
-    /// Returns the key of the version that should serve: the pinned version, or else the file's.
+    /// Returns the key of the version that should be active. This is the pinned version if there is
+    /// one, and otherwise the version in the plugins directory.
     pub(super) fn key(&self, plugin: &PluginName) -> Option<Key> {
         let wanted = self.effective(plugin)?;
         let component = match self.pin() {
@@ -137,8 +141,8 @@ impl PluginEntry {
         })
     }
 
-    /// Returns the desired state. If a version is pinned, its embedded manifest replaces the one in
-    /// the current file.
+    /// Returns the plugin's desired state with any pin applied. A pinned version's embedded
+    /// manifest replaces the manifest embedded in the current file.
     pub(super) fn effective(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
         let wanted = self.wanted.as_ref()?;
         let pinned = self.pin().and_then(|pin| {
@@ -221,7 +225,7 @@ impl PluginEntry {
         self.published = Some(update);
     }
 
-    /// Records that an archived version now serves in place of a bad file.
+    /// Records that an archived version is now active because the plugin's file is invalid.
     fn adopt(&mut self, version: &Version, update: &Update) {
         let kept = self
             .record
@@ -240,7 +244,7 @@ impl PluginEntry {
         });
     }
 
-    /// Makes the serving version the newest in the history. A pinned version keeps its position.
+    /// Moves the active version to the front of the version history, unless it is pinned.
     fn remember(&mut self, component: Digest) {
         self.last_denial = None;
         if self.is_pinned() {
@@ -273,8 +277,8 @@ impl PluginEntry {
         actions
     }
 
-    /// Returns whether the oldest archived version may be evicted. It must be neither the only
-    /// version nor the pinned one.
+    /// Returns whether the oldest archived version may be evicted. It is kept if it is pinned or is
+    /// the plugin's only version.
     pub(super) fn can_evict(&self) -> bool {
         let versions = &self.record.versions;
         let last = versions.last().map(|version| &version.component);

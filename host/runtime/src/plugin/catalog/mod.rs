@@ -85,21 +85,21 @@ pub(crate) struct Update {
     /// The component's file name.
     pub(crate) file: String,
     pub(crate) state: ServingState,
-    /// During a rollout, the new version that runs alongside the ready one.
+    /// During a rollout, the state of the new version that runs alongside the current version.
     pub(crate) next: Option<Next>,
     /// The plugin's definitions, or `None` to leave them unchanged.
     pub(crate) definitions: Option<Arc<Definitions>>,
     /// The versions that a rollback can go to, newest first.
     pub(crate) previous: Vec<Digest>,
     pub(crate) facts: Vec<(String, String)>,
-    /// Whether this update only reports that another version is being checked. The serving version
-    /// is unchanged.
+    /// Whether this update only reports that a new version is being loaded and tested. The active
+    /// version is unchanged.
     pub(crate) is_interim: bool,
-    /// The pin that the store should have; set by [`Catalog::with_record`].
+    /// The rollback or rollout pin to save in the store. [`Catalog::with_record`] sets this field.
     pub(crate) pin: Option<Pin>,
 }
 
-/// The name of the fact which reports that a rollback has pinned the plugin's version.
+/// The key of the status detail that shows that a rollback has pinned the plugin's version.
 pub(crate) const PINNED: &str = oncue_manager::contract::plugin::PINNED;
 
 /// A request to load and smoke-test one version of a plugin.
@@ -133,7 +133,8 @@ pub(crate) enum Action {
     Remember(PluginName, Record),
     /// Delete the plugin's version history.
     Forget(PluginName),
-    /// Reply to a rollback request with the digest that now serves, or with an error.
+    /// Reply to a rollback request with the digest of the version that is now active, or with an
+    /// error.
     Answer(RollbackId, Result<Digest, (Code, String)>),
     /// Log a warning for the operator.
     Warn(String),
@@ -154,7 +155,7 @@ pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
     )
 }
 
-/// The state of all plugins, and the logic that decides which version of each one serves.
+/// The state of all plugins, and the logic that decides which version of each plugin is active.
 #[derive(Debug)]
 pub(crate) struct Catalog {
     capacity: Capacity,
@@ -163,7 +164,8 @@ pub(crate) struct Catalog {
     entries: BTreeMap<PluginName, PluginEntry>,
     /// The stored histories of plugins whose files have not been seen since start-up.
     records: BTreeMap<PluginName, Record>,
-    /// The store's pins that have not been compared with a file yet.
+    /// The version pins that were read from the store and have not yet been compared with their
+    /// plugins' files.
     stored_pins: BTreeMap<PluginName, Pin>,
     /// The files with invalid plugin names for which a warning has been logged.
     misnamed: BTreeSet<String>,
@@ -284,13 +286,14 @@ impl Catalog {
         actions
     }
 
-    /// Schedules a retry of updates that the manager refused and of checks that the host deferred.
+    /// Schedules a retry of the updates that the manager refused, and of the version checks that
+    /// failed because of a host problem.
     pub(crate) fn retry(&mut self) {
         self.entries.values_mut().for_each(PluginEntry::retry);
     }
 
-    /// Returns the actions that bring all plugins closer to their desired state, or none if they
-    /// have reached it.
+    /// Returns the next actions needed to bring all plugins to their desired state. The list is
+    /// empty if nothing needs to change.
     pub(crate) fn decide(&mut self) -> Vec<Action> {
         let mut actions = self.refresh();
         let names: Vec<PluginName> = self.entries.keys().cloned().collect();
@@ -477,9 +480,9 @@ impl Catalog {
             .collect()
     }
 
-    /// Frees disk space by evicting the oldest version of the plugin with the longest history, or
-    /// else a plugin that has not been seen since start-up. Returns `None` if nothing can be
-    /// evicted.
+    /// Evicts one entry from the version archive to free disk space. It prefers the oldest version
+    /// of the plugin with the longest history. Otherwise it evicts a plugin whose files have not
+    /// been seen since start-up. Returns `None` if nothing can be evicted.
     pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries

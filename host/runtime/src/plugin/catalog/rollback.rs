@@ -11,8 +11,8 @@ use super::entry::{PendingRollback, PluginEntry, VersionCheck};
 use super::{Action, Catalog, RollbackId, ServingState, Version};
 
 impl Catalog {
-    /// Starts a rollback by pinning the previous version. A later [`Action::Answer`] reports the
-    /// result, once that version serves or has failed.
+    /// Starts a rollback by pinning the previous version. An [`Action::Answer`] reports the result
+    /// later, once that version is active or has failed to load.
     pub(crate) fn rollback(&mut self, plugin: &PluginName, id: RollbackId) -> Vec<Action> {
         let refuse = |code: Code, text: String| vec![Action::Answer(id, Err((code, text)))];
         let Some(wanted) = self
@@ -40,8 +40,8 @@ impl Catalog {
         }
     }
 
-    /// Cancels a pending rollback whose record could not be written, because a restart would undo
-    /// it.
+    /// Cancels a pending rollback because the version history could not be saved. A restart would
+    /// undo an unsaved rollback.
     pub(crate) fn record_failed(&mut self, plugin: &PluginName, reason: &str) -> Vec<Action> {
         let Some(entry) = self.entries.get_mut(plugin) else {
             return Vec::new();
@@ -98,8 +98,8 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Removes a pin whose file has changed, and fails a pending rollback whose version cannot
-    /// serve.
+    /// Removes the plugin's pin if its component file has changed. Also fails a pending rollback if
+    /// the target version cannot run.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -157,7 +157,8 @@ impl PluginEntry {
         }
     }
 
-    /// Fails the pending rollback if `version`, which the manager refused, is its target.
+    /// Handles the manager's refusal of `version`. If a pending rollback targets that version, the
+    /// rollback fails.
     pub(super) fn waiting_denied(
         &mut self,
         plugin: &PluginName,

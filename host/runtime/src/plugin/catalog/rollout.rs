@@ -23,19 +23,19 @@ pub(crate) enum Next {
     TakenBack(String),
 }
 
-/// These methods return each decision as a new record. It takes effect once the caller has written
-/// it and passed it to [`Self::set_record`].
+/// Rollout decisions. Each method returns an updated version history without applying it. The
+/// caller writes that history to disk and then passes it to [`Self::set_record`].
 impl Catalog {
-    /// Sets the value that overrides the manifest's `rollout.share`. Called when a new version has
-    /// passed its check.
+    /// Sets the operator's override of the manifest's `rollout.share`. Called when a new version
+    /// has passed its smoke test.
     pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
         if let Some(entry) = self.entries.get_mut(plugin) {
             entry.share = share;
         }
     }
 
-    /// Adds the rollout's stored counts and the pin to an update. They are added last because a
-    /// change in them alone must not cause an update.
+    /// Adds the rollout's stored counters and the version pin to an update. This is done just
+    /// before publishing, so that a change in only these values does not cause an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
         if update.state != ServingState::Removed {
             update.pin = self.pin_to_store(&update.plugin);
@@ -49,8 +49,8 @@ impl Catalog {
         update
     }
 
-    /// Returns the record that results from the manager's rollout report, or `None` if the report
-    /// is outdated or changes nothing.
+    /// Returns the plugin's version history with the manager's rollout report applied. Returns
+    /// `None` if the report is outdated or changes nothing.
     pub(crate) fn reported(&self, report: RolloutReport) -> Option<Record> {
         let entry = self.entries.get(&report.plugin)?;
         let is_open = entry.rollout()?.taken_back.is_none();
@@ -67,8 +67,8 @@ impl Catalog {
         (record != entry.record).then_some(record)
     }
 
-    /// Returns the record in which the rollout's new version is promoted. That version's digest
-    /// must start with `version`.
+    /// Returns the plugin's version history with the rollout's new version promoted. The new
+    /// version's digest must start with `version`.
     pub(crate) fn promoted(
         &self,
         plugin: &PluginName,
@@ -112,8 +112,8 @@ impl Catalog {
         Ok(record)
     }
 
-    /// Returns the record in which the rollout is replaced by a rollback to the current version, or
-    /// `None` if there is no rollout.
+    /// Returns the plugin's version history with the rollout cancelled and the current version
+    /// pinned. Returns `None` if there is no rollout.
     pub(crate) fn withdrawn(&self, plugin: &PluginName) -> Option<Record> {
         let entry = self.entries.get(plugin)?;
         entry.rollout()?;
@@ -122,7 +122,7 @@ impl Catalog {
         Some(record)
     }
 
-    /// Applies a record that has been written to disk.
+    /// Replaces the plugin's version history in memory, after the caller has written it to disk.
     pub(crate) fn set_record(&mut self, plugin: &PluginName, record: Record) {
         if let Some(entry) = self.entries.get_mut(plugin) {
             entry.record = record;
@@ -151,8 +151,8 @@ impl PluginEntry {
         self.pin()?.rollout.as_deref()
     }
 
-    /// Returns whether the operator may promote the file: during a rollout, and after a rollback to
-    /// a version that cannot be loaded.
+    /// Returns whether the operator may promote the version in the plugins directory. This is
+    /// allowed during a rollout, and after a rollback to a version that cannot be loaded.
     pub(super) fn can_be_promoted(&self, plugin: &PluginName) -> bool {
         let pinned_has_failed = || {
             let check = self.key(plugin).and_then(|key| self.checks.get(&key));
@@ -218,8 +218,9 @@ impl PluginEntry {
         Some(Action::Remember(plugin.clone(), self.record.clone()))
     }
 
-    /// Combines the check status of the pinned version with that of the version in the file.
-    /// Returns the resulting status, the rollout's state, and any check that the new version needs.
+    /// Combines the load results of the pinned version and of the new version in the plugins
+    /// directory. Returns the plugin's overall status, the rollout's state, and a job if the new
+    /// version still needs to be checked.
     pub(super) fn with_next(
         &self,
         plugin: &PluginName,
@@ -273,7 +274,8 @@ impl PluginEntry {
     }
 }
 
-/// Returns the new version's style, or the reason why it cannot share tasks with the current one.
+/// Returns the new version's handler style, or the reason why the two versions cannot run side by
+/// side in a rollout.
 fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, String> {
     let seen_by_handlers = |good: &GoodVersion| ProcessAttributes {
         description: String::new(),

@@ -7,8 +7,8 @@ use super::super::archive::Record;
 use super::{Candidate, Catalog, Component, PluginEntry};
 
 impl Catalog {
-    /// Records that `file` will not be complete soon. Plugins that use it and have not been read
-    /// since start-up fall back to their archived version.
+    /// Records that `file` has been incomplete for a long time. A plugin that needs this file falls
+    /// back to its archived version, if its files have not been read since start-up.
     pub(crate) fn stalled(&mut self, file: &str) {
         let unread = self
             .entries

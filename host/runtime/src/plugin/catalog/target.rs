@@ -30,7 +30,7 @@ impl Target {
     }
 }
 
-/// The result of searching the archive for a version that can replace a bad file.
+/// The result of searching the archive for a version to run when the plugin's file is invalid.
 enum Restored {
     Serves(GoodVersion),
     /// An archived version is still being checked.
@@ -38,7 +38,7 @@ enum Restored {
     Nothing,
 }
 
-/// The status of a version's check, with the job to start if one is needed.
+/// The status of loading and smoke-testing a version, with the job to start if one is needed.
 pub(super) enum CheckStatus {
     Pending(Option<CheckJob>),
     Passed(GoodVersion),
@@ -119,7 +119,8 @@ impl PluginEntry {
         target
     }
 
-    /// Returns the fact that the next version of a rollout is unguarded, if it is.
+    /// Returns a status detail with a warning if the rollout's new version has toolchain defects
+    /// that the host cannot guard against.
     fn next_unguarded(&self) -> Option<(String, String)> {
         let VersionCheck::Passed(next) = self.checks.get(&self.file_key()?)? else {
             return None;
@@ -128,8 +129,8 @@ impl PluginEntry {
         Some((NEXT_UNGUARDED.to_owned(), warning.clone()))
     }
 
-    /// Returns the update which reports that the component is still being written, without changing
-    /// the definitions. Returns `None` if that update was already published or refused.
+    /// Returns an update that reports the component as still being written and leaves the
+    /// definitions unchanged. Returns `None` if that update was already published or refused.
     pub(super) fn arriving(&self, plugin: &PluginName) -> Option<Update> {
         let mut update = self.update(plugin, ServingState::Compiling, None);
         if self.wanted.is_none() {
@@ -156,7 +157,8 @@ impl PluginEntry {
         (!is_refused).then_some(update)
     }
 
-    /// Returns `update` as the target, or a quarantine if the manager has already refused it.
+    /// Returns a target that publishes `update`. If the manager has already refused that update,
+    /// the target quarantines the plugin instead.
     fn unless_refused(
         &self,
         plugin: &PluginName,
@@ -176,8 +178,8 @@ impl PluginEntry {
         }
     }
 
-    /// Returns the target for a candidate that cannot serve. If `unbound` is true, the plugin does
-    /// not get its queues either.
+    /// Returns the next steps for a plugin whose files cannot run. If `unbound` is true, the plugin
+    /// is also not bound to its queues.
     fn refused(
         &self,
         plugin: &PluginName,
@@ -230,7 +232,8 @@ impl PluginEntry {
         }
     }
 
-    /// Finds the newest archived version that can serve in place of a bad file after start-up.
+    /// Finds the newest archived version that can run, for a plugin whose file is invalid at
+    /// start-up.
     fn restore(
         &self,
         plugin: &PluginName,

@@ -72,10 +72,10 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         .map_err(|error| unable(format!("writing the output failed ({error})")))
 }
 
-/// Limits this process's memory, output and processor time.
+/// Limits this process's memory, output size and CPU time.
 ///
-/// The child keeps the host's scheduling priority. At a lower one, busy handlers would starve it,
-/// and a fix for those very handlers could not go live.
+/// The scheduling priority is not lowered. Otherwise busy handlers could starve the compiler, and
+/// delay the deployment of their own fix.
 pub(super) fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     let limit = |most: u64| Rlimit {
         current: Some(most),
@@ -92,9 +92,11 @@ pub(super) fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the kernel send `SIGXCPU` after `seconds` of processor time, which unlike real time does
-/// not grow on a busy machine. The limit counts all threads, so it is set only after `seconds` of
-/// real time. Until then the compiler may use every core.
+/// Makes the kernel send `SIGXCPU` after `seconds` of CPU time. CPU time is used because it does
+/// not depend on the machine's load.
+///
+/// The kernel adds up the time of all threads. The limit is therefore set only after `seconds` of
+/// wall-clock time, so that the compiler can use every core until then.
 fn limit_processor_time(seconds: u64) -> io::Result<()> {
     let limit = Rlimit {
         current: Some(seconds),

@@ -25,8 +25,8 @@ pub(super) enum Found {
     /// The host found this state at start-up. The directory may be new, or from an old image or
     /// backup.
     AtStart,
-    /// The host found this state at start-up in a non-empty, read-only directory, which indicates a
-    /// deployment.
+    /// The host found this state at start-up in a read-only directory that contains files. Such a
+    /// directory is treated as a deliberate deployment.
     Deployed,
 }
 
@@ -34,8 +34,8 @@ pub(super) enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Newer,
-    /// The local file is an earlier version. It is shared only if another file of the plugin is
-    /// newer.
+    /// The local file is an earlier version of the shared file. It replaces the shared file only if
+    /// another local file of the same plugin is newer.
     Earlier,
     /// Another host changed the file first.
     Conflict,
@@ -60,8 +60,9 @@ pub(super) fn judge(
     }
 }
 
-/// Returns the local files that replace the shared ones. A plugin's files win or lose together, so
-/// that a component never runs with another version's manifest or signature.
+/// Returns the local files that should replace their shared copies. The decision is made for all
+/// files of a plugin together, so that a component never runs with another version's manifest or
+/// signature.
 pub(super) fn winners(files: &[(String, Verdict)]) -> Vec<String> {
     let plugin = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
     let plugins_with = |wanted: Verdict| -> BTreeSet<Option<String>> {

@@ -11,8 +11,8 @@ use crate::plugin::digest::Digest;
 use crate::plugin::scan::classify;
 use crate::plugin::signatures::{MAX_SIGNATURE, SUFFIX};
 
-/// The maximum number of files in a shared store's listing. Entries of removed files are kept until
-/// the room is needed.
+/// The maximum number of entries in the list of shared plugin files. Entries for removed files are
+/// kept until the list is full.
 pub(super) const MAX_FILES: usize = 3_000;
 
 /// The number of earlier digests that are remembered for each file, to recognise stale copies.
@@ -20,8 +20,8 @@ const MAX_EARLIER: usize = 32;
 
 /// The database that stores shared plugin files. Every method blocks, and times out on failure.
 pub trait FileStore: Send {
-    /// Returns the listing's revision and bytes, or `None` if the revision equals `known`. The
-    /// initial listing is empty.
+    /// Reads the list of shared plugin files and its revision. Returns `None` if the revision still
+    /// equals `known`. A new database has an empty list.
     fn read(&mut self, known: &str) -> io::Result<Option<(String, Vec<u8>)>>;
 
     /// Replaces the listing and returns its new revision, or `None` if a precondition in `new`
@@ -33,7 +33,8 @@ pub trait FileStore: Send {
     /// Downloads the stored bytes for a digest, up to about `max` bytes. They may be incomplete.
     fn download(&mut self, digest: &str, max: u64) -> io::Result<Vec<u8>>;
 
-    /// Deletes some files that the listing does not refer to and that were not uploaded recently.
+    /// Deletes a batch of unused files from the database. A file is unused if the listing does not
+    /// refer to it and it was not uploaded recently.
     fn prune(&mut self) -> io::Result<()>;
 
     /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.

@@ -24,8 +24,8 @@ pub(super) struct Local {
     /// The files that cannot be read or shared, with the reasons.
     pub(super) faults: BTreeMap<String, String>,
     pub(super) is_writable: bool,
-    /// How each file was discovered, if not by an ordinary change. An entry lasts until the file
-    /// has been compared.
+    /// The files that were found at start-up or rewritten, and which of these happened. An entry is
+    /// removed once the file has been compared with its shared copy.
     pub(super) found: BTreeMap<String, Found>,
     /// The state of each file when it was last read.
     stamps: BTreeMap<String, FileStamp>,
@@ -111,8 +111,8 @@ impl Local {
         }
     }
 
-    /// Reads a settled file. Returns `None` if it has changed again or is unreadable, and records
-    /// which.
+    /// Reads a file that has stopped changing. If the file has changed again or is unreadable,
+    /// records that and returns `None`.
     pub(super) fn read(&mut self, name: &str) -> Option<Vec<u8>> {
         let (path, (_, max)) = (self.directory.join(name), plugin_file(name)?);
         let read = match self.stamps.get(name)? {
@@ -142,8 +142,8 @@ impl Local {
         stems(self.settler.unsettled().iter())
     }
 
-    /// Returns the plugins that have an incomplete or unreadable file. None of their files is
-    /// shared, because a component must not arrive without its manifest.
+    /// Returns the plugins that have an incomplete or unreadable file. All files of these plugins
+    /// are withheld from other hosts, because a component must not arrive without its manifest.
     pub(super) fn held(&self) -> BTreeSet<String> {
         stems(self.settler.unsettled().iter().chain(self.faults.keys()))
     }

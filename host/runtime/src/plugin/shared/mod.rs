@@ -61,7 +61,7 @@ struct State {
     asked: u64,
     answered: u64,
     terms: u64,
-    /// Wakes the catalog, while this host is the owner.
+    /// The callback that wakes the plugin catalog. It is set while this host owns the store.
     catalog: Option<Hint>,
     /// Whether the version archive may have changed since the last round.
     is_touched: bool,
@@ -71,7 +71,8 @@ struct State {
 /// The state that a host's threads share to synchronise plugin files with the database.
 pub struct SharedPlugins {
     pub(super) contents: Contents,
-    /// The current snapshot. The local copies that it refers to are not deleted while it is locked.
+    /// The current snapshot of the shared plugin files. Holding this lock prevents the deletion of
+    /// the local copies that the snapshot refers to.
     pub(super) view: Mutex<Arc<View>>,
     state: Mutex<State>,
     changed: Condvar,
@@ -175,8 +176,8 @@ impl SharedPlugins {
         !state.is_stopped
     }
 
-    /// Begins a term as owner. Waits until the files and the archive match those of the previous
-    /// owner, or until `stopping` is set.
+    /// Called when this host becomes the store's owner. Waits until its plugin files and version
+    /// archive match those of the previous owner, or until `stopping` is set.
     pub(super) fn begin_term(&self, catalog: Hint, stopping: &AtomicBool) {
         let mut state = self.state.lock();
         state.terms += 1;
@@ -211,8 +212,8 @@ impl SharedPlugins {
     }
 }
 
-/// The threads that share plugin files, whether this host is owner or follower. Dropping this stops
-/// them.
+/// A handle to the threads that synchronise plugin files between hosts. They run on every host of a
+/// shared store, and stop when the handle is dropped.
 #[derive(Debug)]
 pub struct PluginSharing {
     shared: Arc<SharedPlugins>,

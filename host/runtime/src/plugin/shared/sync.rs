@@ -22,8 +22,8 @@ use crate::plugin::storage::replace;
 
 const SEEN: &str = "seen.json";
 
-/// The error kind for losing a race with a concurrent change. It is not reported, because the next
-/// round starts from the new state.
+/// The error kind for a write that conflicted with a concurrent change. The error is not reported,
+/// because the next synchronisation round starts from the new state.
 const LOST_RACE: io::ErrorKind = io::ErrorKind::Interrupted;
 
 pub(super) struct Synchronizer {
@@ -36,7 +36,8 @@ pub(super) struct Synchronizer {
     /// The last revision of the listing whose files this host has downloaded.
     fetched: Option<String>,
     seen: BTreeMap<String, Seen>,
-    /// The ownership term for which the local archive was initialised from the database.
+    /// The term as store owner in which this host last initialised its version archive from the
+    /// database.
     term: Option<u64>,
     /// Files that are missing or damaged in the database. They are requested again at the next
     /// revision.
@@ -335,8 +336,8 @@ impl Synchronizer {
         Ok(())
     }
 
-    /// Updates the plugins directory to match the listing where possible, and saves the state of
-    /// both for the next comparison.
+    /// Updates the local plugins directory to match the shared files where possible. Saves the
+    /// local and shared digests for the next comparison.
     fn write_back(&mut self) {
         let mut is_changed = false;
         for name in self.names() {

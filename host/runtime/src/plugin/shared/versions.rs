@@ -26,8 +26,8 @@ pub(super) fn is_kept_path(path: &str) -> bool {
         || component(path.strip_suffix(SUFFIX).unwrap_or(path)).is_some()
 }
 
-/// Returns the digest of each file in the archive. Records are listed first, because a component is
-/// always archived before a record refers to it.
+/// Returns the digest of each file in the version archive. Version histories are listed before
+/// components, so that every component that a listed history refers to is included.
 pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
     let mut all = BTreeMap::new();
     for part in [RECORDS, ""] {
@@ -48,7 +48,8 @@ pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
     Ok(all)
 }
 
-/// Makes the local archive match the owner's, except for files that the database has lost.
+/// Makes the local version archive match that of the host that owns the store. Files that are
+/// missing from the database are skipped.
 pub(super) fn lay_out(
     folder: &Path,
     wanted: &BTreeMap<String, Digest>,

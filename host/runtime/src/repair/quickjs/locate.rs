@@ -19,8 +19,8 @@ const XORSHIFT_MULTIPLIER: i64 = 0x2545_f491_4f6c_dd1d;
 /// The bits of the double 1.0, with which `Math.random` converts its result.
 const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
 
-/// The most callers of a helper that only the promise code uses. General helpers have a dozen or
-/// more.
+/// The maximum number of callers for a function to count as a promise-specific helper.
+/// General-purpose helpers have a dozen or more callers.
 const MAX_HELPER_CALLERS: usize = 8;
 
 /// The imports and functions of the QuickJS runtime module.
@@ -39,7 +39,8 @@ struct Function {
     marks: Marks,
 }
 
-/// Characteristic instructions in a function's body.
+/// The instruction patterns found in a function's body, which are used to identify QuickJS
+/// functions.
 #[derive(Default)]
 struct Marks {
     /// Whether the function computes `is_reject ? REJECTED : FULFILLED` from its fourth parameter.
@@ -91,14 +92,16 @@ impl<'a> Runtime<'a> {
         only(candidates.filter(|it| it.marks.selects_promise_state)).map(|it| it.index)
     }
 
-    /// Finds `JS_EnqueueJob`, which `settle` calls. Builds that inline it have no such function.
+    /// Finds the QuickJS function `JS_EnqueueJob` among the callees of the function `settle`.
+    /// Returns `None` if the build inlined it.
     pub(super) fn enqueue(&self, settle: u32) -> Option<u32> {
         let helpers = self.promise_helpers(settle);
         let candidates = self.with_signature(&[I32, I32, I32, I32], &[I32]);
         only(candidates.filter(|it| helpers.contains(&it.index))).map(|it| it.index)
     }
 
-    /// Finds `perform_promise_then`, which shares a helper with `settle`.
+    /// Finds the QuickJS function `perform_promise_then`. It is identified by calling the same
+    /// helper as the function `settle`.
     pub(super) fn then(&self, settle: u32) -> Option<u32> {
         let helpers = self.promise_helpers(settle);
         let candidates = self.with_signature(&[I32, I64, I32, I32], &[I32]);

@@ -20,7 +20,8 @@ mod locate;
 /// The name that a backtrace shows for the functions that were patched to trap.
 pub(crate) const GUARD: &str = "oncue:dropped-promise";
 
-/// The failure description for a handler that the promise guard terminated.
+/// The error message for a JavaScript handler that was terminated because it used a promise that
+/// QuickJS would drop.
 pub(crate) const DROPPED_PROMISE: &str = "waited for a promise or rejected one (async, await, \
     then), which QuickJS drops when the handler returns; move the handler into a fresh project of \
     \"oncue new\", whose build runs promises, or write it without them";
@@ -32,15 +33,16 @@ const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host can
 /// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";
 
-/// Names that the bindings of componentize-qjs leave in imports and exports. A program that embeds
-/// QuickJS by itself has neither, and runs its own promises.
+/// Strings in a module's imports and exports that identify the componentize-qjs bindings. A program
+/// that embeds QuickJS directly contains neither string, and runs its promises itself.
 const BINDING_MARKERS: [&[u8]; 2] = [b"componentize_qjs", b"wit_dylib"];
 
-/// Marks a runtime that has all patches, so that it is not patched twice.
+/// The name of the custom section that marks a QuickJS runtime as fully patched, so that it is not
+/// patched twice.
 const GUARDED_SECTION: &str = "oncue:guarded";
 
-/// Guards the runtime, if it is among the modules of one component. Returns a warning, as the rest
-/// of a sentence about the file, if the guard is incomplete.
+/// Patches the QuickJS runtime, if it is among `modules`. Returns a warning if some patches could
+/// not be applied. The caller prefixes the warning with the file name.
 pub(super) fn guard(modules: &mut [&mut Cow<'_, [u8]>]) -> Option<String> {
     let has = |marker: &[u8]| modules.iter().any(|module| contains(module, marker));
     if !has(ENGINE_MARKER) || !BINDING_MARKERS.into_iter().any(has) {
@@ -64,7 +66,7 @@ fn code_size(bytes: &[u8]) -> Option<usize> {
         .map(<[u8]>::len)
 }
 
-/// Returns the patched runtime, and whether every function was found.
+/// Returns the patched QuickJS runtime, and whether all functions that need a patch were found.
 fn patch(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
     let original = Binary::read(bytes)?;
     let runtime = Runtime::read(&original)?;
@@ -118,11 +120,12 @@ struct Seeding {
     source: SeedSource,
 }
 
-/// An imported function that writes at most 16 bytes to the address that it is given.
+/// The imported function from which the seed for `Math.random` is read. It writes at most 16 bytes
+/// to a given address.
 enum SeedSource {
     InsecureSeed(u32),
-    /// The wall clock, for componentize-qjs 0.5, which imports no random numbers. QuickJS itself
-    /// also seeds from this clock.
+    /// The seed comes from the wall clock, as in QuickJS itself. This is used for componentize-qjs
+    /// 0.5, which imports no source of random numbers.
     WallClock(u32),
 }
 
@@ -141,7 +144,8 @@ impl Seeding {
         })
     }
 
-    /// Returns instructions that set the state of the generator the first time that they run.
+    /// Returns WebAssembly instructions that seed the `Math.random` generator on their first
+    /// execution.
     fn instructions(&self, is_seeded: u32) -> Vec<u8> {
         /// An odd multiplier that spreads close readings of the clock over all 64 bits.
         const SPREAD: i64 = 0x1e37_79b9_7f4a_7c15;

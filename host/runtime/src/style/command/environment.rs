@@ -15,7 +15,8 @@ use crate::secrets;
 /// The prefix of the environment variables that hold message properties.
 const PROPERTY: &str = "ONCUE_PROPERTY_";
 
-/// Returns the environment variables for one run, except those that the definition grants.
+/// Returns the environment variables that describe the task and message to the program. Variables
+/// from the process definition's grants are not included.
 pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, String)> {
     let mut all = of_message(message);
     all.extend(of_trigger(spec));

@@ -30,7 +30,8 @@ const PIECE: u64 = 256 << 10;
 /// The maximum number of bytes that a program may write in one call.
 const PERMIT: usize = 64 << 10;
 
-/// The number of bytes that are logged from the end of output that was not put.
+/// The number of trailing bytes of standard output that are logged if the output was not put to a
+/// queue.
 const SHOWN: usize = 4 << 10;
 
 /// A message's body as an input stream. Clones share the same read position.

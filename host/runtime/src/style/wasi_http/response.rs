@@ -41,7 +41,8 @@ const REJECT: &str = "oncue-reject";
 pub(super) enum HandlerResponse {
     /// A complete response: status, headers and body. The body of a failure is truncated.
     Complete(StatusCode, HeaderMap, Bytes),
-    /// There is no usable response. The text says why, and follows the words "the handler".
+    /// The handler produced no usable response. The text is the reason without a subject, such as
+    /// "returned without a response".
     Unusable(String),
 }
 

@@ -78,8 +78,8 @@ impl Message {
         self.metadata.clone().unwrap_or_else(theirs)
     }
 
-    /// Returns the metadata for modification in place. Copying it for each change would let a cheap
-    /// guest call cause expensive host work.
+    /// Returns a mutable reference to the message's metadata. The metadata is changed in place,
+    /// because a copy per change would let a guest cause expensive host work with cheap calls.
     fn own_metadata(&mut self) -> &mut Metadata {
         let received = self.received.as_deref();
         let theirs = || received.map(metadata::of).unwrap_or_default();
@@ -113,7 +113,8 @@ impl Message {
     }
 }
 
-/// Removes a message from the guest's resource table and releases its accounted bytes.
+/// Removes a message from the guest's resource table, and stops counting its bytes against the
+/// guest's memory limit.
 pub(super) fn take(guest: &mut Guest, message: Resource<Message>) -> wasmtime::Result<Message> {
     let message = guest.table.delete(message)?;
     guest.keep_bytes(message.kept_bytes(), 0)?;

@@ -31,8 +31,8 @@ const BACKOUT_COUNT: &str = "oncue-backout-count";
 const ATTEMPTS_LEFT: &str = "oncue-attempts-left";
 const HOP_COUNT: &str = "oncue-hop-count";
 
-/// The bytes counted for each metadata pair in addition to its contents, so that empty pairs are
-/// not free.
+/// The fixed overhead in bytes that each metadata pair counts against the memory limit. It bounds
+/// the number of empty pairs.
 const PAIR_BYTES: usize = 64;
 
 /// Returns the bytes of host memory that are counted for one metadata pair.
@@ -80,7 +80,7 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
 }
 
 /// Converts metadata to the options for a put to `queue`. A `reply-to` that names `queue` itself is
-/// dropped, because a reply that was built from its request must not ask for another reply.
+/// dropped. Otherwise a reply that copies its request's metadata would ask for another reply.
 ///
 /// # Errors
 /// Fails if the priority or the reply queue's name is invalid.
