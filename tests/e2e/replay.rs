@@ -135,7 +135,10 @@ fn another_version_cures_ends_otherwise_or_diverges() {
     says(&desk.run(&["replay", &task], 0), "same end: task");
     let with = |name| ["replay", &case, "--plugin", sample(name).component];
     says(&desk.run(&with("traps"), 1), "same end");
-    says(&desk.run(&with("drain"), 4), "name one of message style");
+    says(
+        &desk.run(&with("drain"), 4),
+        "use a component with message style",
+    );
 
     // The host's grants hold until a manifest is named.
     let report = desk.replay(&with("echo")[1..], "other-end");
@@ -280,7 +283,7 @@ fn a_fix_is_given_the_state_that_the_failure_never_read() {
         says(&report["puts"][0]["text"], total);
     }
     let twice = ["replay", &letter, "--state", "a", "--state", "a=1"];
-    says(&desk.run(&twice, 2), "given already");
+    says(&desk.run(&twice, 2), "given twice");
 }
 
 #[test]

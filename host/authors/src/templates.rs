@@ -165,7 +165,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
     Template {
         lang: "python",
         also: &["py"],
-        about: "Python, all of CPython in the component; needs Python",
+        about: "Python, with CPython embedded; needs Python",
         files: &[
             MANIFEST,
             text!("app.py", "python/app.py"),
@@ -216,7 +216,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
     Template {
         lang: "c",
         also: &[],
-        about: "C; needs clang and wasi-libc, bindings are in it",
+        about: "C, with bindings included; needs clang and wasi-libc",
         files: &[
             MANIFEST,
             text!("handler.c", "c/handler.c"),

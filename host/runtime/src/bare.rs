@@ -251,7 +251,9 @@ fn put(
 }
 
 fn fault(error: &wasmtime::Error) -> PluginError {
-    PluginError::Smoke(format!("the bare engine cannot run it: {error:#}"))
+    PluginError::Smoke(format!(
+        "the benchmark engine cannot run the component: {error:#}"
+    ))
 }
 
 impl WasiView for BareData {
@@ -268,9 +270,9 @@ impl BareData {
         let MessageHandle(delivered) = self.table.get(message)?;
         match &delivered.message.body {
             oncue_core::message::Body::Whole(bytes) => Ok(bytes.to_vec()),
-            oncue_core::message::Body::Stored { .. } => {
-                Err(wasmtime::format_err!("a bare message has its body with it"))
-            }
+            oncue_core::message::Body::Stored { .. } => Err(wasmtime::format_err!(
+                "a benchmark message's body must be in memory"
+            )),
         }
     }
 }

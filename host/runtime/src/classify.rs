@@ -171,8 +171,8 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
             quickjs::DROPPED_PROMISE.to_owned()
         }
         _ if backtrace.is_some_and(environment_overflowed) => {
-            "could not read its environment, in which a preview-1 module has room for about 50 KiB \
-             at a time; move large properties into the body"
+            "could not read its environment, which is limited to about 50 KiB for a WASI preview 1 \
+             module; move large properties into the body"
                 .to_owned()
         }
         (Some(Trap::StackOverflow), None) => "ran out of stack: it recursed too deeply".to_owned(),

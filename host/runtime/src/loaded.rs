@@ -67,7 +67,9 @@ pub(crate) struct Linked {
 impl Linked {
     fn new(pool: &InstancePool, component: &Component) -> Result<Self, PluginError> {
         let pre = pool.linker.instantiate_pre(component).map_err(|error| {
-            PluginError::WrongWorld(format!("the component does not fit this host: {error:#}"))
+            PluginError::WrongWorld(format!(
+                "the component cannot be linked on this host: {error:#}"
+            ))
         })?;
         let bound: Vec<_> = STYLES
             .iter()

@@ -262,7 +262,11 @@ impl Pools {
             match with_pool(each, wanted) {
                 Ok(engine) => all.push(InstancePool::new(engine, each, is_worker)?),
                 Err(error) => {
-                    tracing::warn!("workers share {} pools of instances: {error:#}", all.len());
+                    tracing::warn!(
+                        "only {} instance pools could be reserved, so executor threads share them: \
+                         {error:#}",
+                        all.len()
+                    );
                     break;
                 }
             }

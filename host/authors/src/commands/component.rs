@@ -51,7 +51,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
     let what = match &made.style {
         Some(style) => format!("a handler of {style} style: {}", made.why),
         None => format!(
-            "a component, but not a handler that a host can call: {}",
+            "the result is a component, but not a handler that a host can call: {}",
             made.why
         ),
     };

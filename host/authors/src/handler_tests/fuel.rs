@@ -36,7 +36,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
         .iter()
         .any(|it| it.outcome == Outcome::OutOfFuel.as_str())
     {
-        trial.note = "the case itself ends out-of-fuel".to_owned();
+        trial.note = "skipped because the case already expects out-of-fuel".to_owned();
         return Ok(trial);
     }
     let given = rig.bench.plugin.attributes.fuel;
@@ -96,12 +96,12 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     ];
     let mut lines = Vec::new();
     if !failed.into_iter().any(ended) {
-        lines.push("the handler neither ran out of fuel nor did its work:".to_owned());
+        lines.push("the handler did not run out of fuel, but its results are wrong:".to_owned());
         lines.extend(rig.differs(seen));
     }
     let new = missing(&seen.expected().puts, &rig.golden.puts);
     if rig.is_exact() && !new.is_empty() {
-        lines.push("the handler put messages that it does not put with enough fuel:".to_owned());
+        lines.push("with too little fuel, the handler put unexpected messages:".to_owned());
         lines.extend(rig.differs(seen));
     }
     if !lines.is_empty() {
@@ -148,7 +148,9 @@ fn retry_with_enough_fuel(
     rig.retry_failed(&running, count - 1..count)?;
     let wrong = rig.differs(&running.observe()?);
     if !wrong.is_empty() {
-        lines.push("after running out of fuel and being retried with enough:".to_owned());
+        lines.push(
+            "the results differ after running out of fuel and retrying with more fuel:".to_owned(),
+        );
         lines.extend(wrong);
     }
     Ok(lines)

@@ -67,7 +67,9 @@ impl Job {
         let served = &plugin.definitions.queues;
         let first = served.first().map(|(name, _)| name.clone());
         let Some(queue) = input.queue.clone().or(first) else {
-            return Err(vec!["the plugin serves no queue; name one".to_owned()]);
+            return Err(vec![
+                "the plugin serves no queue; specify the queue to test".to_owned(),
+            ]);
         };
         let base = served.iter().find(|(name, _)| *name == queue);
         let base = base.map(|(_, patch)| patch.clone()).unwrap_or_default();

@@ -65,6 +65,9 @@ pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
     let served = plugin.definitions.queues.iter();
     let served: Vec<&str> = served.map(|(name, _)| name.as_str()).collect();
     (!served.contains(&queue)).then(|| {
-        format!("the manifest serves {served:?}, not \"{queue}\"; correct one of the two names")
+        format!(
+            "the manifest serves {served:?}, not \"{queue}\"; correct the queue name in the \
+             manifest or the test case"
+        )
     })
 }

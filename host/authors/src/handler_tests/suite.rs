@@ -34,7 +34,8 @@ impl Subject {
         };
         let cases = project.as_ref().and_then(|project| project.cases.clone());
         let Some(cases) = args.case.clone().or(cases) else {
-            let message = "no test case given; name one, or a folder of them, with --case DIR";
+            let message = "no test case given; use --case DIR to specify a case or a folder of \
+                cases";
             return Err(Failure::new(Exit::Usage, message));
         };
         let Some(project) = project else {

@@ -18,7 +18,9 @@ pub(super) fn judge(
 ) -> Result<Option<String>, Vec<String>> {
     let Some(injection) = &fault_run.injection else {
         // This run took another path and never reached the place of the fault.
-        return Ok(Some("not reached in some runs".to_owned()));
+        return Ok(Some(
+            "some runs ended before the fault could be injected".to_owned(),
+        ));
     };
     if kind == FaultKind::RefusedPut {
         return refused_put(rig, fault_run, injection);
@@ -52,7 +54,9 @@ fn refused_put(
             return Ok(Some("the handler repeated the put".to_owned()));
         }
         if !new.is_empty() {
-            return Ok(Some("the handler put something else instead".to_owned()));
+            return Ok(Some(
+                "the handler put another message instead of the refused one".to_owned(),
+            ));
         }
         let mut lines = vec![
             "partial commit: a put was refused as full, but the handler returned ok without it"
@@ -87,7 +91,12 @@ fn nothing_half_done(rig: &Rig<'_>, injection: &Injection) -> Result<(), Vec<Str
     let half = missing(&puts_of_step, may_be);
     let mut lines: Vec<String> = half
         .iter()
-        .map(|put| format!("committed although its unit of work failed: {}", shown(put)))
+        .map(|put| {
+            format!(
+                "a put was committed although its unit of work failed: {}",
+                shown(put)
+            )
+        })
         .collect();
     let state = |seen: &Observed| seen.expected().state;
     if !works_the_queue(rig)
@@ -130,7 +139,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
             .map(|put| format!("put twice: {}", shown(put)))
             .collect()),
         _ => Ok(Some(
-            "the result differs with smaller units of work".to_owned(),
+            "the result differs when the messages are split into smaller units of work".to_owned(),
         )),
     }
 }

@@ -83,8 +83,8 @@ fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let (_, world) = decoded.map_err(|error| {
         let cause = error.root_cause();
         format!(
-            "has an embedded world that cannot be read ({cause}); build it again with bindings \
-            of one world and one generator"
+            "has an embedded world that cannot be read ({cause}); rebuild it with bindings from a \
+             single generator for a single world"
         )
     })?;
     Ok(world)
@@ -156,10 +156,10 @@ fn fix(from: &str) -> &'static str {
         "gojs" | "go" => "build it with GOOS=wasip1",
         "wbg" | "__wbindgen_placeholder__" => "build it for WASI, not for a browser",
         from if from.contains(':') => {
-            "name those interfaces in the world that its bindings embed (or specify a world with \
-            oncue plugin componentize --world)"
+            "add those interfaces to the WIT world that its bindings are generated from (or \
+             specify a world with oncue plugin componentize --world)"
         }
-        _ => "remove what needs them, or build it for wasm32-wasip1",
+        _ => "remove the code that uses these imports, or build it for wasm32-wasip1",
     }
 }
 

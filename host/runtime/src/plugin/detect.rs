@@ -218,7 +218,8 @@ fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str
     let code = Code::WrongWorld;
     format!(
         "\"{file}\" exports {}, which is the world {}, and its manifest asks for style \
-         \"{wanted}\"; remove style from the manifest, or export what it asks for [{code}]",
+         \"{wanted}\"; remove style from the manifest, or export the handler of that style \
+         [{code}]",
         by.full(),
         def.world
     )

@@ -511,7 +511,8 @@ async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<()
         .plugins()
         .set_pin(&update.plugin, pin.map(Into::into));
     if let Err(error) = handle.plugins().save_pins().await {
-        warn!(%error, "a rollback or rollout is not stored yet, so backups lack it; retrying");
+        warn!(%error, "a rollback or rollout could not be saved in the store, so backups do not \
+            include it yet; retrying");
     }
     let changed = handle.plugins().update(bridge::update(directory, &update));
     changed.await.map_err(|refusal| refusal.to_string())
@@ -556,8 +557,8 @@ fn stored<T>(
     if result.is_err() || shared.is_none_or(|shared| shared.catch_up(SYNC_TIMEOUT)) {
         return result;
     }
-    let text = "that version serves, but the database has not confirmed it and a failover may \
-        undo it; check the plugin once the database is reachable";
+    let text = "the requested version is active, but the database has not confirmed the change, so \
+        a failover may undo it; check the plugin once the database is reachable";
     Err((Code::CommitUnknown, text.to_owned()))
 }
 

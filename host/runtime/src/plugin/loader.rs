@@ -147,8 +147,8 @@ impl Loader {
         };
         if !bridge::has_style(&loaded, detected.style) {
             return Err(CheckError::Refused(format!(
-                "\"{file}\" {}, and the sandbox finds no such handler; build it against the worlds \
-                 of this host [{}]",
+                "\"{file}\" {}, but the sandbox cannot find that handler; build it against this \
+                 host's WIT worlds [{}]",
                 detected.why,
                 Code::WrongWorld
             )));

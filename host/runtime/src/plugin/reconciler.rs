@@ -130,7 +130,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 let text = error.to_string();
                 if self.scan_error.as_ref() != Some(&text) {
                     let directory = self.directory.display();
-                    warn!("\"{directory}\" cannot be read ({text}); its plugins stay as they are");
+                    warn!(
+                        "\"{directory}\" cannot be read ({text}); the loaded plugins are unchanged"
+                    );
                     self.scan_error = Some(text);
                 }
                 return;
@@ -356,8 +358,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
     ) -> Result<(), (Code, String)> {
         self.kept.write_record(plugin, &record).map_err(|error| {
             let text = format!(
-                "plugin \"{plugin}\": its record cannot be written ({error}), so its rollout \
-                cannot end; free some disk space"
+                "plugin \"{plugin}\": its version history cannot be written ({error}), so its \
+                 rollout cannot end; free some disk space"
             );
             (Code::StoreFull, text)
         })?;
@@ -395,7 +397,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 }
                 Action::Remember(plugin, record) => {
                     if let Err(error) = self.kept.write_record(&plugin, &record) {
-                        let reason = format!("its record cannot be written ({error})");
+                        let reason =
+                            format!("its version history file cannot be written ({error})");
                         warn!(
                             "plugin \"{plugin}\": {reason}; its version history is not saved for \
                             now"
@@ -406,7 +409,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 }
                 Action::Forget(plugin) => {
                     if let Err(error) = self.kept.remove_record(&plugin) {
-                        warn!("plugin \"{plugin}\": its record cannot be removed ({error})");
+                        warn!(
+                            "plugin \"{plugin}\": its version history cannot be removed ({error})"
+                        );
                     }
                 }
                 Action::Answer(id, result) => {

@@ -20,14 +20,14 @@ const FEATURES: [(WasmFeatures, &str, &str); 4] = [
     (
         WasmFeatures::GC,
         "WebAssembly garbage collection (WasmGC)",
-        "build MoonBit with --target wasm; Kotlin, Dart and Scala.js have no flag that leaves it \
-        out, so use a language that oncue new supports",
+        "build MoonBit with --target wasm; Kotlin, Dart and Scala.js cannot be built without this \
+         feature, so use a language that oncue new supports",
     ),
     (
         WasmFeatures::THREADS.union(WasmFeatures::SHARED_EVERYTHING_THREADS),
         "threads (shared memory or atomics)",
         "build C and C++ without -pthread, Rust for wasm32-wasip2 and without +atomics, Zig with \
-         -fsingle-threaded; max-tasks handles messages in parallel",
+         -fsingle-threaded; use max-tasks to handle messages in parallel",
     ),
     (
         WasmFeatures::CM_ASYNC.union(WasmFeatures::CM_ERROR_CONTEXT),

@@ -57,8 +57,8 @@ pub(super) fn separate(modules: &mut [&mut Cow<'_, [u8]>]) -> Result<(), String>
         return Ok(());
     };
     let unknown = || {
-        "is a Go program whose memory layout is not known here, so its heap could overwrite the \
-         WASI adapter; build it with Go 1.25 to 1.27, without an obfuscator"
+        "is a Go program whose memory layout this host does not recognise, so its heap could \
+         overwrite the WASI adapter; build it with Go 1.25 to 1.27, without an obfuscator"
             .to_owned()
     };
     let (with_room, room) = make_room(modules[program]).ok_or_else(unknown)?;

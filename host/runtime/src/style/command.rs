@@ -156,7 +156,10 @@ fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) ->
     let rejects = rejection(log);
     let Some(error) = error else {
         if rejects.is_some() {
-            log.line("[the last line asks for a rejection; the run succeeded, so it is committed]");
+            log.line(
+                "[the last line asks for a rejection, but the program succeeded, so the message is \
+                 committed]",
+            );
         }
         return Ok(Ok(()));
     };

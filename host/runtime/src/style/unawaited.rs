@@ -88,7 +88,7 @@ pub(super) fn check(log: &Log) -> Result<(), Failure> {
     };
     let reason = format!(
         "the coroutine \"{}\" was never awaited, so its work is not done; await it, and build an \
-         async handler in a fresh project of \"oncue new\"",
+         async handler in a fresh project created by \"oncue new\"",
         cut(name, MAX_NAME)
     );
     Err(Failure::Retry {

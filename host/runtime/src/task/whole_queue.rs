@@ -44,7 +44,9 @@ async fn call(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) -> CallReport {
 async fn invoke(run: &Run, linked: &Linked, store: &mut Store<Guest>) -> CallResult {
     let spec = run.session.spec();
     let Some((_, Bound::Queue(handler))) = linked.bound(spec.component.style) else {
-        return Err(wasmtime::format_err!("the component has no such handler"));
+        return Err(wasmtime::format_err!(
+            "the component has no handler of trigger style"
+        ));
     };
     let instance = linked.instantiate(&mut *store).await?;
     run.session.guest_begins();

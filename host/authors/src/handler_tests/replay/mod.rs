@@ -87,7 +87,7 @@ pub fn run(
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
-                "it is of {} style; name one of {} style",
+                "its handler has {} style; use a component with {} style",
                 new.style, old.style
             ),
         };
@@ -111,7 +111,7 @@ pub fn run(
         let changes = changes.join(", ");
         report.notes.push(match args.manifest {
             Some(_) => format!("taken from the manifest: {changes}"),
-            None => format!("as recorded, unlike the plugin's manifest: {changes}; see --manifest"),
+            None => format!("recorded values override the manifest: {changes}; see --manifest"),
         });
     }
     if !args.state.is_empty() {
@@ -160,7 +160,11 @@ fn confirm_fix(
     };
     if may_not_repeat && failed.is_some_and(|it| ends_in(it, recorded.clone(), Outcome::Committed))
     {
-        return Err("the failed version succeeds too when it is replayed as recorded".to_owned());
+        return Err(
+            "the failed version succeeds too in an unchanged replay, so the failure was not \
+             reproduced"
+                .to_owned(),
+        );
     }
     if !may_be_lucky {
         return Ok(None);
@@ -222,7 +226,10 @@ fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure>
             key: key.to_owned(),
         };
         if recording.calls.iter().any(|entry| entry.call == call) {
-            let text = format!("state \"{key}\" is recorded or given already; leave it out");
+            let text = format!(
+                "state \"{key}\" is already in the recording or was given twice; remove it from \
+                 --state"
+            );
             return Err(Failure::new(Exit::Usage, text));
         }
         let answer = Answer::Value(value);

@@ -221,8 +221,8 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {
         notes.push(
-            "a deadline depends on the machine and its load; a call that had not returned by then \
-             does not return in a replay either"
+            "a deadline depends on the machine and its load; a host call that was still waiting at \
+             the deadline never returns in a replay"
                 .to_owned(),
         );
     }

@@ -63,7 +63,7 @@ impl fmt::Display for Doubt {
             Self::TooFewSeeds { seeds } => write!(
                 formatter,
                 "the handler may use random numbers, and there was time for only {seeds} of \
-                 {MAX_SEEDS} other seeds; fewer are needed if the failed version is in this \
+                 {MAX_SEEDS} other seeds; to need fewer seeds, copy the failed version into this \
                  folder as PLUGIN.wasm"
             ),
         }

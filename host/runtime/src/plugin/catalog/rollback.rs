@@ -65,7 +65,7 @@ impl PluginEntry {
     fn pin_previous(&mut self, plugin: &PluginName, id: RollbackId) -> Result<(), String> {
         if self.waiting.is_some() {
             return Err(format!(
-                "plugin \"{plugin}\" is being rolled back already; wait for it"
+                "plugin \"{plugin}\" is being rolled back already; wait for the rollback to finish"
             ));
         }
         let file = self.wanted.as_ref().and_then(Candidate::digest).cloned();

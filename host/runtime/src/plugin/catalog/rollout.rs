@@ -138,7 +138,7 @@ impl Catalog {
         let reason = match published.map(|update| &update.state) {
             Some(ServingState::Ready(version)) => return Ok(version.component.clone()),
             Some(ServingState::Quarantined { reason, .. }) => reason,
-            _ => "its files have changed in the meantime",
+            _ => "the plugin's files have changed in the meantime",
         };
         let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
         Err((Code::PluginRefused, text))
@@ -285,7 +285,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
     let obstacle = if current.version.style.works_the_queue()
         || next.version.style.works_the_queue()
     {
-        "a handler of trigger style gets its messages itself, so they cannot be shared"
+        "a handler of trigger style gets its messages itself, so the host cannot split them \
+         between two versions"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
         "the versions embed different process attributes; add a manifest file, which applies to \
         both versions"

@@ -55,7 +55,7 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let own = bridge::compatibility().map_err(|error| unable(error.to_string()))?;
     if *engine != own {
         return Err(unable(
-            "the program was replaced by another version; restart it".to_owned(),
+            "the oncue executable was replaced by another version; restart oncue".to_owned(),
         ));
     }
     let mut bytes = Vec::new();

@@ -85,8 +85,8 @@ impl Listing {
         }
         let mut listing: Self = serde_json::from_slice(bytes).map_err(|error| {
             io::Error::other(format!(
-                "the list of plugins in the database is damaged ({error}); empty its body in \
-                 table \"documents\", and the hosts send their files again"
+                "the list of plugins in the database is damaged ({error}); clear the body of its \
+                 row in table \"documents\" so that the hosts upload their plugin files again"
             ))
         })?;
         listing.files.retain(|name, _| plugin_file(name).is_some());

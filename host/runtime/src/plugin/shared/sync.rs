@@ -116,7 +116,7 @@ impl Synchronizer {
         if self.term.is_some()
             && let Err(error) = self.store.prune()
         {
-            tracing::debug!(%error, "old plugin files stay in the database for now");
+            tracing::debug!(%error, "unused plugin files could not be deleted from the database");
         }
     }
 
@@ -126,7 +126,7 @@ impl Synchronizer {
         files
             .map(|(name, why)| format!("\"{directory}/{name}\" {why}"))
             .chain(self.scan_error.iter().map(|why| {
-                format!("\"{directory}\" cannot be read ({why}); the plugins stay as they are")
+                format!("\"{directory}\" cannot be read ({why}); the loaded plugins are unchanged")
             }))
             .chain(self.lost.iter().map(|digest| {
                 format!(
@@ -134,7 +134,11 @@ impl Synchronizer {
                     again"
                 )
             }))
-            .chain(error.map(|error| format!("plugins are not shared for now: {error}")))
+            .chain(error.map(|error| {
+                format!(
+                    "plugin files cannot be synchronised with other hosts at the moment: {error}"
+                )
+            }))
             .collect()
     }
 
@@ -348,7 +352,10 @@ impl Synchronizer {
                     Ok(true) => {}
                     Ok(false) => continue,
                     Err(error) => {
-                        let why = format!("cannot be updated ({error}); the shared file is in use");
+                        let why = format!(
+                            "cannot be updated ({error}); the copy in the shared store is used \
+                             instead"
+                        );
                         self.unwritten.insert(name.clone(), why);
                     }
                 }

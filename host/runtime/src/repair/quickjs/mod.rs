@@ -23,8 +23,8 @@ pub(crate) const GUARD: &str = "oncue:dropped-promise";
 /// The error message for a JavaScript handler that was terminated because it used a promise that
 /// QuickJS would drop.
 pub(crate) const DROPPED_PROMISE: &str = "waited for a promise or rejected one (async, await, \
-    then), which QuickJS drops when the handler returns; move the handler into a fresh project of \
-    \"oncue new\", whose build runs promises, or write it without them";
+    then), which QuickJS drops when the handler returns; move the handler into a fresh project \
+    created by \"oncue new\", which supports promises, or avoid promises";
 
 const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host cannot fully guard, \
     so a message may commit although a promise was dropped or rejected, and Math.random may \

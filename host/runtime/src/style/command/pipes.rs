@@ -163,7 +163,7 @@ impl Capture {
         let shown = &bytes[bytes.len().saturating_sub(SHOWN)..];
         let OutputRoom { queue, .. } = &*self.room;
         log.line(&format!(
-            "[standard output, {} bytes, was not put to \"{queue}\"; its end:]\n{}",
+            "[standard output, {} bytes, was not put to \"{queue}\"; it ends with:]\n{}",
             bytes.len(),
             String::from_utf8_lossy(shown)
         ));
