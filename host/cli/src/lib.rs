@@ -58,7 +58,8 @@ pub struct Sample {
 pub struct Samples {
     /// The plugin that routes messages from `orders` to `invoices` or `audit.KIND` by their kind.
     pub route_orders: Sample,
-    /// The plugin that sums the orders on `running-total` and puts the sums on `totals`.
+    /// The plugin that sums the orders from the `running-total` queue and puts the sums on the
+    /// `totals` queue.
     pub running_total: Sample,
 }
 

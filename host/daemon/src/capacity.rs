@@ -22,8 +22,8 @@ const FUEL_SECONDS: u64 = 30;
 
 type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
 
-/// The sandbox and the task capacity. These are slow to create, so a process creates them once and
-/// reuses them each time it becomes the store's owner.
+/// The sandbox and the resource limits for tasks. They are slow to create, so a process creates
+/// them once and reuses them each time it becomes the store's owner.
 pub(super) struct TaskRuntime {
     pub(super) sandbox: Sandbox,
     pub(super) capacity: Resources,
@@ -100,8 +100,8 @@ pub fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 {
     })
 }
 
-/// Returns the slots, memory and fuel available to tasks, which always fit one task with default
-/// limits.
+/// Returns the slots, memory and fuel available to tasks. The amounts are always enough for one
+/// task with default limits.
 fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     let fuel = fuel_capacity(config, || {
         let file = folder.join("fuel-rate");

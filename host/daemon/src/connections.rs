@@ -9,7 +9,8 @@ use crate::config::Config;
 /// connections.
 const OTHER_FILES: u64 = 768;
 
-/// Returns the options for `max-connections`, as far as the limit on open files allows.
+/// Returns the server's connection limits, lowering `max-connections` if the open file limit is too
+/// small for it.
 pub(super) fn options(config: &Config) -> ServerOptions {
     let defaults = ServerOptions::default();
     let (usual, closing) = (defaults.max_connections as u64, defaults.max_closing as u64);
@@ -46,7 +47,8 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     }
 }
 
-/// Returns how many of `files` file descriptors connections may use, which is at least a quarter.
+/// Returns how many of the `files` available file descriptors may be used for connections. The
+/// result is at least a quarter of `files`.
 fn files_for_connections(files: u64) -> u64 {
     files.saturating_sub(OTHER_FILES).max(files / 4)
 }

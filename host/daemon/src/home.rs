@@ -27,7 +27,8 @@ pub const RESTORING: &str = "restoring";
 /// The file in the data directory that records the messages in flight.
 pub(super) const IN_FLIGHT_FILE: &str = "in-hand";
 
-/// An empty file that records that the data directory has had a local store.
+/// The name of an empty marker file, which shows that a local store was once created in the data
+/// directory.
 const HAD_STORE: &str = "store-created";
 
 /// The directory entries that are ignored when deciding whether a store directory is empty.
@@ -60,7 +61,7 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     Ok(store)
 }
 
-/// Checks that a host with these settings would find its local store, or create its first one.
+/// Checks that the local store exists, or that the data directory has never had a store.
 ///
 /// # Errors
 /// Fails like [`store_path`], or if the store has disappeared and `accept-loss` is off.
@@ -94,7 +95,8 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
     Err(Failure::coded(Code::StoreCorrupt, message))
 }
 
-/// Records that the data directory has a local store, so that a later start notices its loss.
+/// Creates the marker file that lets the host detect at a later startup that its local store has
+/// disappeared.
 pub fn record_store(data: &Path) {
     let marker = data.join(HAD_STORE);
     if marker.exists() {
@@ -122,8 +124,8 @@ pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     Ok(data.join(COPY))
 }
 
-/// Rejects offline work on a data directory that holds only a replica of a shared store, because
-/// the replica may be out of date. `cure` is the advice added to the error.
+/// Fails if the data directory holds only a replica of a shared store. Offline commands must not
+/// use a replica, because it may be out of date. `cure` is the advice added to the error.
 pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     let copy = data.join(COPY);
     if copy.exists() && !data.join(STORE).exists() {
@@ -183,7 +185,8 @@ impl Home {
         Ok(home)
     }
 
-    /// Locks the data directory against restores, even if its store is moved away later.
+    /// Locks the data directory so that no restore can write to it. The lock stays in effect even
+    /// if the store is moved away.
     ///
     /// # Errors
     /// Fails if a restore holds the lock.
@@ -196,11 +199,11 @@ impl Home {
     }
 }
 
-/// Removes group write permission from the tokens file, because the host rejects such a file and
-/// Kubernetes' `fsGroup` adds the permission to a whole volume.
+/// Removes group write permission from the tokens file. Kubernetes' `fsGroup` adds that permission
+/// to a whole volume, and the host rejects a group-writable tokens file.
 ///
-/// The file is left unchanged if the permission could have let a user modify it who could not
-/// already replace it through the directory.
+/// The permission is removed only if it gave nobody extra access, that is, if the same users could
+/// already replace the file through its directory.
 fn undo_group_write(data: &Path) -> io::Result<()> {
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
@@ -218,8 +221,8 @@ fn undo_group_write(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses to run as root on another user's data directory, because that user could not open the
-/// files that root creates. File permissions already stop users other than root.
+/// Fails if root runs this process on another user's data directory, because that user could not
+/// open the files that root creates. Other users need no check, because file permissions stop them.
 pub fn check_user(data: &Path) -> Result<(), Failure> {
     let me = rustix::process::geteuid();
     match Owner::of(data) {

@@ -14,7 +14,8 @@ use oncue_terminal::exit::{Exit, Failure};
 
 const FILE: &str = "host.lock";
 
-/// A lock on a data directory that keeps hosts and restores apart. It is released on drop.
+/// A lock that prevents a host and a restore from using a data directory at the same time. It is
+/// released on drop.
 pub struct HostLock {
     _file: Option<File>,
 }

@@ -15,8 +15,8 @@ use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
 
-/// The default filter that silences warnings which a handler could trigger without limit. The
-/// handler receives these errors itself, and the `log` setting can override this filter.
+/// The default log filter directive that hides warnings which a handler could cause in unlimited
+/// numbers. The handler still receives the errors. The `log` setting can override this directive.
 const QUIET: &str = "wasmtime_wasi_http=error";
 
 /// A function that replaces the active log filter.
@@ -83,8 +83,9 @@ pub(super) fn is_json(config: &Config) -> bool {
     config.text("log-format") == "json"
 }
 
-/// Formats a line like a JSON log entry, for output that bypasses the log filter. Journals and
-/// container logs merge stdout and stderr, and their consumers parse every line as JSON.
+/// Formats a line as a JSON log entry, for output that bypasses the logger. This is needed because
+/// journals and container logs merge stdout and stderr, and log collectors parse every line as
+/// JSON.
 pub(super) fn json_line(level: &str, fields: &Value) -> String {
     let mut timestamp = String::new();
     // Writing to a `String` cannot fail.

@@ -14,7 +14,8 @@ use oncue_runtime::measure::MAX_FUEL_RATE;
 /// The total memory in bytes that is assumed if the system does not report it.
 const ASSUMED_MEMORY: u64 = 2 << 30;
 
-/// How long a measurement of free memory is cached. The value is needed at every task start.
+/// How long a measurement of free memory is cached. Caching is needed because free memory is
+/// checked before each task starts.
 const HEADROOM_AGE: Duration = Duration::from_millis(100);
 
 /// Cgroup memory limits of at least this many bytes are the kernel's way of saying "unlimited".
@@ -129,7 +130,8 @@ fn free_in(group: &Path) -> Option<u64> {
 }
 
 /// Returns the fuel that one core consumes per second. The highest rate measured with this engine
-/// is cached in `file`, because a busy machine can only make a measurement too low.
+/// is cached in `file`. The highest is the most accurate, because load on the machine only lowers
+/// the rate.
 pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64) -> u64 {
     let kept = fs::read_to_string(file).ok();
     let kept = kept.as_deref().and_then(|text| {

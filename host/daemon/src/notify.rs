@@ -15,11 +15,11 @@ use sd_notify::NotifyState;
 /// The number of watchdog notifications sent per watchdog timeout.
 const PINGS_PER_TIMEOUT: u32 = 3;
 
-/// How long systemd is kept waiting for readiness while a database or host is unavailable. It is
-/// limited because a boot or a package upgrade waits too.
+/// The maximum time to delay systemd's readiness notification while the database or a host is
+/// unavailable. The delay is limited because it also blocks a system boot or a package upgrade.
 const START_TIME: Duration = Duration::from_secs(20);
 
-/// Whether startup has completed, after which [`alive`] feeds the watchdog.
+/// Whether startup has completed. From then on, [`alive`] sends the systemd watchdog notifications.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 
 /// Notifies systemd that the host is ready to serve requests.
@@ -32,8 +32,8 @@ pub(super) fn ready_as(status: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// Notifies systemd that startup is waiting for another machine. After [`START_TIME`] it reports
-/// readiness although the process keeps waiting. Must be called within a Tokio runtime.
+/// Notifies systemd that startup is waiting for another machine. After [`START_TIME`], readiness is
+/// reported even if the process is still waiting. Must be called within a Tokio runtime.
 pub(super) fn waiting(status: &str) {
     const MINUTE: u32 = 60_000_000;
     static SINCE: OnceLock<Instant> = OnceLock::new();
@@ -48,7 +48,8 @@ pub(super) fn waiting(status: &str) {
     WATCHDOG.call_once(|| drop(tokio::spawn(alive_while_starting())));
 }
 
-/// Feeds the watchdog, which runs from the ready notice on, until [`alive`] takes over.
+/// Sends systemd watchdog notifications during startup, until [`alive`] takes over. This is needed
+/// because the watchdog starts as soon as readiness is reported.
 async fn alive_while_starting() {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
@@ -64,8 +65,8 @@ pub(super) fn stopping() {
     send(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
-/// Feeds the systemd watchdog for as long as the queue manager responds. If `manager` returns
-/// `None`, as on a follower, the watchdog is fed unconditionally.
+/// Sends systemd watchdog notifications for as long as the queue manager responds. If `manager`
+/// returns `None`, as it does on a follower, the notifications are sent unconditionally.
 pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;

@@ -9,8 +9,9 @@ use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals that arrive within this time of the first are treated as duplicates. `timeout` signals
-/// both its child and the process group, and wrapper scripts forward signals from the terminal.
+/// Signals that arrive within this time after the first signal are ignored as duplicates.
+/// Duplicates occur because the `timeout` command signals both its child and the process group, and
+/// because wrapper scripts forward signals.
 const SAME_REQUEST: Duration = Duration::from_secs(1);
 
 /// The handlers for SIGHUP, SIGTERM and SIGINT.

@@ -11,7 +11,7 @@ use oncue_core::code::{Class, Code};
 
 use crate::render::text::escape_text;
 
-/// The maximum number of detail lines printed for a failure. The rest are only counted.
+/// The maximum number of detail lines printed for a failure. Further lines are replaced by a count.
 const MAX_FAULTS: usize = 200;
 
 /// The maximum length, in bytes, of an error message or detail line that is printed in full.

@@ -67,7 +67,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) data: DataArgs,
-    /// Restore into this unused shared store, with the data directory as scratch space
+    /// Restore into this empty PostgreSQL database, with the data directory as scratch space
     #[arg(long, value_name = "URL", conflicts_with = "check")]
     pub(crate) store: Option<String>,
     /// Only check that the backup is intact and that a host could start from it

@@ -49,7 +49,7 @@ pub(crate) enum ChannelCommand {
     /// Test a channel's address, certificate, token, name and sequence numbers without sending
     /// messages
     Ping(ChannelArg),
-    /// On the receiver, allow a sending queue manager to switch to a differently named token
+    /// Allow a sending queue manager to use a token with a different name; run on the receiver
     Release(ReleaseArgs),
 }
 

@@ -105,7 +105,8 @@ pub(crate) struct DestinationArgs {
     pub(crate) queue: QueueName,
 }
 
-/// Options that make a redrive include expired or resent dead letters, which it normally skips.
+/// Options that include expired or already resent dead letters in a redrive. By default, a redrive
+/// skips those dead letters.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct IncludeArgs {
     /// Also redrive dead letters that have expired; they do not expire again

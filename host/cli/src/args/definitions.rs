@@ -91,7 +91,7 @@ pub(crate) struct ListQueuesArgs {
     /// List only queues that have messages
     #[arg(long)]
     pub(crate) hide_empty: bool,
-    /// Sort key [default: failures; name with --order or -o json]
+    /// Sort key [default: failures, or name if --order or -o json is given]
     #[arg(long, value_enum, value_name = "WORD")]
     pub(crate) sort: Option<QueueSort>,
     /// Sort order [default: ascending for names, descending for numbers]

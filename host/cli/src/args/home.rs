@@ -25,20 +25,20 @@ pub(crate) struct MoveQueueArgs {
     /// Name of the queue to move
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Queue manager that becomes the queue's new home
+    /// Queue manager to move the queue to
     #[arg(long, value_name = "MANAGER")]
     pub(crate) to: ManagerName,
-    /// Move the queue even though its plugin's state stays behind
+    /// Move the queue even though its plugin's stored state is not moved with it
     #[arg(long)]
     pub(crate) leave_state: bool,
-    /// Move the queue even though its plugin already has state at the new home, and use that state
+    /// Move the queue even if its plugin already has state at the destination, and use that state
     #[arg(long)]
     pub(crate) reuse_state: bool,
     /// Return as soon as the move has started
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Change only this queue manager, when another is lost or they disagree; order is not
-    /// preserved
+    /// Record the queue's new home on this queue manager only, if another queue manager is lost or
+    /// disagrees; message order is not preserved
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask for confirmation of --force

@@ -55,7 +55,7 @@ pub(crate) struct DoctorArgs {
     /// Check whether a host could start on this machine, without contacting a running host
     #[arg(long)]
     pub(crate) here: bool,
-    /// The settings that such a host would start with.
+    /// The host settings to check.
     #[command(flatten)]
     pub(crate) settings: ServeArgs,
 }
@@ -79,8 +79,8 @@ pub(crate) struct ServeArgs {
     /// Total memory for tasks, such as "2 GiB" [default: half of the machine's or cgroup's memory]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Total fuel (CPU budget) that running tasks may reserve, such as "200 G" [default: 30 s of
-    /// all cores, measured]
+    /// Total fuel (CPU budget) that running tasks may reserve, such as "200 G" [default: the fuel
+    /// that all cores use in 30 s]
     #[arg(long, value_name = "COUNT")]
     fuel: Option<String>,
     /// Maximum number of concurrent tasks [default: derived from the available address space]
@@ -130,7 +130,7 @@ pub(crate) struct ServeArgs {
     /// Disk space set aside for a clean shutdown when the disk is full [default: 64 MiB]
     #[arg(long, value_name = "SIZE")]
     store_ballast: Option<String>,
-    /// Size of the recent commits kept in memory and replayed at startup [default: 128 MiB]
+    /// Maximum size of the recent commits kept in memory and replayed at startup [default: 128 MiB]
     #[arg(long, value_name = "SIZE")]
     store_log: Option<String>,
     /// Maximum total size of task records; the oldest are deleted first [default: 64 MiB]
@@ -154,12 +154,12 @@ pub(crate) struct ServeArgs {
     /// PEM file with the TLS private key [default: none]
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// Maximum number of client connections; two thirds of them may wait for messages [default:
-    /// 768]
+    /// Maximum number of client connections; up to two thirds may be long-polling for messages
+    /// [default: 768]
     #[arg(long, value_name = "NUMBER")]
     max_connections: Option<String>,
-    /// Maximum number of connections per client address [default: a quarter of the total; unlimited
-    /// for this machine]
+    /// Maximum number of connections per client address [default: a quarter of --max-connections;
+    /// unlimited for local clients]
     #[arg(long, value_name = "NUMBER")]
     connections_per_address: Option<String>,
     /// Close connections that are idle this long; set it above any proxy's idle timeout [default:

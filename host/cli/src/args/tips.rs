@@ -9,7 +9,7 @@ use oncue_core::message::MessageId;
 
 use super::{Cli, synonyms};
 
-/// Commands that select a queue or process with an option, and otherwise apply to the whole host.
+/// Commands that apply to the whole host unless `--queue` or `--process` is given.
 const BY_OPTION: [&str; 2] = ["pause", "resume"];
 
 /// Commands whose first argument is a queue name.
@@ -29,7 +29,7 @@ pub(crate) fn suggestion(arguments: &[String]) -> Option<String> {
     (!has_unknown_argument(&any_values(program), &words)).then_some(tip)
 }
 
-/// Returns the command with every value accepted, so that a placeholder can stand for one.
+/// Returns `command` with value validation disabled, so that placeholders such as `QUEUE` parse.
 pub(super) fn any_values(command: Command) -> Command {
     let relaxed = command.mut_args(|arg| match arg.get_action().takes_values() {
         true => arg.value_parser(clap::value_parser!(String)),
@@ -38,7 +38,7 @@ pub(super) fn any_values(command: Command) -> Command {
     relaxed.mut_subcommands(any_values)
 }
 
-/// Returns whether a command line has a flag that its command lacks, or too many arguments.
+/// Returns whether a command line contains an unknown flag or too many arguments.
 pub(super) fn has_unknown_argument(program: &Command, words: &[&str]) -> bool {
     let refusal = program.clone().try_get_matches_from(words).err();
     refusal.is_some_and(|it| {

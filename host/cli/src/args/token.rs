@@ -72,8 +72,8 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) define: Vec<Pattern>,
     /// Allow pausing, triggering and clearing matching queues, and removing, releasing, discarding
-    /// and redriving their messages (to any original queue); * also allows pausing the host and
-    /// processes and rolling back plugins
+    /// and redriving their messages. A redrive may reach any original queue. The pattern * also
+    /// allows pausing the host or a process, and rolling back plugins
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
     /// Allow binding a process to matching queues; * also allows defining processes

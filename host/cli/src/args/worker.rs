@@ -42,8 +42,8 @@ pub(crate) struct WorkerArgs {
     /// Total memory for tasks, such as "2 GiB" [default: half of the machine's or cgroup's memory]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Total fuel (CPU budget) that running tasks may reserve, such as "200 G" [default: 30 s of
-    /// all cores, measured]
+    /// Total fuel (CPU budget) that running tasks may reserve, such as "200 G" [default: the fuel
+    /// that all cores use in 30 s]
     #[arg(long, value_name = "COUNT")]
     fuel: Option<String>,
     /// Maximum number of concurrent tasks [default: derived from the available address space]
@@ -71,7 +71,7 @@ pub(crate) struct WorkerArgs {
 }
 
 impl WorkerArgs {
-    /// Returns the arguments that are not settings.
+    /// Returns the worker's command-line options that have no equivalent in the settings file.
     pub(crate) fn options(&self) -> WorkerOptions {
         let cache = self.cache.as_ref().map(|folder| folder.join("compiled"));
         WorkerOptions {

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use super::{Client, Request};
 
-/// Decodes a response. An empty response gives the type's default.
+/// Deserializes a JSON response. An empty response gives `T::default()`.
 ///
 /// # Errors
-/// A field has another JSON type than in the API.
+/// Fails if a field does not have the JSON type that the API specifies.
 pub(crate) fn decode<T: DeserializeOwned + Default>(json: &Value) -> Result<T, Failure> {
     let decoded = Option::<T>::deserialize(json).map_err(|error| {
         let message = format!("the host's response cannot be read ({error}); is it an oncue host?");
@@ -22,10 +22,10 @@ pub(crate) fn decode<T: DeserializeOwned + Default>(json: &Value) -> Result<T, F
 }
 
 impl Client {
-    /// Sends a request and decodes the response.
+    /// Sends a request and deserializes the JSON response.
     ///
     /// # Errors
-    /// As [`ask`](Self::ask) and [`decode`].
+    /// Returns the errors of [`ask`](Self::ask) and [`decode`].
     pub(crate) fn read<T: DeserializeOwned + Default>(
         &self,
         request: Request,

@@ -34,8 +34,9 @@ pub(crate) use request::{Request, decode_header, property_header};
 /// The timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Request bodies longer than this many bytes are sent with `Expect: 100-continue`. A host that
-/// rejects a request stops reading it, so its response would otherwise be lost in a broken pipe.
+/// Request bodies longer than this many bytes are sent with `Expect: 100-continue`. Without that
+/// header, a host that rejects the request stops reading the body, and the client sees a broken
+/// pipe instead of the error response.
 const LONG_BODY: usize = 64 << 10;
 
 /// How long to wait for `100 Continue` before sending the body anyway. Some proxies never send it.
@@ -53,7 +54,7 @@ pub(crate) struct Client {
     base: String,
     timeout: Duration,
     token: Option<Token>,
-    /// The reason for not sending a token that was found, if the token is being withheld.
+    /// The reason why the configured access token is not sent to the host, if it is not sent.
     withheld: Option<String>,
     ca_file: Option<String>,
 }

@@ -23,9 +23,9 @@ const MAX_PAGES: usize = 2 * MAX_ENTRIES / PAGE;
 const MAX_BYTES: usize = 512 << 20;
 
 impl Client {
-    /// Fetches the entries of `/v1/{list}`, up to `most`, and returns them as a single page.
-    /// `query` holds additional query parameters. An entry that appears on two pages because its
-    /// position changed is included once.
+    /// Fetches up to `most` entries from the paginated endpoint `/v1/{list}` and merges the pages
+    /// into one. `query` holds additional query parameters. Entries that appear on two pages are
+    /// deduplicated.
     ///
     /// # Errors
     /// Same as [`ask`](Client::ask).

@@ -39,8 +39,8 @@ impl Client {
         }
     }
 
-    /// Returns a copy of this client if `base` is its URL. Otherwise, returns a client for `base`
-    /// that sends no token and accepts any certificate.
+    /// Returns a client for the URL `base`. If `base` is this client's URL, the result is a clone.
+    /// Otherwise, the new client sends no token and accepts any certificate.
     fn at(&self, base: &str) -> Result<Self, Failure> {
         if base == self.base {
             return Ok(self.waiting(self.timeout));
@@ -61,8 +61,8 @@ impl Client {
     }
 }
 
-/// Returns the local address of a host that runs with `config`, or `None` if a `url` is set or the
-/// listen port is 0.
+/// Returns the local address at which a host with these settings listens. Returns `None` if the
+/// `url` setting is given or the listen port is 0.
 fn own_address(config: &Config) -> Option<String> {
     let url = config.all().iter().find(|it| it.setting.name == "url")?;
     let listen = config.text("listen");

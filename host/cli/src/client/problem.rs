@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::HttpResponse;
 
-/// The maximum number of characters shown from an error response that is not a problem document.
+/// The maximum number of characters shown from an error response that is not in the API's JSON
+/// error format.
 const SHOWN_LENGTH: usize = 200;
 
 /// Converts an error response into a failure that carries the host's message and error code.
@@ -63,8 +64,8 @@ fn fault(fault: &Value) -> String {
     }
 }
 
-/// Removes the list of validation errors from `sentence`, because they are printed separately. A
-/// single error stays in the sentence instead.
+/// Removes the list of validation errors from the error message `sentence`, because they are
+/// printed as separate lines. If there is only one error, it stays in the message instead.
 fn split_faults(sentence: &str, title: &str, faults: Vec<String>) -> (String, Vec<String>) {
     let listed = faults
         .first()

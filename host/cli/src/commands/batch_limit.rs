@@ -15,10 +15,10 @@ impl BatchLimit {
         self.0.map_or(pending, |limit| limit.min(pending))
     }
 
-    /// Halves the limit if a batch of `count` messages failed because of its size.
+    /// Halves the batch size limit if a batch of `count` messages was rejected as too large.
     ///
     /// # Errors
-    /// The same failure, if a smaller batch would not help.
+    /// Returns `failure` unchanged if a smaller batch would not help.
     pub(super) fn lower(&mut self, count: usize, failure: Failure) -> Result<(), Failure> {
         let has = |code: Code| failure.code == Some(code);
         // Once a batch is split it is not atomic anyway, so the queue is filled to its limit.

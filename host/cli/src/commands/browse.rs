@@ -35,7 +35,7 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     show(context, &page, false, &none)
 }
 
-/// Shows the messages of all queues that contain a text.
+/// Searches all queues for messages that contain the given text, and prints them.
 pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure> {
     let request = || Request::get(&["messages"]).query("search", Some(&args.text));
     let page = read(context, args.cursor.clone(), args.max, request)?;

@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls per printed progress line when stderr is not a terminal.
 const POLLS_PER_LINE: u64 = 10;
 
-/// The progress label of a redrive, which is the only bulk operation that may wait before starting.
+/// The progress label of a redrive. Unlike other bulk operations, a redrive may wait before it
+/// starts.
 pub(super) const REDRIVING: &str = "redriving";
 
 /// Sends `request` and shows how many messages remain on `queue` until the response arrives.

@@ -83,7 +83,7 @@ fn fetch(context: &Context, name: &str) -> Result<ChannelView, Failure> {
     context.client.read(Request::get(&["channels", name]))
 }
 
-/// Returns a sentence that describes a channel's state.
+/// Returns a one-line description of a channel's state.
 fn headline(view: &ChannelView) -> String {
     let is = format!("channel \"{}\" is {}", view.name, view.state);
     // The detail of a stopped or retrying channel already names the channel and its state.
@@ -95,7 +95,7 @@ fn headline(view: &ChannelView) -> String {
     }
 }
 
-/// Returns a sentence for each channel that is stopped, retrying or blocked.
+/// Returns a description of each channel that is stopped, retrying or blocked.
 pub(super) fn troubles(list: &ChannelsView) -> impl Iterator<Item = String> {
     let channels = list.channels.iter();
     channels
@@ -224,8 +224,8 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     done(context, &view, &sentence)
 }
 
-/// Pings a channel and returns the response with a summary. Fails if the two ends disagree or if
-/// any of the channel's addresses is unreachable.
+/// Pings a channel and returns the response and a summary. Fails if the sender and the receiver
+/// disagree, or if any of the channel's addresses is unreachable.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
     let attributes = fetch(context, name).unwrap_or_default().attributes;
     let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();

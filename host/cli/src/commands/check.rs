@@ -46,7 +46,7 @@ impl CheckState {
 struct Verdict {
     state: CheckState,
     text: String,
-    /// The performance data that is printed after the text.
+    /// The Nagios performance data that is printed after the status text.
     data: Vec<Measure>,
 }
 
@@ -234,7 +234,7 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
     }
 }
 
-/// Adds a queue's dead letters and alarms to its verdict.
+/// Updates a queue's check result to report the queue's dead letters and alarms.
 fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
     if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
         let letters = number_of(count, "dead letter");

@@ -65,7 +65,7 @@ fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
     missing.map_or(Ok(()), Err)
 }
 
-/// Returns the sentence for an empty list.
+/// Returns the text to print when no dead letters are found.
 fn none_in(holders: &[String], is_filtered: bool) -> String {
     let what = match is_filtered {
         true => "no such dead letter",
@@ -117,7 +117,8 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints a note about any messages on the queue that the groups do not count.
+/// Prints a note about messages that are on the queue but missing from the grouped dead-letter
+/// counts.
 fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
@@ -248,9 +249,9 @@ fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Sends a redrive or discard request for each queue in `holders` until `--max` is reached. `send`
-/// returns the host's response, in which the field named by `count` is the number of messages
-/// affected.
+/// Sends a redrive or discard request for each queue in `holders`, until `--max` messages have been
+/// affected. `send` performs one request. `count` names the response field that holds the number of
+/// affected messages.
 fn settle_all(
     context: &Context,
     holders: &[String],
@@ -355,7 +356,8 @@ fn say_done(context: &Context, sentence: &str) {
     }
 }
 
-/// Returns a warning that redriven messages go to the old plugin version, which may fail again.
+/// Returns a warning that the plugin's new version is still compiling, so that the old version will
+/// handle the redriven messages.
 fn still_compiling(plugin: &str) -> String {
     format!(
         "plugin \"{plugin}\": its next version is still being compiled, so the previous version \
@@ -363,7 +365,8 @@ fn still_compiling(plugin: &str) -> String {
     )
 }
 
-/// Returns a hint to repeat the command if the per-request limit was reached, or an empty string.
+/// Returns a hint to repeat the command if `matched` reached the per-request limit. Otherwise,
+/// returns an empty string.
 fn limit_hint(matched: u64) -> String {
     if matched < MAX_REDRIVE as u64 {
         return String::new();

@@ -56,8 +56,8 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<WorkersView, F
     }
 }
 
-/// Returns the reason why machine `name` is not drained yet, or `None` if it is. A worker and a
-/// host may have the same name.
+/// Returns the reason why machine `name` is not drained yet, or `None` if it is drained. Checks
+/// both workers and hosts, because a worker and a host may share a name.
 fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<String>, Failure> {
     let is_host = view.drained_hosts.iter().any(|host| host == name);
     let worker = view.workers.iter().find(|it| it.name == name);

@@ -24,7 +24,7 @@ const MAX_INLINE: usize = 64 << 10;
 const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests, and \"oncue test\" \
     really sends them, with this message, at every run; \"oncue replay\" sends none";
 
-/// Exports a failed task.
+/// Exports a failed task as a test case.
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let request = Request::get(&["tasks", &args.task, "case"])
         .query("message", args.message.as_ref().map(ToString::to_string));
@@ -60,9 +60,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether the recorded handler is allowed to send HTTP requests. This checks the grants
-/// rather than the recorded calls, because a fixed handler may reach a request that the failed run
-/// did not.
+/// Returns whether the recorded handler has permission to send HTTP requests. The recorded calls
+/// are not used for this, because a corrected handler may send a request that the failed run never
+/// sent.
 fn may_send_requests(recording: &str) -> bool {
     oncue_authors::handler_tests::replay::parse(recording)
         .is_ok_and(|recording| !recording.process.grants.http.is_empty())
@@ -99,7 +99,8 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     put_json(&folder.join("failure.json"), &failure_report(case))
 }
 
-/// Returns the contents of `failure.json`, which is the response without the test case itself.
+/// Returns the contents of `failure.json`: the host's export response with the test case data
+/// removed.
 fn failure_report(case: &Value) -> Value {
     let mut failure_report = case.clone();
     if let Some(fields) = failure_report.as_object_mut() {

@@ -21,8 +21,8 @@ use crate::client::{HttpResponse, Request, decode};
 /// The host's maximum long-poll wait per request, in milliseconds.
 const MAX_WAIT: u64 = 60_000;
 
-/// The minimum number of milliseconds that a failed attempt deducts from `--wait`. This bounds the
-/// number of retries.
+/// The minimum time, in milliseconds, that a failed request counts towards `--wait`. This limits
+/// the number of retries.
 const LEAST_TRY: u64 = 1_000;
 
 /// Gets messages, prints them, and acknowledges them unless `--keep` is given.

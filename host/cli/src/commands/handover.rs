@@ -7,7 +7,8 @@ use super::{Context, done};
 use crate::args::serve::HandoverArgs;
 use crate::client::{Request, decode};
 
-/// Extra milliseconds added to the request timeout, because the owner first waits for its tasks.
+/// Extra milliseconds added to the handover request's timeout, because the store's owner first
+/// waits for its running tasks to finish.
 const TASKS_TIME: u64 = 300_000;
 
 pub(super) fn run(context: &Context, args: &HandoverArgs) -> Result<(), Failure> {

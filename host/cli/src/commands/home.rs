@@ -12,10 +12,12 @@ use super::{Context, done};
 use crate::args::home::MoveQueueArgs;
 use crate::client::{Request, decode};
 
-/// The initial and maximum interval between polls of a queue move. The interval doubles each time.
+/// The initial and maximum interval for polling the progress of a queue move. The interval doubles
+/// after each poll.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Extra milliseconds added to the request timeout, because the host first contacts the new home.
+/// Extra milliseconds added to the timeout of a move request, because the host first contacts the
+/// destination queue manager.
 const CHECK_TIME: u64 = 60_000;
 
 fn sentence(view: &HomeView) -> String {

@@ -17,7 +17,7 @@ use super::Context;
 use crate::args::operations::LogsArgs;
 use crate::client::{Request, decode};
 
-/// The number of recent tasks that are fetched and then filtered.
+/// The number of recent tasks that `logs` fetches before it applies the filters.
 const MAX_SCANNED: u32 = 1_000;
 
 /// The maximum length of the error detail in a task's heading, in characters.

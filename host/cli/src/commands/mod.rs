@@ -75,7 +75,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Sends a request and presents the response.
+    /// Sends a request and prints the response in the selected output format.
     fn show<T: DeserializeOwned + Default>(
         &self,
         request: Request,
@@ -84,7 +84,8 @@ impl Context {
         self.present(&self.client.ask(request)?, print)
     }
 
-    /// Prints a response unchanged with `-o json`, and otherwise decodes it for `print`.
+    /// Prints a response as JSON if `-o json` is given. Otherwise, deserializes it and passes it to
+    /// `print`.
     fn present<T: DeserializeOwned + Default>(
         &self,
         json: &Value,
@@ -102,8 +103,8 @@ fn messages(count: u64) -> String {
     number_of(count, "message")
 }
 
-/// Reports a successful change by printing the response with `-o json`, or otherwise `sentence` on
-/// stderr.
+/// Reports a successful change. Prints the JSON response if `-o json` is given, and otherwise
+/// prints `sentence` on stderr.
 fn done(context: &Context, answer: &Value, sentence: &str) -> Result<(), Failure> {
     if context.screen.is_json() {
         return if answer.is_null() {
@@ -142,7 +143,7 @@ fn attributes(values: &Value, origins: &BTreeMap<String, String>) -> Table {
     table
 }
 
-/// Returns whether `name` is a group of dotted attributes, such as `retry`.
+/// Returns whether `name` is the common prefix of dotted attribute names, such as `retry`.
 fn is_group(name: &str) -> bool {
     use oncue_core::definition::{PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
     let all = QUEUE_ATTRIBUTES.iter().chain(PROCESS_ATTRIBUTES);

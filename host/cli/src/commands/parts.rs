@@ -18,7 +18,7 @@ use crate::client::Request;
 /// The body of a `define` or `alter` request.
 pub(super) struct DefinitionPatch {
     pub(super) body: Value,
-    /// The compound attributes, such as `schedule`, for which only individual fields were given.
+    /// The compound attributes, such as `schedule`, that the user changed field by field.
     by_parts: Vec<&'static str>,
 }
 
@@ -83,7 +83,7 @@ fn part_of<O: AttributeOwner>(name: &str) -> Option<(&'static str, &str)> {
     split_part(name).filter(|(attribute, _)| O::TABLE.iter().any(|info| info.name == *attribute))
 }
 
-/// Returns the definition's view, or null if it does not exist yet.
+/// Fetches the definition at `path` as JSON. Returns `null` if the definition does not exist yet.
 fn present(context: &Context, path: &[&str]) -> Result<Value, Failure> {
     match context.client.ask(Request::get(path)) {
         Err(failure) if failure.exit == Exit::NotFound => Ok(Value::Null),

@@ -82,8 +82,8 @@ fn table(mut page: PluginsPage) -> Table {
     table
 }
 
-/// Returns the text of a plugin's REASON column: its rollout status, or why it is not serving. Of
-/// several errors, only the first is shown, with a hint on how to see the rest.
+/// Returns the text of a plugin's REASON column: its rollout status, or why it is not serving. If
+/// there are several errors, the text has only the first and a hint on how to see the rest.
 fn reason(plugin: &PluginView) -> String {
     let reason = plugin.reason.clone().unwrap_or_default();
     if has_fact(plugin, NEXT_VERSION) {

@@ -19,14 +19,14 @@ use super::batch_limit::BatchLimit;
 use crate::args::messages::PutArgs;
 use crate::client::{Request, decode, decode_header, property_header};
 
-/// The maximum number of messages in one unit of work.
+/// The maximum number of messages that are put in one unit of work (transaction).
 const MAX_UNIT_MESSAGES: usize = 500;
 
-/// The total body size, in bytes, at which a unit of work is sent.
+/// The total body size, in bytes, at which a batch of puts is sent as one unit of work.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
-/// The number of fields above which all properties are packed into one header, because a host
-/// accepts at most 100 headers.
+/// If a message has more fields than this, all its properties are packed into one HTTP header,
+/// because a host accepts at most 100 headers.
 const MAX_HEADERS: usize = 80;
 
 /// The name of the HTTP header that carries the idempotency key.
@@ -200,7 +200,8 @@ struct Putter<'a> {
 }
 
 impl Putter<'_> {
-    /// Puts a single message as a raw request body, so that it may have any allowed size.
+    /// Puts a single message. The body is sent raw instead of inside JSON, so that it can be as
+    /// large as the host allows.
     fn one(&mut self, body: Vec<u8>) -> Result<(), Failure> {
         let mut request = Request::post(&["queues", self.queue, "messages"])
             .body(body)

@@ -92,7 +92,8 @@ fn table(queues: &[QueueView]) -> Table {
     table
 }
 
-/// Returns a cell with the queue's trigger type, plus its trigger control unless that is `on`.
+/// Returns a cell with the queue's trigger type, followed by the `trigger-control` value if that is
+/// not `on`.
 fn trigger(queue: &QueueView) -> Cell {
     let kind = plain(&queue.attributes["trigger"]);
     match queue.control.as_str() {

@@ -32,7 +32,7 @@ pub(super) fn summary(plugin: &PluginView) -> Option<String> {
     ))
 }
 
-/// Prints both versions side by side, if the plugin has a rollout.
+/// Prints a comparison of the plugin's current and new versions, if a rollout is in progress.
 pub(super) fn show(context: &Context, plugin: &PluginView) -> Result<(), Failure> {
     let Some((rollout, summary)) = plugin.rollout.as_ref().zip(summary(plugin)) else {
         return Ok(());

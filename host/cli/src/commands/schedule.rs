@@ -72,8 +72,8 @@ fn table(page: &SchedulesPage) -> Table {
     table
 }
 
-/// Returns the suffix that follows a UTC time to show it in the schedule's time zone. The suffix is
-/// empty if that zone is UTC.
+/// Returns a suffix for a UTC time that gives the same time in the schedule's time zone. The suffix
+/// is empty if that zone is UTC.
 pub(super) fn beside_utc(local: Option<&str>) -> String {
     let local = local.filter(|local| !local.ends_with(" UTC"));
     local.map(|local| format!(", {local}")).unwrap_or_default()

@@ -172,7 +172,7 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
     context.screen.table(&table, &none)
 }
 
-/// Returns each right that a token is granted, with its patterns.
+/// Returns each permission granted to a token, with the name patterns that it applies to.
 fn granted(grants: &Grants) -> Vec<(&'static str, Vec<&str>)> {
     let sends_as = grants.sends_as.iter();
     grants

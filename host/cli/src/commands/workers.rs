@@ -60,8 +60,9 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
     workers.chain(hosts).collect()
 }
 
-/// Waits until all ready workers have loaded `plugin` (or every plugin, if `None`), and reports
-/// workers that rejected it. Returns immediately if the caller is not allowed to list workers.
+/// Waits until all ready workers have loaded `plugin`, or every plugin if `plugin` is `None`.
+/// Reports the workers that rejected a plugin. Returns immediately if the caller is not allowed to
+/// list workers.
 pub(super) fn await_loading(
     context: &Context,
     plugin: Option<&str>,

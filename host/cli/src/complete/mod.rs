@@ -14,7 +14,8 @@ use oncue_terminal::render::values::{at, items, plain};
 use crate::args::{Cli, Globals};
 use crate::client::Client;
 
-/// The hidden first argument with which the completion scripts request names.
+/// The hidden first argument that shell completion scripts pass to request queue, process or plugin
+/// names.
 pub(crate) const REQUEST: &str = "__names";
 
 /// A placeholder for the word being completed, used to find which argument clap assigns it to.
@@ -40,8 +41,8 @@ pub(crate) fn script(shell: Shell) -> String {
     }
 }
 
-/// Prints the names that complete the last word of a command line. Exits with a failure code and no
-/// output if there are none.
+/// Prints the names that complete the last word of a command line. If no name matches, prints
+/// nothing and returns a failure code.
 pub(crate) fn run(words: &[String]) -> ExitCode {
     match names(words).filter(|names| !names.is_empty()) {
         Some(names) if writeln!(io::stdout(), "{}", names.join("\n")).is_ok() => ExitCode::SUCCESS,
@@ -74,8 +75,8 @@ fn names(words: &[String]) -> Option<Vec<String>> {
     Some(fitting.map(|name| format!("{option}{name}")).collect())
 }
 
-/// Returns the `/v1` collection, such as `queues`, whose names complete the argument that holds
-/// `MARKER`.
+/// Returns the API collection, such as `queues`, that supplies completions for the argument
+/// containing `MARKER`.
 fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
     if let Some((name, inner)) = matches.subcommand() {
         return list_of(command.find_subcommand(name)?, inner);

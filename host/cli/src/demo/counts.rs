@@ -21,7 +21,7 @@ const MAX_TOTALS: usize = 200;
 /// The totals in the demo's summary line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sums {
-    /// The number of messages for which the host returned an id.
+    /// The number of messages that were put successfully.
     pub(super) put: u64,
     /// The number of tasks that triggers started.
     pub(super) triggered: u64,

@@ -19,7 +19,8 @@ const START_TIME: Duration = Duration::from_secs(60);
 /// deadline.
 const STOP_TIME: Duration = Duration::from_secs(45);
 
-/// How long to wait for the host to exit by itself after a signal that it may also have received.
+/// How long to wait for the host to exit after the demo receives a signal, which may have reached
+/// the host too.
 const SIGNALLED_TIME: Duration = Duration::from_secs(2);
 
 /// The interval at which the child process is polled while waiting for it to exit.
@@ -136,9 +137,9 @@ impl HostProcess {
         self.end()
     }
 
-    /// Stops the host after the demo received a signal. A terminal sends the signal to the host
-    /// too, and a second one would force an immediate exit, so this first waits for the host to
-    /// exit by itself.
+    /// Stops the host after the demo has received a signal. Waits first for the host to exit by
+    /// itself, because a terminal sends the signal to the host too. A second signal would force an
+    /// immediate exit.
     ///
     /// # Errors
     /// Fails if the host does not exit cleanly.

@@ -28,11 +28,11 @@ use crate::client::{Client, Request, decode};
 use crate::{Sample, Samples};
 use host::HostProcess;
 
-/// The number of orders per unit of work.
+/// The number of orders that are put in one unit of work (transaction).
 const UNIT: u64 = 10;
 
-/// The total time spent pausing between orders, so that the queues empty and the triggers fire
-/// again.
+/// The total time that the demo pauses between orders. The pauses let the queues empty, so that the
+/// triggers fire again.
 const PAUSES: Duration = Duration::from_secs(4);
 
 /// The maximum pause between two units of work.
@@ -59,7 +59,7 @@ const DEAD_LETTERS: &str = "oncue.dead-letter";
 /// Runs the demo.
 ///
 /// # Errors
-/// The samples are missing, the host failed, or the sums do not agree.
+/// Fails if the sample plugins are missing, the host fails, or the final totals do not match.
 pub(crate) fn run(
     globals: &Globals,
     args: &DemoArgs,
@@ -206,7 +206,8 @@ impl Demo {
         }
     }
 
-    /// Puts all orders, and swaps a plugin while they are handled.
+    /// Puts all orders, and replaces a plugin with a new version while the orders are being
+    /// handled.
     fn put_orders(&mut self, count: u64, samples: &Samples) -> Result<(), Failure> {
         let (first, second) = (count / 2, count / 2 + count / 4);
         let units = u32::try_from(count.div_ceil(UNIT)).unwrap_or(u32::MAX);

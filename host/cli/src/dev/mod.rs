@@ -44,8 +44,8 @@ use watcher::Watcher;
 /// The capacity of the channel that delivers events to the main loop.
 const WAITING_EVENTS: usize = 64;
 
-/// The maximum number of consecutive builds during which files change. Beyond that, the build
-/// itself is assumed to be changing them.
+/// The maximum number of consecutive builds during which watched files change. After that many,
+/// `dev` assumes that the build itself modifies the files and stops rebuilding.
 const MAX_CHAIN: u32 = 3;
 
 /// The maximum number of changed files named in a message.
@@ -63,9 +63,9 @@ const OWN_SETTINGS: &[(&str, &str)] = &[
 enum Event {
     /// The listed project files changed.
     Changed(Vec<PathBuf>),
-    /// The build finished with this result after this duration.
+    /// The build finished. Holds the build's result and duration.
     Built(Ended, Duration),
-    /// The golden test cases finished with this result.
+    /// The golden test run finished. Holds the test command's result.
     Tested(Ended),
 }
 

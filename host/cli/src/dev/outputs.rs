@@ -5,7 +5,8 @@ use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_manager::Handle;
 
-/// The description that marks a queue as created by `dev`. It is stored, so it survives restarts.
+/// The queue description that marks a queue as created by `oncue dev`. Descriptions are persistent,
+/// so the mark survives restarts.
 const MADE_HERE: &str = "Made by oncue dev for the handler's puts";
 
 fn patch(trigger: Raw, description: Raw) -> QueuePatch {
@@ -14,8 +15,9 @@ fn patch(trigger: Raw, description: Raw) -> QueuePatch {
     QueuePatch::parse(&table).expect("attributes that there are")
 }
 
-/// Creates the missing output queues and returns their names. If the manifest now binds the handler
-/// to a queue that was created here, resets that queue to the manifest's trigger.
+/// Creates the handler's missing output queues and returns their names. If a queue that `dev`
+/// created earlier has become the handler's input queue, its trigger is reset to the manifest's
+/// value.
 pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName> {
     let served = handle
         .plugins()

@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 
 use crate::commands::short_digest;
 
-/// The maximum number of a task's puts per queue whose bodies are shown.
+/// The maximum number of message bodies shown for each queue that a task put messages on.
 const MAX_SHOWN_PUTS: usize = 3;
 
-/// The maximum number of messages on a queue that are searched for a task's puts.
+/// The maximum number of messages browsed on a queue to find the messages that a task put.
 const MAX_BROWSED: usize = 1_000;
 
 /// The maximum number of characters shown of a message body.
@@ -195,8 +195,8 @@ impl<'a> Reporter<'a> {
         lines
     }
 
-    /// Returns lines that describe a task's puts to one queue, with the bodies of messages still on
-    /// it.
+    /// Returns lines that describe the messages that a task put on one queue. Bodies are included
+    /// for the messages that are still on the queue.
     fn puts(&self, record: &TaskRecord, put: &PutCount) -> Vec<String> {
         let by = format!("process/{}", record.process);
         let page = self
@@ -240,8 +240,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Creates and reports any missing queues that the handler may put to, so that it can handle
-    /// its first message.
+    /// Creates and reports the handler's missing output queues, so that the handler's first puts
+    /// succeed.
     pub(super) async fn make_queues(&self) -> Result<(), Failure> {
         for queue in super::outputs::make(&self.handle, &self.plugin).await {
             let line = format!("queue \"{queue}\" was created because the handler may put to it");

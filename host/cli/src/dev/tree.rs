@@ -76,7 +76,7 @@ pub(super) struct Tree {
     roots: Vec<PathBuf>,
     /// The component that the build produces, which is excluded from watching.
     made: Option<PathBuf>,
-    /// The files that stdout and stderr are redirected to. They are excluded in case they are
+    /// The files that stdout and stderr are redirected to. They are not watched, even if they are
     /// inside the project.
     own: Vec<Identity>,
 }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc::Sender;
 use super::Event;
 use super::tree::{Tree, TreeSnapshot};
 
-/// The scan interval when file system notifications work, in case one is lost.
+/// The interval of the fallback scan that catches missed file system notifications.
 const SLOW_SCAN: Duration = Duration::from_secs(5);
 
 /// The scan interval when file system notifications are unavailable.

@@ -3,7 +3,7 @@
 use super::{Config, DEFAULT_FILE, File, Flags};
 
 /// Resolves the settings from `flags` and the file contents `text`, and returns each value as
-/// written.
+/// unparsed text.
 pub fn read_settings(flags: Flags, text: &str) -> Result<Flags, String> {
     let file = File {
         path: DEFAULT_FILE.into(),

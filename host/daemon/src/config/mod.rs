@@ -83,7 +83,7 @@ impl std::fmt::Display for Origin {
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub setting: &'static Setting,
-    /// The value as it was written.
+    /// The value's original text, before parsing.
     pub text: String,
     /// The source that supplied the value.
     pub origin: Origin,
@@ -94,7 +94,7 @@ pub struct Resolved {
 #[derive(Clone, Debug)]
 pub struct Config {
     values: Vec<Resolved>,
-    /// Whether the user chose the settings file.
+    /// Whether the user named the settings file explicitly.
     file_is_named: bool,
 }
 
@@ -225,9 +225,9 @@ impl Config {
         self.resolved(name).origin != Origin::Default
     }
 
-    /// Returns whether the setting is changed by an `oncue.toml` that was found in the working
-    /// directory rather than chosen by the user. Such a file is untrusted, because it may have come
-    /// with a cloned repository or an archive.
+    /// Returns whether the setting was changed by an `oncue.toml` that was found automatically in
+    /// the working directory. Such a file is untrusted, because it may have come with a cloned
+    /// repository or an archive.
     pub fn is_changed_by_folder(&self, name: &str) -> bool {
         let resolved = self.resolved(name);
         !self.file_is_named

@@ -66,8 +66,9 @@ fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
     Ok(found)
 }
 
-/// Returns an explanation and a fix if the server at `url` has a certificate that cannot be
-/// verified with any CA file. `openssl req` and `openssl x509` create such certificates by default.
+/// Returns an explanation and a fix if the certificate of the server at `url` is unusable
+/// regardless of the CA file. By default, `openssl req` and `openssl x509` create such unusable
+/// certificates.
 pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
     let fact = match distrusted(error)? {
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {

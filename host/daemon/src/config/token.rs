@@ -62,11 +62,11 @@ impl Token {
         })
     }
 
-    /// Returns the reason why the token must not be sent, if there is one.
+    /// Returns the reason why the token must not be sent, or `None` if sending it is safe.
     ///
-    /// `route` lists the settings that determine who receives the token. An `oncue.toml` that was
-    /// only found in the working directory may change them only if the token comes from that
-    /// directory too.
+    /// `route` lists the settings that determine which server receives the token. An `oncue.toml`
+    /// found automatically in the working directory is untrusted. If it changes one of those
+    /// settings, the token is sent only if the token file is in that directory too.
     pub fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
         let setting = route
             .iter()

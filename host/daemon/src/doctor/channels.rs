@@ -7,7 +7,8 @@ use super::line::{FindingState, Line};
 use crate::config::Config;
 use crate::peers;
 
-/// The maximum number of findings about unreachable home queue managers.
+/// The maximum number of findings about remote queue managers that hold a queue but cannot be
+/// reached.
 const MAX_HOMES: usize = 20;
 
 /// Returns a finding for each channel with a problem, or a single "ok" finding if there is none.

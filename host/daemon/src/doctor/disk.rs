@@ -23,10 +23,10 @@ const SYNC_BYTES: usize = 4_096;
 /// The fsync latency above which the check warns that unbatched puts will be slow.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 
-/// The fsync latency below which the data cannot have reached a disk, so it is not durable.
+/// An fsync that is faster than this cannot have written to a disk, so the data is not durable.
 const IMPLAUSIBLE_SYNC: Duration = Duration::from_micros(5);
 
-/// With fewer free inodes, the store may be unable to create its next files.
+/// The number of free inodes below which the store may be unable to create new files.
 const FEW_INODES: u64 = 100;
 
 const NO_INODES: &str = "The file system is out of inodes (df -i): delete files on it.";
@@ -47,8 +47,8 @@ const OVER_NETWORK: &[(u32, &str)] = &[
     (0x6573_5546, "FUSE"),
 ];
 
-/// Checks the data directory. `measured` holds the fsync latencies of a running host. Without them,
-/// the check times a few fsync calls of its own.
+/// Checks the data directory. `measured` holds the fsync latencies recorded by a running host. If
+/// it is `None`, this function times a few fsync calls itself.
 pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>) -> Vec<Line> {
     const NAME: &str = "data directory";
     if config.is_on("volatile") {
@@ -137,13 +137,13 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
     judge_mode(name, &shown.to_string(), metadata.mode(), metadata.uid())
 }
 
-/// Returns the free inodes, or `None` for a file system that has no fixed number of them.
+/// Returns the number of free inodes, or `None` if the file system has no inode limit.
 fn free_inodes(path: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(path).ok()?;
     (disk.f_files > 0).then_some(disk.f_favail)
 }
 
-/// Returns the fix for an error in creating a file.
+/// Returns advice on how to fix a failure to create a file.
 fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull if free_inodes == Some(0) => NO_INODES,

@@ -27,12 +27,13 @@ impl FindingState {
     }
 }
 
-/// The process that ran a check, and whose environment the result therefore describes.
+/// The process that ran a check: the host or the CLI. A result describes that process's
+/// environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Of {
     /// The running host checked its own process and machine.
     Host,
-    /// The CLI checked the local machine, as a host started there would find it.
+    /// The CLI checked whether a host could start on the local machine.
     Here,
 }
 

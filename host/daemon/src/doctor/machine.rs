@@ -16,8 +16,8 @@ const FILES_NEEDED: u64 = 1_500;
 /// The recommended open file limit, which also suits a store with very many files.
 const FILES_WANTED: u64 = 4_096;
 
-/// The minimum free memory in bytes: enough for one task with default limits, plus as much for the
-/// host.
+/// The minimum free memory, in bytes. Half is for one task with default limits, and half is for the
+/// host itself.
 const MEMORY_NEEDED: u64 = 128 << 20;
 
 /// The percentage of the open file limit that must be unused to avoid a warning.

@@ -48,8 +48,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the remaining spans to be exported.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The standard variables for the collector's endpoint in order of precedence, each with whether
-/// [`PATH`] must be appended to its value.
+/// The standard environment variables for the collector's endpoint, in order of precedence. The
+/// flag says whether [`PATH`] must be appended to the variable's value.
 const VARIABLES: [(&str, bool); 2] = [
     ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", false),
     ("OTEL_EXPORTER_OTLP_ENDPOINT", true),
@@ -176,8 +176,8 @@ fn first(
     said.next()
 }
 
-/// Rejects malformed OTLP headers, which the exporter would silently drop so that the collector
-/// rejects every span. The error omits header values because they are secrets.
+/// Rejects malformed OTLP headers. The exporter would drop such headers silently, and the collector
+/// might then reject every span. The error omits header values because they are secrets.
 fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
     let Some((name, text)) = first(&HEADER_VARIABLES, variable) else {
         return Ok(());

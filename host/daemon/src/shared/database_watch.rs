@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use oncue_postgres::{Postgres, Vacuum};
 use oncue_store::cluster::{Condition, Member, Role};
 
-/// The maximum interval between maintenance rounds. The lease duration is used if it is shorter.
+/// The maximum interval between database maintenance runs. The store's lease duration is used
+/// instead if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// When an old snapshot makes a vacuum ineffective, the next one waits this many times its run
-/// time.
+/// The back-off factor after a vacuum that an old database snapshot made ineffective. The delay
+/// before the next vacuum is the last vacuum's duration times this factor.
 const REST_WHEN_BLOCKED: u32 = 4;
 
 /// Starts the maintenance thread, which exits once `member` is dropped.

@@ -18,26 +18,29 @@ use tokio::task::block_in_place;
 
 use crate::config::Config;
 
-/// The key of the status note in which the owner lists the secrets that processes and channels use.
+/// The key under which the store's owner publishes the names of the secrets that processes and
+/// channels need.
 const NEEDED: &str = "secrets-needed";
 
-/// The key of the status note in which each host lists the required secrets that it has.
+/// The key under which each host publishes which of the required secrets it has.
 const PRESENT: &str = "secrets-present";
 
-/// The key of the status note in which a host reports why it cannot write its tokens file.
+/// The key under which a host publishes the reason why it cannot write its tokens file.
 pub(super) const TOKENS_FILE: &str = "tokens-file";
 
-/// The maximum number of secrets compared between hosts, which limits the size of the status notes.
+/// The maximum number of secret names that hosts compare. This limits the size of the status that
+/// each host publishes.
 const MAX_SECRETS: usize = 256;
 
-/// The maximum interval between fitness checks. The heartbeat interval is used if it is shorter.
+/// The maximum interval between checks of whether this host could own the store. The heartbeat
+/// interval is used instead if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The number of fitness checks between two refreshes of the owner's list of required secrets.
+/// The owner refreshes its list of required secrets once per this many fitness checks.
 const CHECKS_PER_READ: usize = 3;
 
-/// The number of lease periods for which a host must be unreachable to count as unfit. Hosts probe
-/// each other once per lease, and a single failed probe is inconclusive.
+/// The number of lease periods after which an unreachable host is considered unfit to own the
+/// store. Hosts probe each other once per lease period, and a single failed probe is inconclusive.
 const UNREACHED_LEASES: u32 = 2;
 
 pub(super) struct Fitness {
@@ -58,7 +61,7 @@ impl Fitness {
         }
     }
 
-    /// Checks this host's fitness to own the store periodically, until `front` is dropped.
+    /// Periodically checks whether this host is fit to own the store, until `front` is dropped.
     pub(super) async fn watch(mut self, front: Weak<Front>) {
         for round in (0..CHECKS_PER_READ).cycle() {
             let Some(handle) = front

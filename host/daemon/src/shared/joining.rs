@@ -20,11 +20,10 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The interval between log messages while the host waits for the database.
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// The key of the status note in which a host with a loopback address reports its machine's name.
+/// The key under which a host that advertises a loopback address publishes its machine's name.
 const MACHINE: &str = "loopback-of";
 
-/// Runs a database operation, retrying until it succeeds or fails with an error that needs an
-/// operator.
+/// Runs a database operation, retrying until it succeeds or fails with a permanent error.
 pub(super) async fn with_retries<T: Send + 'static>(
     database: &Postgres,
     ask: impl FnOnce(Postgres) -> io::Result<T> + Clone + Send + 'static,
@@ -82,8 +81,8 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
     )))
 }
 
-/// Makes the host check every listed database server and the previous owner before it claims the
-/// store.
+/// Installs checks that run before this host claims ownership of the store. They query every listed
+/// database server and the previous owner, to prevent two owners.
 fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
     let (database, front) = (database.clone(), Arc::downgrade(front));
     let runtime = tokio::runtime::Handle::current();

@@ -45,7 +45,8 @@ use crate::doctor;
 /// How long shutdown waits for this host to be removed from the host list in the database.
 const LEAVING_TIME: Duration = Duration::from_secs(2);
 
-/// The state of a shared store's host that persists while it switches between follower and owner.
+/// The state that a host of a shared store keeps while it switches between the follower and owner
+/// roles.
 struct SharedHost<'a> {
     config: &'a Config,
     home: &'a Home,

@@ -21,11 +21,12 @@ use crate::home::{self, Home};
 use crate::host::{Host, end_host, open_failure, start_on, store_options};
 use crate::peers;
 
-/// How long remaining tasks may run once clients are already waiting for the next owner.
+/// How long the remaining tasks may keep running during a handover, once client requests are
+/// blocked waiting for the new owner.
 const LAST_TASKS: Duration = Duration::from_millis(100);
 
-/// The extra milliseconds added to message leases after a failover, so that held requests can reach
-/// the new owner and clients can honour `Retry-After`.
+/// The extra milliseconds added to message leases after a failover. This gives buffered requests
+/// time to reach the new owner, and gives clients time to honour `Retry-After`.
 const LEASE_GRACE: u64 = 3000;
 
 pub(super) fn open_copy(
@@ -115,8 +116,9 @@ impl SharedHost<'_> {
         end_host(host, LAST_TASKS).await;
     }
 
-    /// Waits for a reason to give up the store (a handover request, a stop, a drain or a fitter
-    /// host). Then lets tasks finish and picks a successor, while clients are still being served.
+    /// Waits until this host must give up ownership of the store, because of a handover request, a
+    /// shutdown, a drain or a healthier host. Then lets running tasks finish and picks the next
+    /// owner. Clients are served throughout.
     async fn prepare_handover(&self, term: &Term) {
         let named = tokio::select! {
             biased;

@@ -16,8 +16,9 @@ use crate::store_settings::invalid;
 
 const FACT: &str = "name";
 
-/// Rejects a new host whose queue manager name differs from the store's. An existing member only
-/// gets a warning. This must run before the host shares its tokens and plugins.
+/// Fails if this host is joining the store for the first time and its queue manager name differs
+/// from the name recorded in the store. A host that has joined before only logs a warning. This
+/// must run before the host shares its tokens and plugins.
 pub(super) async fn check(
     database: &Postgres,
     config: &Config,
@@ -58,7 +59,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Records this host's queue manager name in the database, replacing any earlier name. Blocks.
+/// Records this host's queue manager name in the database, replacing any earlier name. This call
+/// blocks.
 pub(super) fn record(files: &mut Files, name: &str) {
     if name != DEFAULT_NAME
         && let Err(error) = files.record_fact(FACT, name, true)

@@ -39,7 +39,8 @@ use crate::config::{Config, Flags};
 /// The time allowed for each final shutdown step: notifying the host and stopping the compiler.
 const LAST_STEP: Duration = Duration::from_secs(1);
 
-/// The number of distinct join errors remembered so that each is logged only once.
+/// The maximum number of distinct connection errors that the worker remembers in order to log each
+/// error only once.
 const MAX_REASONS: usize = 16;
 
 /// Runs a worker until it receives SIGTERM or SIGINT.
@@ -71,7 +72,7 @@ fn run_worker(config: &Config, options: &WorkerOptions, reload: &impl Fn()) -> R
     done
 }
 
-/// Logs each successful join to a host, and each distinct join error once.
+/// Logs each time the worker joins a host. Logs each distinct failure to join only once.
 async fn log_joins(worker: Worker) {
     let (mut join_state, mut said) = (worker.join_state(), Vec::new());
     join_state.mark_changed();

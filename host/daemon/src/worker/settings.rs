@@ -17,7 +17,8 @@ use crate::peers;
 /// The interval at which the token file is reread.
 const TOKEN_AGE: Duration = Duration::from_secs(1);
 
-/// The options of a worker that are not settings. It has no `Debug`, because it holds a token.
+/// The worker's command-line options that have no equivalent in the settings file. This type does
+/// not implement `Debug`, because it holds a token.
 pub struct WorkerOptions {
     /// The token, if it was given on the command line.
     pub token: Option<String>,

@@ -28,7 +28,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum length of the user's reply to a confirmation prompt, in bytes.
 const MAX_ANSWER: u64 = 1_024;
 
-/// Whether this process's stdout is not a terminal. Set by [`Screen::standard`].
+/// Whether this process's stdout is a pipe or file rather than a terminal. Set by
+/// [`Screen::standard`].
 static IS_PIPED: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether stdout is a pipe or file. In that case, numbers and times contain no spaces and

@@ -97,8 +97,8 @@ macro_rules! cells {
 /// The minimum terminal width at which minor (optional) columns are shown.
 const WIDE: u16 = 160;
 
-/// The titles of free-text columns. On a narrow terminal, these columns move below their row if
-/// they come last in the table.
+/// The titles of the columns that hold free text. On a narrow terminal, such columns at the end of
+/// a table are printed on separate lines below each row.
 const PROSE: [&str; 8] = [
     "BODY",
     "CURE",
@@ -165,8 +165,8 @@ impl Table {
             .unwrap_or_else(|| self.grid(width, true, colour))
     }
 
-    /// Renders each row on one line with its free-text columns below it. Returns `None` if those
-    /// columns fit beside the others, or if the table has none.
+    /// Renders each row on one line, with its free-text columns on separate lines below. Returns
+    /// `None` if the table has no free-text columns, or if all columns fit on one line.
     fn stacked(&self, width: u16, colour: bool) -> Option<String> {
         let kept = self
             .header

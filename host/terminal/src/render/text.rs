@@ -68,10 +68,10 @@ pub fn fit_line(text: &str, length: usize) -> String {
 }
 
 /// Extracts the handler's final output, such as a panic message, from the error detail of a trap.
-/// Returns the whole detail if it contains none.
+/// Returns the whole detail if it contains no such output.
 ///
-/// A list shows only the start of a detail, which is the same for every trap and repeats the
-/// outcome column.
+/// Tables need this because they truncate the detail, and every trap's detail begins with the same
+/// text.
 pub fn last_words(detail: &str) -> &str {
     let Some((_, words)) = detail.split_once(LAST_WORDS) else {
         return detail;

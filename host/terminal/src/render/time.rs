@@ -6,8 +6,8 @@ use super::is_piped;
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
-/// Formats Unix milliseconds as UTC, such as `2026-02-03 04:05:06.789Z`. In a pipe, a `T` replaces
-/// the space.
+/// Formats Unix milliseconds as UTC, such as `2026-02-03 04:05:06.789Z`. If stdout is piped, a `T`
+/// replaces the space.
 pub fn format_timestamp(millis: u64) -> String {
     match i64::try_from(millis)
         .ok()
@@ -31,8 +31,8 @@ pub fn format_duration(millis: u64) -> String {
     }
 }
 
-/// Formats a duration for a table cell. In a pipe it is always in seconds, so that it can be
-/// sorted.
+/// Formats a duration for a table cell. If stdout is piped, the unit is always seconds, so that
+/// scripts can sort the values.
 pub fn duration_cell(millis: u64) -> String {
     if is_piped() {
         return format!("{}.{:03}s", millis / 1_000, millis % 1_000);
@@ -40,7 +40,7 @@ pub fn duration_cell(millis: u64) -> String {
     format_duration(millis)
 }
 
-/// Formats a size for a table cell. In a pipe it is a plain number of bytes.
+/// Formats a size for a table cell. If stdout is piped, the size is a plain number of bytes.
 pub fn bytes_cell(bytes: u64) -> String {
     if is_piped() {
         return bytes.to_string();
@@ -63,8 +63,8 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// Formats a number with spaces as thousands separators, such as `1 234 567`. In a pipe there are
-/// no separators.
+/// Formats a number with spaces as thousands separators, such as `1 234 567`. If stdout is piped,
+/// the separators are omitted.
 pub fn format_number(number: u64) -> String {
     let digits = number.to_string();
     if is_piped() {

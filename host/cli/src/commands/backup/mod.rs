@@ -22,7 +22,7 @@ use super::Context;
 pub(super) use restore::run as restore;
 pub(super) use save::run as save;
 
-/// The summary and size of a backup that has been read to its end.
+/// The summary and size of a backup, which are known once the whole backup has been read.
 struct BackupInfo {
     summary: Summary,
     size: u64,
@@ -74,7 +74,8 @@ fn is_standard_stream(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// Returns store options that reserve no disk space, because this store serves no clients.
+/// Returns the options for opening a store offline. No disk space is reserved, because the store
+/// serves no clients.
 fn store_options() -> EmbeddedOptions {
     EmbeddedOptions {
         reserve_bytes: 0,

@@ -71,8 +71,8 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
-/// Restores without the bodies into a temporary directory, so that it refuses exactly the backups
-/// that a restore refuses.
+/// Checks a backup by restoring it, without message bodies, into a temporary directory. The check
+/// therefore rejects exactly the backups that a real restore would reject.
 fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> Result<(), Failure> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("oncue-check-");
@@ -162,7 +162,8 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     Ok(folder)
 }
 
-/// Locks a data directory that has no running host and no store, and empties its staging directory.
+/// Locks a data directory for a restore and empties its staging directory. Fails if the directory
+/// has a store or a running host.
 fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     let folder = lock(data)?;
     let hosts = HostLock::for_restore(data)?;

@@ -16,7 +16,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::store_options;
 use crate::client::{Client, Request, decode};
 
-/// The delays between retries of a chunk, in seconds.
+/// The delays, in seconds, between attempts to download a chunk of the backup.
 const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
 pub(super) enum Source<'a> {
@@ -27,8 +27,8 @@ pub(super) enum Source<'a> {
     Directory {
         backup: Box<Backup>,
         _store: Box<Opened>,
-        /// A temporary copy of a store in an older format. The copy is opened instead of the
-        /// original, which must stay readable by the older version.
+        /// A temporary copy of the store, made if the store has an older format. The backup opens
+        /// the copy, so that the original stays readable by the older version of oncue.
         _copy: Option<Box<OlderCopy>>,
     },
     /// A stopped host's local copy of a shared store.

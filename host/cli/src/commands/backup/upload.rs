@@ -19,7 +19,8 @@ use super::{BackupInfo, Context, store_options, unwritable};
 /// The name of the temporary store in the data directory. Hosts never open a store by this name.
 const UPLOADING: &str = "uploading";
 
-/// The database timeout. Hosts derive theirs from the lease, but no host waits on a restore.
+/// The timeout for database operations during a restore. It can be longer than a host's timeout,
+/// because a restore has no lease to renew.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(
@@ -50,7 +51,8 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Connects to the database and fails early if it already has a store. The upload checks again.
+/// Connects to the database and fails early if it already contains a store. The upload repeats this
+/// check.
 fn unused(url: &str) -> Result<Postgres, Failure> {
     let database = Postgres::new(url, DATABASE_TIMEOUT).map_err(failed)?;
     database.prepare().map_err(failed)?;

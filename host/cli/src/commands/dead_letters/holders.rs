@@ -11,8 +11,8 @@ use crate::args::dead_letters::HolderArgs;
 use crate::client::{Request, decode};
 use crate::commands::Context;
 
-/// Returns the queue that `--queue` names. Without it, returns the dead-letter queue followed by
-/// the backout queues that may hold dead letters.
+/// Returns the queues to search for dead letters. This is the queue given with `--queue`, or by
+/// default the dead-letter queue followed by the backout queues.
 pub(super) fn find(
     context: &Context,
     holder: &HolderArgs,
@@ -39,8 +39,8 @@ pub(super) fn find(
     Ok(holders)
 }
 
-/// Calls `act` for each queue in `holders`. A queue that the caller has no permission for is
-/// skipped with a note. If that applies to every queue, the first permission error is returned.
+/// Calls `act` for each queue in `holders`, skipping with a note any queue for which permission is
+/// denied. If permission is denied for every queue, returns the first such error.
 pub(super) fn each(
     context: &Context,
     holders: &[String],

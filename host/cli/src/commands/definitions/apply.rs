@@ -50,8 +50,8 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     Ok(())
 }
 
-/// Prints the warnings of the changed queues. Errors are ignored, because the changes have already
-/// been applied.
+/// Fetches and prints the configuration warnings for each changed queue. Request errors are
+/// ignored, because the changes have already been applied.
 pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
     let page = context.client.list("queues", &[], None);
     let page: QueuesPage = page.and_then(|json| decode(&json)).unwrap_or_default();

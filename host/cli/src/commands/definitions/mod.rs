@@ -70,8 +70,7 @@ pub(super) struct HostDefinition {
     pub(super) name: String,
     /// The effective value of every attribute, with its origin, such as `operator` or `manifest`.
     pub(super) effective: Vec<(AttributeEntry, String)>,
-    /// Whether this is a process whose plugin file exists, even if no manifest mentions the
-    /// process.
+    /// Whether this definition is a process that has a plugin file, with or without a manifest.
     has_plugin: bool,
 }
 
@@ -127,9 +126,9 @@ fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
     Ok(all)
 }
 
-/// Returns whether `failure` is an older host's response to an endpoint that it lacks: not found
-/// for an administrator, or a denial for other callers. Only released hosts lack the endpoint, so
-/// the text that is matched here cannot change.
+/// Returns whether `failure` means that the host is too old to have the requested endpoint. Such a
+/// host responds with "not found" to an administrator and denies access to other callers. Matching
+/// the error text is safe, because those hosts are already released.
 fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }

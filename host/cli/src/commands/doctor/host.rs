@@ -24,8 +24,8 @@ const NAMED: usize = 5;
 const NO_OWNER: &str =
     "Check the database and \"oncue hosts\". Work resumes once a host can reach the database.";
 
-/// Returns a failed check if the host belongs to a shared store that has no owner. Such a host
-/// would block on every other request.
+/// Returns a failed check if no host currently owns the shared store. In that state, any further
+/// request to the host would block.
 fn without_owner(view: &HostsView) -> Option<Line> {
     let is_ownerless = view.shared && view.owner.is_none();
     is_ownerless.then(|| of_host(Line::fail("host", view.summary.as_str(), NO_OWNER)))
@@ -173,8 +173,8 @@ fn judge_plugins(plugins: &[PluginView]) -> Line {
     )
 }
 
-/// Reports queues that need an operator, because of a parked message or a handler that cannot
-/// start.
+/// Reports the queues that need an operator's attention because a message is parked or the handler
+/// cannot start.
 fn judge_queues(queues: &[QueueView]) -> Line {
     const NAME: &str = "queues";
     const BAD: &[&str] = &[

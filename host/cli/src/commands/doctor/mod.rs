@@ -26,7 +26,7 @@ fn tone(state: FindingState) -> Tone {
     }
 }
 
-/// Reads a finding that a host has reported.
+/// Parses the JSON result of one check that the host ran.
 fn parse_finding(finding: &Value) -> Option<Line> {
     let text = |name: &str| finding.get(name).and_then(Value::as_str);
     let state = FindingState::ALL

@@ -9,19 +9,19 @@ use super::events::{self, Switch};
 use super::ignored::{PROCESS_IGNORED, QUEUE_EMPTY_ONLY, QUEUE_IGNORED, READ_ONLY};
 use super::parse::{Object, Parameter};
 
-/// How one MQSC attribute is translated.
+/// The result of translating one MQSC attribute to oncue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Translation {
     /// Sets the named oncue attribute to a value in command-line syntax.
     Sets(&'static str, String),
-    /// Sets the named oncue attribute to the closest supported value, because MQ's value is out of
-    /// range. The last field explains the substitution.
+    /// Sets the named oncue attribute to the closest supported value, because the MQSC value is out
+    /// of range. The last field is an explanation for the user.
     Nearest(&'static str, String, &'static str),
     /// The attribute is accepted but has no effect, for the given reason.
     Ignored(String),
     /// The attribute is refused, with the reason and a suggested fix.
     Refused(String),
-    /// The keyword is not an attribute of this object type. The text suggests a fix.
+    /// The keyword is not an attribute of this object type. The string suggests a fix.
     Unknown(String),
     /// Enables or disables an alarm, regardless of any threshold that the command sets.
     Switches(&'static Switch, bool),
@@ -47,7 +47,7 @@ pub(super) enum Choice {
 /// How the value of an MQSC attribute is parsed and converted to an oncue value.
 #[derive(Clone, Copy)]
 enum ValueFormat {
-    /// The keyword takes no value and stands for the given oncue value.
+    /// The MQSC keyword takes no value and sets the oncue attribute to this fixed value.
     Flag(&'static str),
     /// An integer within the inclusive bounds.
     Number(u64, u64),
@@ -192,7 +192,8 @@ pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
     ours == "component" || known.iter().any(|(_, name, _)| *name == ours)
 }
 
-/// Returns the closest supported setting for a number that MQ allows but oncue does not.
+/// Returns the closest supported value for a numeric attribute whose value is valid in IBM MQ but
+/// not in oncue.
 fn nearest(keyword: &str, text: Option<&str>) -> Option<Translation> {
     let (name, value, why) = match (keyword, text?.parse::<u64>().ok()?) {
         ("MAXDEPTH", 0) => (
@@ -290,8 +291,9 @@ pub(super) fn name(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Formats an oncue attribute as MQSC parameters, each with its keyword. The result is empty if
-/// MQSC has no equivalent, and has two entries for an alarm's threshold and event switch.
+/// Formats an oncue attribute as MQSC parameters, each paired with its keyword. Returns no
+/// parameters if MQSC has no equivalent. An alarm attribute gives two parameters: its threshold and
+/// its event switch.
 pub(super) fn shown(object: Object, ours: &str, value: &str) -> Vec<(&'static str, String)> {
     let Some(switch) = events::over(ours).filter(|_| object != Object::Process) else {
         return shown_alone(object, ours, value).into_iter().collect();

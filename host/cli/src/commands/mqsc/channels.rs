@@ -110,8 +110,8 @@ pub(super) fn manager_of(name: &str) -> &str {
     after.filter(|it| !it.is_empty()).unwrap_or(name)
 }
 
-/// Returns a report line explaining that a new channel is named after the remote queue manager, and
-/// that its token must be set outside MQSC.
+/// Returns a report line for a new channel. The line explains that the channel is named after the
+/// remote queue manager, and that MQSC cannot set the channel's token.
 pub(super) fn assumed(name: &str) -> AttributeReport {
     AttributeReport {
         outcome: Outcome::Assumed,

@@ -83,7 +83,8 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
     })
 }
 
-/// Merges the first two entries, the name and the type, so that they print on one line.
+/// Merges the first two `DISPLAY` attributes (object name and type), so that they print on one
+/// line.
 fn join_head(chosen: &mut Vec<(String, String)>) {
     if chosen.len() > 1 {
         let (_, kind) = chosen.remove(1);

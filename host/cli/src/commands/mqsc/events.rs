@@ -9,10 +9,10 @@
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Switch {
     pub(super) keyword: &'static str,
-    /// The MQSC values that enable the event. `DISPLAY` shows the first.
+    /// The MQSC values that enable the event. `DISPLAY` prints the first value in this list.
     pub(super) on: &'static [&'static str],
     pub(super) off: &'static str,
-    /// The MQSC keyword of the event's threshold, which corresponds to `attribute` in oncue.
+    /// The MQSC keyword that sets the event's threshold, such as `QDEPTHHI`.
     pub(super) level: &'static str,
     pub(super) attribute: &'static str,
     /// The value of the oncue attribute that disables the alarm.
@@ -100,8 +100,8 @@ impl Switch {
         pairs.push((self.attribute.to_owned(), value.to_owned()));
     }
 
-    /// Converts an oncue attribute value into the MQSC switch parameter and threshold to display. A
-    /// disabled alarm shows MQ's default threshold.
+    /// Returns the MQSC event switch and threshold that `DISPLAY` prints for an oncue alarm value.
+    /// For a disabled alarm, the threshold is IBM MQ's default.
     pub(super) fn shown<'a>(&self, value: &'a str) -> (String, &'a str)
     where
         'static: 'a,

@@ -48,8 +48,8 @@ impl Translated {
             .any(|told| told.outcome == Outcome::Refused)
     }
 
-    /// Applies the command's event switches to its alarm thresholds. `kept` supplies the values
-    /// that are in effect without this command.
+    /// Enables or disables alarm thresholds according to the command's event switches, such as
+    /// `QDPHIEV`. `kept` supplies the current values of attributes that the command does not set.
     fn settle(&mut self, kept: Option<&HostDefinition>) {
         for (switch, is_on) in &self.switches {
             switch.settle(*is_on, &mut self.pairs, |name| {
@@ -85,8 +85,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Prints the warnings of the changed queues. Call this at the end of the script, because a
-    /// queue's process may be defined after the queue.
+    /// Prints the configuration warnings for the queues that the script changed. Call this at the
+    /// end of the script, because a queue's process may be defined after the queue.
     pub(super) fn warn(&self) {
         if !self.changed.is_empty() {
             warn_of_queues(self.context, &self.changed);
@@ -241,8 +241,8 @@ impl<'a> Executor<'a> {
         Ok(report(format!("{whom} is deleted"), false))
     }
 
-    /// Looks up a definition. Returns `None` if it does not exist, and `Some(None)` if it would
-    /// exist only because of an earlier command in a dry run.
+    /// Looks up a definition on the host. Returns `None` if it does not exist. In a dry run,
+    /// returns `Some(None)` if an earlier command would have created it.
     fn find(
         &self,
         what: ObjectKind,
@@ -261,8 +261,9 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// Splits the operator-set attributes of a replaced definition into those that `REPLACE` resets and
-/// those that it keeps. It keeps the attributes that MQSC cannot set, such as a schedule.
+/// Splits a definition's operator-set attributes into two lists: the attributes that `REPLACE`
+/// resets, and the attributes that it keeps. Attributes that MQSC cannot set, such as a schedule,
+/// are kept.
 fn resets(
     object: Object,
     replaced: Option<&HostDefinition>,
@@ -277,8 +278,8 @@ fn resets(
     (resets.collect(), spared)
 }
 
-/// Returns a sentence suffix that lists the attributes that `REPLACE` kept and `LIKE` did not
-/// overwrite.
+/// Returns text for the command's report that lists the attributes preserved by `REPLACE`.
+/// Attributes that `LIKE` overwrote are not listed.
 fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     spared.retain(|name| set.iter().all(|(known, _)| known != name));
     if spared.is_empty() {
@@ -404,7 +405,7 @@ fn translate(command: &MqscCommand) -> Translated {
     translated
 }
 
-/// Adds the MQ defaults that a script relies on without stating them, such as `NOTRIGGER`.
+/// Adds the IBM MQ default values, such as `NOTRIGGER`, that scripts rely on implicitly.
 fn assume(translated: &mut Translated, command: &MqscCommand) {
     if command.verb == Verb::Define && command.object == Object::Channel {
         translated.told.push(channels::assumed(&command.name));

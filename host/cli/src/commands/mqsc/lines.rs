@@ -81,8 +81,8 @@ fn lines(script: &str) -> impl Iterator<Item = &str> {
         .map(|line| without_sequence_number(line.trim_start_matches('\u{feff}')).trim_end())
 }
 
-/// Strips a z/OS sequence number from the end of a line. No MQSC line ends in digits, so digits
-/// that end in column 80 must be a sequence number.
+/// Strips a z/OS sequence number from the end of a line. Digits that end in column 80 must be a
+/// sequence number, because valid MQSC lines never end in digits.
 fn without_sequence_number(line: &str) -> &str {
     let Some((at, _)) = line.char_indices().nth(RECORD - SEQUENCE) else {
         return line;

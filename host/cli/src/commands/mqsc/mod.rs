@@ -38,7 +38,8 @@ const MAX_SCRIPT: u64 = 64 << 20;
 /// The maximum number of commands in an MQSC script.
 const MAX_COMMANDS: usize = 500_000;
 
-/// The maximum number of bytes of a command echoed in JSON output. Every valid command fits.
+/// The maximum number of bytes of a command that the JSON report includes. No valid command is
+/// longer.
 const JSON_LENGTH: usize = parse::MAX_COMMAND;
 
 /// The space character in EBCDIC.

@@ -8,12 +8,12 @@ use std::collections::HashMap;
 
 use super::{channels, foreign};
 
-/// The maximum length of an MQSC command in bytes. It fits every attribute value that a host
-/// accepts.
+/// The maximum length of an MQSC command, in bytes. This is enough for any attribute value that a
+/// host accepts.
 pub(super) const MAX_COMMAND: usize = 32 << 10;
 
-/// The maximum number of keywords in an MQSC command. MQ's largest object, the queue manager, has
-/// fewer than half as many.
+/// The maximum number of keywords in an MQSC command. This is more than twice the number of
+/// attributes of any IBM MQ object.
 const MAX_KEYWORDS: usize = 400;
 
 /// A supported MQSC verb.

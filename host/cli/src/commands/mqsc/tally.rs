@@ -19,7 +19,8 @@ pub(super) struct Tally {
     unknown: usize,
     /// The number of commands refused for each unsupported object type.
     foreign: BTreeMap<String, usize>,
-    /// The starting line numbers of the commands that were refused for any other reason.
+    /// The starting line numbers of the refused commands, excluding commands for unsupported object
+    /// types.
     lines: Vec<usize>,
 }
 
@@ -43,7 +44,7 @@ impl Tally {
         self.unknown >= MAX_UNKNOWN
     }
 
-    /// Returns sentences that summarize the refused commands.
+    /// Returns the summary lines about the refused commands.
     pub(super) fn refusals(&self) -> Vec<String> {
         let mut sentences = Vec::new();
         if !self.foreign.is_empty() {

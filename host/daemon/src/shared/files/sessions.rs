@@ -9,8 +9,8 @@ use oncue_store::cluster::Member;
 
 const NAME: &str = "sessions";
 
-/// Removes all login sessions from this host, and returns them serialized if it still holds the
-/// lease.
+/// Removes all console login sessions from this host. Returns the serialized sessions if this host
+/// still holds the store's lease.
 pub(super) fn take(member: &Member, access: &Access) -> Option<Vec<u8>> {
     access
         .take_sessions(now(member))

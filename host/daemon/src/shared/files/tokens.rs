@@ -22,7 +22,8 @@ use crate::shared::joining::with_retries;
 
 const NAME: &str = "tokens";
 
-/// The key of the status note in which a host reports the revision of the tokens that it is using.
+/// The key under which a host publishes to the other hosts which revision of the tokens it is
+/// using.
 const IN_EFFECT: &str = "tokens-revision";
 
 /// A handle to the token synchronizer. Its thread exits when the last clone is dropped.
@@ -36,7 +37,8 @@ struct Exchange {
     set: TokenSet,
     /// The state of the local tokens file when it was last merged with `revision`.
     merged: Option<Local>,
-    /// This host's membership and access control. `None` until startup is complete.
+    /// This host's membership in the shared store, and its access control. `None` until startup is
+    /// complete.
     host: Option<(Arc<Member>, Access)>,
     /// The token revision that this host last reported to the other hosts.
     reported: String,
@@ -65,8 +67,8 @@ impl From<OutOfSync> for io::Error {
 }
 
 impl SharedTokens {
-    /// Merges the local tokens with the database's. This must happen before the host decides
-    /// whether it is safe to listen.
+    /// Merges the local tokens with the tokens in the database. Call this before binding the
+    /// listener, because the host's security check depends on whether any tokens exist.
     pub(crate) async fn fetch(database: &Postgres, data: &Path) -> Result<Self, Failure> {
         let tokens = Self(Arc::new(Mutex::new(Exchange {
             path: Tokens::path(data),
@@ -86,8 +88,8 @@ impl SharedTokens {
         merged.await.map_err(failed)
     }
 
-    /// Puts the store's current tokens into effect. An error of the kind `Unsupported` needs an
-    /// operator.
+    /// Loads and applies the shared store's current tokens. An error of kind `Unsupported` is
+    /// permanent and must be fixed by an operator.
     pub(super) fn refresh(&self) -> io::Result<()> {
         self.0.lock().merge().map(drop)
     }
@@ -126,8 +128,8 @@ impl SharedTokens {
 }
 
 impl Exchange {
-    /// Synchronizes the tokens and puts the store's tokens into effect. Returns the reason if the
-    /// local file is still out of sync.
+    /// Synchronizes the local tokens file with the database and applies the database's tokens.
+    /// Returns the reason if the local file is still out of sync.
     fn merge(&mut self) -> io::Result<Option<OutOfSync>> {
         let behind = loop {
             self.read()?;
@@ -179,7 +181,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// Returns the name of another running host that does not have this revision in effect.
+    /// Returns the name of another running host that is not yet using the current revision of the
+    /// tokens.
     fn unconfirmed_host(&self) -> io::Result<Option<String>> {
         let Some((member, _)) = &self.host else {
             return Ok(None);
