@@ -168,9 +168,9 @@ fn the_first_token_says_whom_it_keeps_out() {
     let meta = std::fs::metadata(home.data()).expect("it is made");
     assert_eq!(meta.permissions().mode() & 0o777, 0o700);
     for part in [
-        "refuses every request without one",
+        "refuses every request without a token",
         "ONCUE_TOKEN",
-        "does not administer",
+        "cannot administer",
     ] {
         assert!(first.contains(part), "{first}");
     }

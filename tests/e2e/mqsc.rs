@@ -35,7 +35,7 @@ fn the_queues_of_a_full_dump_and_of_makedef_come_over() {
         all.replace(' ', " +\n   ")
     );
     let (code, said) = mqsc(&host, dump);
-    let summary = "1 AUTHREC, 1 QMGR\n  no local queue and no process was refused";
+    let summary = "1 AUTHREC, 1 QMGR\n  no local queue or process was refused";
     assert!(code == 4 && said.contains(summary), "{said}");
 
     let zos = "DEFINE NOREPLACE QLOCAL('PAY.ZOS') QSGDISP(QMGR) STGCLASS('DEFAULT') CFSTRUCT('A1')";
@@ -100,7 +100,7 @@ fn a_file_of_unknown_words_is_given_up() {
     ] {
         let (code, said) = mqsc(&host, script);
         assert_eq!(code, 4);
-        assert!(said.contains(&format!("nothing after line {last} was done")));
+        assert!(said.contains(&format!("stopped after line {last} because")));
     }
 }
 

@@ -343,16 +343,16 @@ fn a_script_of_mq_is_brought_over() {
     assert!(talk.contains("8 commands done, 3 refused"), "{talk}");
     for wanted in [
         "queue \"ORDERS.IN\" is defined",
-        "ignored   INITQ(SYSTEM.DEFAULT.INITIATION.QUEUE)  there is no initiation queue",
+        "ignored   INITQ(SYSTEM.DEFAULT.INITIATION.QUEUE)  oncue needs no initiation queue",
         "ignored   APPLTYPE(UNIX)",
         "  QDPLOEV(DISABLED) turns the alarm off",
-        "  the alarm queue-full is always on",
+        "  the queue-full alarm is always on",
         "  service-interval = 60000ms",
         "accepted  TRIGTYPE(FIRST)",
-        "the name \"orders/alias\" has \"/\"",
+        "the name \"orders/alias\" contains \"/\"",
         "usage = transmission",
-        "there are only local queues here",
-        "queue \"NO.SUCH.QUEUE\" is not there",
+        "oncue has only local queues",
+        "queue \"NO.SUCH.QUEUE\" does not exist",
         "QUEUE(ORDERS.IN) TYPE(QLOCAL)\n     MAXDEPTH(60000)",
     ] {
         assert!(out.contains(wanted), "{wanted} in\n{out}");
@@ -372,7 +372,7 @@ fn a_script_of_mq_is_brought_over() {
 
     // Again: what is there is not defined a second time, unless it is to be replaced.
     let (_, out, _) = oncue(&host, &["mqsc", "-f", script]);
-    assert!(out.contains("is there already; add REPLACE"), "{out}");
+    assert!(out.contains("already exists; add REPLACE"), "{out}");
     assert!(
         out.contains("process \"ROUTE.ORDERS\" is replaced"),
         "{out}"

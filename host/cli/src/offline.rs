@@ -45,7 +45,8 @@ const SHOWN: &[&str] = &[
 ];
 
 fn compiler() -> Result<Compiler, Failure> {
-    let command = CompileCommand::this_binary().context("find this program, to compile with")?;
+    let command =
+        CompileCommand::this_binary().context("locate this executable to run the compiler")?;
     Ok(Compiler::Child(command))
 }
 
@@ -55,7 +56,7 @@ fn sandbox() -> Result<Sandbox, Failure> {
         slots: Some(SLOTS),
         ..SandboxConfig::default()
     };
-    Ok(Sandbox::new(config).context("the sandbox cannot be made")?)
+    Ok(Sandbox::new(config).context("the sandbox cannot be created")?)
 }
 
 /// Prints a component's exports, imports, requested grants and resource costs.
@@ -101,7 +102,7 @@ fn inspection_table(inspection: &Inspection) -> Table {
     let mut fact = |name: &str, text: String| table.row(vec![Cell::new(name), Cell::new(text)]);
     fact("digest", inspection.digest.clone());
     let what = match inspection.core_module {
-        true => ", a core module, made a component at load",
+        true => ", a core module, converted to a component when loaded",
         false => "",
     };
     fact("size", format!("{}{what}", format_bytes(inspection.size)));

@@ -80,7 +80,7 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
         return Ok(());
     }
     let fact = format!(
-        "data directory \"{}\" has had a store, but \"{}\" is missing or empty",
+        "data directory \"{}\" previously had a store, but \"{}\" is missing or empty",
         data.display(),
         store.display()
     );
@@ -170,7 +170,7 @@ impl Home {
         }
         if let Err(error) = undo_group_write(&data) {
             // Reading the tokens reports what is wrong with their file.
-            tracing::debug!(%error, "the mode of the tokens file is left as it is");
+            tracing::debug!(%error, "cannot change the permissions of the tokens file");
         }
         let home = Self {
             data,
@@ -202,8 +202,8 @@ impl Home {
 /// Removes group write permission from the tokens file. Kubernetes' `fsGroup` adds that permission
 /// to a whole volume, and the host rejects a group-writable tokens file.
 ///
-/// The permission is removed only if it gave nobody extra access, that is, if the same users could
-/// already replace the file through its directory.
+/// The permission is removed only if it gave nobody extra access: either the group could already
+/// replace the file through its directory, or only the owner can enter the directory.
 fn undo_group_write(data: &Path) -> io::Result<()> {
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
@@ -229,9 +229,9 @@ pub fn check_user(data: &Path) -> Result<(), Failure> {
         Ok(owner) if me.is_root() && owner.is_shut_out_by(me.as_raw()) => {
             let (data, user) = (data.display(), owner.user);
             let message = format!(
-                "data directory \"{data}\" belongs to user {user}, who could not open the files \
-                 that root would leave there; run this as that user (sudo -u '#{user}'), or take \
-                 the directory over (chown -R root)"
+                "data directory \"{data}\" belongs to user {user}, who would be unable to open \
+                 files created by root; run this as that user (sudo -u '#{user}'), or take the \
+                 directory over (chown -R root)"
             );
             Err(Failure::coded(Code::InvalidConfiguration, message))
         }

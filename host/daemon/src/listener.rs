@@ -32,7 +32,8 @@ pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure
         match error.kind() {
             io::ErrorKind::AddrInUse => {
                 let cure =
-                    "stop the process that is using it, or choose another address with --listen";
+                    "stop the process that is using the address, or choose another address with \
+                     --listen";
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }
             io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),

@@ -28,7 +28,7 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
     let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
     let whose = config
         .optional("store")
-        .map(|_| " (at the store's owner; each host needs it)");
+        .map(|_| " (on the store's owner; every host needs this secret)");
     secrets
         .find(name)
         .map_err(|error| error.0 + whose.unwrap_or_default())

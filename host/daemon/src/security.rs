@@ -100,7 +100,7 @@ fn warn_of_copies(files: [&str; 2]) {
         .find(|file| Path::new(file).starts_with(&copies))
     {
         tracing::warn!(
-            "\"{file}\" is a copy that systemd made at the start (LoadCredential): restart the \
+            "\"{file}\" is a copy that systemd made at startup (LoadCredential): restart the \
              service after a renewal, or name the original in tls-cert and tls-key"
         );
     }

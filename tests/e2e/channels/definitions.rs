@@ -46,7 +46,7 @@ fn a_sender_channel_of_mqsc_carries_messages() {
     mqsc(
         "DEFINE QLOCAL(OUT) USAGE(XMITQ) NOTRIGGER",
         0,
-        "always starts",
+        "starts automatically",
     );
     mqsc(&define, 0, "--token-secret");
     mqsc(
@@ -64,7 +64,11 @@ fn a_sender_channel_of_mqsc_carries_messages() {
     paris.put("ORDERS@BERLIN", b"x");
     mqsc("DISPLAY CHSTATUS(*) WHERE(STATUS EQ STOPPED)", 0, &address);
     mqsc("RESET CHANNEL(BERLIN) SEQNUM(1)", 4, "oncue channel reset");
-    mqsc("ALTER CHANNEL(BERLIN) SCYEXIT('check')", 4, "no exits");
+    mqsc(
+        "ALTER CHANNEL(BERLIN) SCYEXIT('check')",
+        4,
+        "no channel exits",
+    );
     mqsc("DEFINE CHANNEL(IN) CHLTYPE(RCVR)", 4, "1 CHANNEL");
     mqsc("START CHANNEL(BERLIN)", 0, "");
     berlin.wait_for_depth("ORDERS", 1);

@@ -206,8 +206,8 @@ fn a_brake_away_from_the_home_holds_for_clients_or_says_that_it_does_not() {
     let (paris, berlin) = pair();
     berlin.put("orders", b"m");
     let got = berlin.post("/v1/queues/orders/get", b"").expect(200);
-    paris.says("pause --queue orders", 0, "applies here only");
-    paris.says("trigger off orders", 0, "applies here only");
+    paris.says("pause --queue orders", 0, "applies only to this");
+    paris.says("trigger off orders", 0, "applies only to this");
     paris.says("queue alter orders put=disabled get=disabled", 0, "");
     paris.says("put orders m", 4, "[put-disabled]");
     paris.says("get orders", 4, "[get-disabled]");

@@ -58,7 +58,7 @@ fn token_and_certificates_are_renewed_without_a_restart() {
     trust(&paris);
     fails("a CA in ca-file");
     trust(&berlin);
-    paris.says("channel ping berlin", 0, "was answered");
+    paris.says("channel ping berlin", 0, "got a ping response");
     paris.put("orders@berlin", b"1");
     paris.wait_for_depth("to.berlin", 0);
 

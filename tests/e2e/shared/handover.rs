@@ -165,7 +165,7 @@ fn clients_are_served_while_a_handover_waits_for_a_task_which_is_cut_off_uncharg
     thread::scope(|scope| {
         scope.spawn(|| b.post("/v1/handover", b"").expect(200));
         until("the handover", || {
-            a.log().contains("once its tasks have ended")
+            a.log().contains("once the running tasks have finished")
         });
         b.put("sleeps", b"get");
         assert!(is_owner(&a));
@@ -214,7 +214,7 @@ fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
     until("a fit follower", || {
         oncue(&b, &["handover"]).2.contains("host \"a\" is drained")
     });
-    says(&a, "drain b --wait 0s", 1, "no host that is not drained");
+    says(&a, "drain b --wait 0s", 1, "every other host is drained");
     says(&a, "drain a --undo", 0, "");
     until("the waiting drain", || is_owner(&a));
     a.stop();

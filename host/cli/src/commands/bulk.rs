@@ -79,10 +79,10 @@ pub(super) fn ask(
 
 fn interruption_note(doing: &str) -> &'static str {
     if doing == REDRIVING {
-        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels it \
-         during that wait, but not once messages move"
+        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels the \
+         redrive only until it starts moving messages"
     } else {
-        "Ctrl-C does not stop this: the host finishes the work"
+        "Ctrl-C does not stop this operation; the host completes it anyway"
     }
 }
 

@@ -233,7 +233,10 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
     let request = Request::post(&["channels", name, "ping"]).wait(wait * tries);
     let answer = context.client.ask(request)?;
     let ping: PingView = decode(&answer)?;
-    let answered = format!("channel \"{name}\" was answered in {} ms", ping.round_trip);
+    let answered = format!(
+        "channel \"{name}\" got a ping response in {} ms",
+        ping.round_trip
+    );
     let faults: Vec<_> = ping.mismatch.into_iter().chain(ping.failing).collect();
     if faults.is_empty() {
         return Ok((answer, answered));
@@ -246,7 +249,7 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let name = args.channel.as_str();
     let view = fetch(context, name)?;
     if view.state != "stopped" {
-        let message = format!("{}; only a stopped one can be reset", headline(&view));
+        let message = format!("{}; only a stopped channel can be reset", headline(&view));
         return Err(Failure::coded(Code::ChannelNotStopped, message));
     }
     let (queue, waiting) = (&view.transmission_queue, messages(view.depth));
@@ -259,7 +262,8 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         let choices = [
             "--resend sends the messages that may already have been delivered, at the risk of \
              duplicates",
-            "--set-aside moves them to the dead-letter queue, to be redriven or discarded",
+            "--set-aside moves the in-doubt messages to the dead-letter queue, to be redriven or \
+             discarded",
         ];
         stakes.extend(choices.map(str::to_owned));
         let message = "nothing was done; choose --resend or --set-aside";

@@ -334,8 +334,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     stayed(
         context,
         result.stayed,
-        "their queue was deleted or is being cleared, or they are in flight, or they need \
-         --reason not-permitted",
+        "their original queue was deleted or is being cleared, they are in flight, or they must \
+         be selected with --reason not-permitted",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));
@@ -417,7 +417,7 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
         },
     )?;
     for queue in spared {
-        let note = format!("backout queue \"{queue}\" was left alone; name it with --queue");
+        let note = format!("backout queue \"{queue}\" was skipped; select it with --queue");
         context.screen.say(&note);
     }
     Ok(())

@@ -73,8 +73,8 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
     }
     let can_succeed = |it: &HostView| it.can_take_over && !view.drained_hosts.contains(&it.name);
     let obstacle = match hosts.owner.is_none() || hosts.hosts.iter().any(can_succeed) {
-        true => "it has not handed the store over yet",
-        false => "it owns the store, and no host that is not drained can take over",
+        true => "the host has not handed the store over yet",
+        false => "the host owns the store, and every other host is drained or unable to take over",
     };
     Ok(Some(obstacle.to_owned()))
 }

@@ -22,7 +22,7 @@ use crate::client::Request;
 const MAX_INLINE: usize = 64 << 10;
 
 const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests, and \"oncue test\" \
-    really sends them, with this message, at every run; \"oncue replay\" sends none";
+     really sends them each time it runs this case; \"oncue replay\" sends none";
 
 /// Exports a failed task as a test case.
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {

@@ -36,7 +36,10 @@ pub(super) fn show(context: &Context, queue: &str) -> Result<(), Failure> {
 pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), Failure> {
     let (name, to) = (args.queue.as_str(), args.to.as_str());
     if args.force {
-        let what = format!("changing the home of queue \"{name}\" without the other managers");
+        let what = format!(
+            "changing the home of queue \"{name}\" without coordinating with the other queue \
+             managers"
+        );
         context.screen.say(&format!(
             "run this with --force on \"{to}\" first, then on the other queue managers; order, \
              leases and idempotency keys are not kept"

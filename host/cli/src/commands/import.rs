@@ -53,9 +53,9 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
         if imported > 0 {
-            failure
-                .faults
-                .push(format!("{said} before that; a repeat skips them"));
+            failure.faults.push(format!(
+                "{said} before the error; repeating the import skips them"
+            ));
         }
         return Err(failure);
     }
@@ -66,7 +66,10 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     done(context, &json, &format!("queue \"{queue}\": {said}"))?;
     for (skipped, why) in [
         (present, "the original is still on the host"),
-        (repeated, "imported before; a new --label imports again"),
+        (
+            repeated,
+            "imported before; use a new --label to import them again",
+        ),
         (
             expired,
             "expired; remove \"expires\" from a line to keep it",

@@ -44,7 +44,7 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
         done(
             context,
             &answer,
-            &format!("lease {token}: the message is given back"),
+            &format!("lease {token}: the message was returned to its queue"),
         )?;
     }
     Ok(())

@@ -25,8 +25,8 @@ pub(super) fn run(context: &Context, args: &IdArg) -> Result<(), Failure> {
         screen.text(&tree(&lineage.messages, &id).join("\n"))?;
         if lineage.truncated {
             screen.say(
-                "only the closest relatives are shown; run this command on one of them \
-                 to see more",
+                "only the most closely related messages are shown; run this command on one of \
+                 them to see more",
             );
         }
         Ok(())

@@ -41,7 +41,7 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
 
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("plugins", &[], None)?;
-    let none = "no plugin is known yet; drop one into the plugins directory";
+    let none = "no plugin is known yet; copy a component into the plugins directory";
     context.present(&answer, |page| context.screen.table(&table(page), none))
 }
 

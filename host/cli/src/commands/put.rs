@@ -50,9 +50,10 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     }
     let body = read_body(args)?;
     if looks_like_json_lines(&body) {
-        context
-            .screen
-            .say("these lines of JSON are put as one message; --lines puts one for each");
+        context.screen.say(
+            "these JSON lines are put as a single message; use --lines to put one message \
+                 per line",
+        );
     }
     if args.count == 1 {
         return putter.one(body);
@@ -352,7 +353,8 @@ fn read_body(args: &PutArgs) -> Result<Vec<u8>, Failure> {
         (Some(_), _) => read_whole("stdin", io::stdin().lock()),
         (None, Some(path)) => read_whole(&path.display().to_string(), open(path)?),
         (None, None) => {
-            let message = "no body is given; write it, name a --file, or write - for stdin";
+            let message =
+                "no body is given; pass it as an argument, use --file, or pass - to read stdin";
             Err(Failure::new(Exit::Usage, message))
         }
     }
@@ -381,7 +383,7 @@ fn open_lines(args: &PutArgs) -> Result<Box<dyn BufRead>, Failure> {
         }
         (_, Some(path)) => Ok(Box::new(BufReader::new(open(path)?))),
         (None, None) if io::stdin().is_terminal() => {
-            let message = "no lines are given; name a --file, or write - to type them";
+            let message = "no lines are given; use --file, or pass - to read them from stdin";
             Err(Failure::new(Exit::Usage, message))
         }
         _ => Ok(Box::new(BufReader::new(io::stdin()))),

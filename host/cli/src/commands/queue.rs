@@ -222,7 +222,9 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     let answer = bulk::ask(context, request, "retrying", name)?;
     let Retried { retried } = decode(&answer)?;
     let what = if retried == 0 {
-        format!("nothing waits for a retry; for dead letters: oncue dlq redrive --from {name}")
+        format!(
+            "no message is waiting for a retry; for dead letters: oncue dlq redrive --from {name}"
+        )
     } else {
         format!("{} stopped waiting for a retry", messages(retried))
     };

@@ -80,13 +80,16 @@ fn last_task(context: &Context, queue: &QueueName, id: MessageId) -> Result<Stri
     let letter: MessageJson = context
         .client
         .read(request.header("accept", "application/json"))?;
-    letter.dead_letter.and_then(|record| record.task).ok_or_else(|| {
-        let text = format!(
-            "message {id} was not moved to \"{queue}\" by a handler's failure; name one of: oncue \
-             tasks --failed"
-        );
-        Failure::new(Exit::Refused, text)
-    })
+    letter
+        .dead_letter
+        .and_then(|record| record.task)
+        .ok_or_else(|| {
+            let text = format!(
+                "message {id} was not moved to \"{queue}\" by a handler's failure; choose a task \
+             from: oncue tasks --failed"
+            );
+            Failure::new(Exit::Refused, text)
+        })
 }
 
 fn read(source: &Path) -> Result<String, Failure> {

@@ -33,7 +33,9 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     let request = Request::get(&["queues", queue, "messages", &id]).raw_response();
     let original = context.client.send(request)?.body;
     let file = tempfile::NamedTempFile::with_prefix("oncue-body-");
-    let file = file.context("make a file for the editor")?.into_temp_path();
+    let file = file
+        .context("create a temporary file for the editor")?
+        .into_temp_path();
     let body = edit(&file, &original)?;
     send(context, args, Some(body)).map_err(|mut failure| {
         if let Ok(path) = file.keep() {
@@ -95,8 +97,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         Some(Err(binary)) => edit["body-base64"] = to_base64(binary.as_bytes()).into(),
         None => {}
     }
-    let unknown = "whether the copy was put is not known; look at its queue before you repeat \
-                   this, unless you gave an --idempotency-key";
+    let unknown = "whether the copy was put is not known; check the destination queue before you \
+         retry, unless you gave an --idempotency-key";
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
     let request = request.query("remove", args.remove.then_some(true));
     let answer = context

@@ -19,9 +19,11 @@ pub(super) fn run(context: &Context, command: &TargetCommand) -> Result<(), Fail
         .client
         .ask(Request::post(&["targets", name, verb]))?;
     let state = match decode::<TargetView>(&answer)?.circuit.as_str() {
-        "open" => "the next message that is due probes it; see \"oncue target list\"",
+        "open" => {
+            "the next available message is used to probe the target; see \"oncue target list\""
+        }
         "probing" => "a probe is under way; see \"oncue target list\"",
-        "off" => "it has no circuit breaker; set target.breaker=on for one of its queues",
+        "off" => "the target has no circuit breaker; set target.breaker=on for one of its queues",
         _ => "its circuit is closed",
     };
     done(context, &answer, &format!("target \"{name}\": {state}"))

@@ -106,7 +106,7 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
 
 fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
     context.screen.say(&format!(
-        "token \"{}\" ({}) is in {}; keep what is printed above, it is not shown again",
+        "token \"{}\" ({}) is in {}; save the token printed above, because it is not shown again",
         args.name,
         args.role,
         path.display()
@@ -117,14 +117,14 @@ fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
 fn warn(context: &Context, role: Role) {
     let screen = &context.screen;
     screen.say(&format!(
-        "it is the only token: within a second a host on this directory refuses every request \
-         without one. Give it to commands in {TOKEN_VARIABLE} or a file (--token-file), to the \
-         console at /login, to programs as the header \"authorization: Bearer TOKEN\"; make one \
-         for each application"
+        "this is the only token. Within a second, a host on this directory refuses every request \
+         without a token. Commands read the token from {TOKEN_VARIABLE} or --token-file, the \
+         console asks for it at /login, and programs send the header \"authorization: Bearer \
+         TOKEN\". Create a separate token for each application"
     ));
     if role != Role::Admin {
         screen.say(&format!(
-            "role {role} does not administer the host: make a token for that too, with \"oncue \
+            "role {role} cannot administer the host; also create an admin token with \"oncue \
              token create NAME --role admin\""
         ));
     }
@@ -140,7 +140,7 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
     let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
     if data.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(
-            "data directory \"{}\" does not exist; name the host's with --data-dir",
+            "data directory \"{}\" does not exist; give the host's data directory with --data-dir",
             data.display()
         );
         return Err(Failure::coded(Code::NotFound, message));

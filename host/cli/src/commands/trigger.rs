@@ -60,6 +60,6 @@ fn only_here(answer: &Value) -> Result<String, Failure> {
     }
     let home = plain(&queue.attributes["home"]);
     Ok(format!(
-        "; this applies here only, and the queue's tasks run at \"{home}\""
+        "; this applies only to this queue manager, but the queue's tasks run at \"{home}\""
     ))
 }

@@ -64,9 +64,9 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "if in doubt, stop the host and remove the copy, which it then downloads again; \
-         \"oncue backup\" through any host reads every message, and with --data-dir it saves \
-         the copy if the database is lost";
+    let cure = "if the copy may be damaged, stop the host and remove the copy, and the host \
+         downloads it again. To check every message, run \"oncue backup\" against any host. \
+         If the database is lost, \"oncue backup --data-dir\" saves the copy";
     refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {

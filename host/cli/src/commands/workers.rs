@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
         }
         for host in &view.drained_hosts {
             screen.line(&format!(
-                "host {host} is drained: it owns the store only while no other can"
+                "host {host} is drained: it owns the store only while no other host can"
             ))?;
         }
         Ok(())
@@ -43,7 +43,7 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
         let (fact, cure) = match it.state.as_str() {
             "lost" => (
                 "is lost".to_owned(),
-                "start it again, or drain it if it is gone for good",
+                "restart the worker, or drain it if it is permanently gone",
             ),
             // A disconnected, drained worker was retired on purpose, so it is not reported.
             "drained" if it.connected => return Some(drained(&it.name)),

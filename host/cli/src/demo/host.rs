@@ -162,7 +162,7 @@ impl HostProcess {
             match self.child.try_wait() {
                 Ok(Some(status)) if status.success() => return Ok(()),
                 Ok(Some(status)) => {
-                    let message = format!("the demo's host ended with {status}");
+                    let message = format!("the demo's host exited with {status}");
                     return Err(Failure::new(Exit::Failed, message));
                 }
                 Ok(None) => std::thread::sleep(POLL_INTERVAL),
@@ -175,7 +175,7 @@ impl HostProcess {
         let _ = self.child.wait();
         Err(Failure::new(
             Exit::Failed,
-            "the demo's host did not end and was killed",
+            "the demo's host did not exit and was killed",
         ))
     }
 }

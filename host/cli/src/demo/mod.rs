@@ -71,7 +71,7 @@ pub(crate) fn run(
     };
     let screen = Screen::standard(Format::Table, globals.quiet);
     let home = tempfile::Builder::new().prefix("oncue-demo-").tempdir();
-    let home = home.context("make a directory for the demo")?;
+    let home = home.context("create a directory for the demo")?;
     let mut demo = Demo::start(screen, home.path(), &args.listen)?;
     demo.define_outputs()?;
     demo.drop_plugins(&samples)?;
@@ -93,7 +93,7 @@ pub(crate) fn run(
     // Keep the directory for debugging.
     let kept = home.keep();
     let message = format!(
-        "the sums do not agree; see {}",
+        "the demo's totals do not match; see {}",
         kept.join("host.log").display()
     );
     Err(Failure::new(Exit::Failed, message))
@@ -364,7 +364,7 @@ fn custom_section(name: &str, content: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u8::try_from(bytes).expect("short enough for one byte of LEB128");
     assert!(
         name.len() + content.len() < 127,
-        "longer sections need a longer length"
+        "the section length must fit in one byte"
     );
     let mut section = vec![
         0,

@@ -140,7 +140,7 @@ async fn serve_project(
     tokio::select! {
         done = end_all => done,
         signal = signals.next(|| {}) => {
-            let message = format!("ended at once by a second signal ({signal})");
+            let message = format!("exited immediately on a second signal ({signal})");
             Err(Failure::new(Exit::Failed, message))
         }
     }
@@ -304,8 +304,8 @@ impl DevLoop<'_> {
         self.chain += 1;
         if self.chain >= MAX_CHAIN {
             self.dirty = false;
-            let line = "files keep changing during the build, so the next build waits for \
-                 another change; list the files that the build writes under ignore";
+            let line = "files keep changing during the build, so the next build waits for another \
+                 change; add the files that the build writes to the project's ignore list";
             return self.reporter.say("waiting", line, json!({}));
         }
         self.build().await
@@ -339,7 +339,7 @@ impl DevLoop<'_> {
         if !self.with_cases || !cases.is_some_and(|cases| cases.is_dir()) {
             return Ok(());
         }
-        let program = std::env::current_exe().context("find this program, to test with")?;
+        let program = std::env::current_exe().context("locate this executable to run the tests")?;
         let mut command = Command::new(program);
         // Fault injection is meant for before a commit, not for every save.
         command.args(["test", ".", "--faults", "none"]);

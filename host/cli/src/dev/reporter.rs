@@ -252,7 +252,7 @@ impl<'a> Reporter<'a> {
 }
 
 /// The explanation that is printed for a parked message.
-const PARKED: &str = "neither its backout queue nor the dead-letter queue takes it";
+const PARKED: &str = "neither its backout queue nor the dead-letter queue accepts it";
 
 fn headline(record: &TaskRecord) -> String {
     let took = record

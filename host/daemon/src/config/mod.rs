@@ -251,7 +251,7 @@ impl Config {
     pub fn text(&self, name: &str) -> &str {
         match self.value(name) {
             Value::Text(text) => text,
-            other => unreachable!("setting {name} is no text but {other:?}"),
+            other => unreachable!("setting {name} is not text but {other:?}"),
         }
     }
 
@@ -260,7 +260,7 @@ impl Config {
     pub fn number(&self, name: &str) -> Option<u64> {
         match self.value(name) {
             Value::Number(number) => *number,
-            other => unreachable!("setting {name} is no number but {other:?}"),
+            other => unreachable!("setting {name} is not a number but {other:?}"),
         }
     }
 

@@ -85,7 +85,7 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
         let cure = "Set the clock, because schedules and token expiry depend on it.";
         return Line::fail(
             NAME,
-            format!("{shown}, before this program was written"),
+            format!("{shown}, which is before this program was written"),
             cure,
         );
     }
@@ -128,8 +128,8 @@ fn judge_time_service(by_systemd: bool, service: Option<&str>, contained: bool) 
         (false, None) => Line::warn(
             NAME,
             "no time service found",
-            "Run a time service (systemd-timesyncd, chrony): expiries, schedules and the order \
-             of logs on several machines depend on it.",
+            "Run a time service (systemd-timesyncd, chrony). Expiry times, schedules and the \
+             order of logs across machines depend on an accurate clock.",
         ),
     }
 }

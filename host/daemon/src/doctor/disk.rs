@@ -54,7 +54,7 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
     if config.is_on("volatile") {
         return vec![Line::warn(
             NAME,
-            "none: everything is in memory (volatile)",
+            "none: all data is kept in memory (volatile)",
             "A restart loses all messages. Turn \"volatile\" off to keep them.",
         )];
     }
@@ -122,7 +122,11 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
     };
     if !metadata.is_dir() {
         let fact = format!("\"{}\" is not a directory", there.display());
-        return Line::fail(name, fact, "Move it away, or name another directory.");
+        return Line::fail(
+            name,
+            fact,
+            "Move the file that is at this path, or choose another directory.",
+        );
     }
     if let Err(error) = tempfile::NamedTempFile::new_in(there) {
         let fact = format!("\"{}\" cannot be written to: {error}", there.display());
@@ -149,9 +153,11 @@ fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
         io::ErrorKind::StorageFull if free_inodes == Some(0) => NO_INODES,
         io::ErrorKind::StorageFull => "The disk is full: free some space.",
         io::ErrorKind::QuotaExceeded => "The user's quota of space or inodes is used up: raise it.",
-        io::ErrorKind::ReadOnlyFilesystem => "Mount the file system writable, or name another.",
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "Mount the file system writable, or choose another directory."
+        }
         io::ErrorKind::PermissionDenied => {
-            "Make the host's user its owner (chown), or use another directory."
+            "Make the host's user the directory's owner (chown), or use another directory."
         }
         _ => "Check the disk and the kernel's log, or name another directory.",
     }
@@ -197,13 +203,13 @@ fn judge_kind(name: &'static str, magic: u32, is_data: bool) -> Line {
         ),
         (_, Some(kind)) if is_data => Line::warn(
             name,
-            format!("{kind}, over a network or in user space"),
+            format!("{kind}, a network or user-space (FUSE) file system"),
             "Durability depends on this file system's locking and fsync. Use a local disk or a \
              block device.",
         ),
         (_, Some(kind)) => Line::warn(
             name,
-            format!("{kind}, over a network or in user space"),
+            format!("{kind}, a network or user-space (FUSE) file system"),
             "This file system does not report changes made by other machines, so new plugins are \
              found only by the periodic scan (\"plugin-rescan\").",
         ),
@@ -289,7 +295,7 @@ fn recorded_syncs(times: &Distribution) -> Syncs {
     Syncs {
         usual,
         fact: format!(
-            "{count} since the start, {} on average, {longest}",
+            "{count} since the host started, {} on average, {longest}",
             short(usual)
         ),
     }
@@ -436,7 +442,7 @@ mod tests {
         measured.classes[3] = 38;
         measured.classes[6] = 2;
         let bound = short(Duration::from_micros(BOUNDS[6]));
-        let wanted = format!("40 since the start, 1.0ms on average, none above {bound}");
+        let wanted = format!("40 since the host started, 1.0ms on average, none above {bound}");
         assert_eq!(recorded_syncs(&measured).fact, wanted);
         let refused = io::Error::other("too many");
         check(

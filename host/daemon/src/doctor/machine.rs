@@ -75,8 +75,8 @@ fn judge_mappings(maps: Option<u64>, allowed: u32, configured: Option<u64>) -> L
                 "{known} allows {allowed_text} task slots, {} are configured",
                 format_number(wanted)
             ),
-            "Raise it (sysctl vm.max_map_count=262144), or lower \"slots\". Until then, the host \
-             uses only the allowed number.",
+            "Raise the memory mapping limit (sysctl vm.max_map_count=262144), or lower \"slots\". \
+             Until then, the host uses only the allowed number.",
         ),
         Some(wanted) => Line::ok(
             NAME,
@@ -123,8 +123,8 @@ fn judge_pool(wanted: u32, slots: u32, pooled: bool, address_space: Option<u64>)
     const NAME: &str = "instance pool";
     let limit = address_space.map(|bytes| format!(" (limit {})", format_bytes(bytes)));
     let limit = limit.unwrap_or_default();
-    let cure = "Allow more address space (\"ulimit -v unlimited\", no LimitAS= in the unit; it is \
-                reserved, not used), or lower \"slots\".";
+    let cure = "Allow more address space (\"ulimit -v unlimited\", no LimitAS= in the systemd \
+         unit), or lower \"slots\". The address space is only reserved and uses no memory.";
     let slots_text = format_number(u64::from(slots));
     if !pooled {
         let fact = format!("cannot be reserved{limit}; tasks will start more slowly");

@@ -93,8 +93,8 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
         .map(|host| host.version.as_str())
         .collect();
     if versions.len() > 1 {
-        let cure =
-            "Finish the upgrade, because a host of any of these versions may become the owner.";
+        let cure = "Finish upgrading all hosts, because a host of any version may become the \
+             store's owner.";
         lines.push(Line::warn(
             "host versions",
             Vec::from_iter(versions).join(", "),

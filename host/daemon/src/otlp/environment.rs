@@ -61,7 +61,7 @@ impl Environment {
         }
         let other = self.get(EXPORTER).filter(|_| !self.asks_for_otlp())?;
         Some(format!(
-            "{EXPORTER} is {other:?}, and the only exporter here is otlp"
+            "{EXPORTER} is {other:?}, but only the otlp exporter is supported"
         ))
     }
 
@@ -142,7 +142,8 @@ impl Environment {
             }
             SAMPLER => (
                 value.starts_with("parentbased_"),
-                "applies only to traces that start here; others are sampled if their parent is",
+                "applies only to traces that start on this host; other traces follow their \
+                 parent's sampling decision",
             ),
             SAMPLER_ARG => (
                 self.sampler_argument().is_some(),

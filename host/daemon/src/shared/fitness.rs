@@ -141,7 +141,7 @@ impl Fitness {
             .elapsed();
         let why = failures.first()?;
         (lasted >= self.member.lease() * UNREACHED_LEASES)
-            .then(|| format!("other hosts cannot forward to it ({why})"))
+            .then(|| format!("other hosts cannot forward requests to this host ({why})"))
     }
 
     fn missing_secret(&self, others: &[&HostReport]) -> Option<String> {

@@ -74,9 +74,9 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
         return Ok(());
     }
     Err(invalid(format!(
-        "\"{}\" is a copy of another store than {database}; check --store and --data-dir. If this \
-         host is to move there with its tokens and plugins, as after a restore, start it once \
-         with --accept-loss",
+        "\"{}\" is a copy of another store than {database}; check --store and --data-dir. To move \
+         this host with its tokens and plugins to that store, for example after a restore, start \
+         the host once with --accept-loss",
         copy.display()
     )))
 }
@@ -130,8 +130,9 @@ pub(super) async fn register(
         };
         if may_be_apart {
             return Err(invalid(format!(
-                "this host is at {} and host \"{name}\" at {url}, but a loopback address serves \
-                 one machine only; give each host a --listen or --advertise that all can reach",
+                "this host is at {} and host \"{name}\" at {url}, but a loopback address is \
+                 reachable from one machine only; give each host a --listen or --advertise \
+                 address that all hosts can reach",
                 me.url
             )));
         }

@@ -96,7 +96,9 @@ impl SharedHost<'_> {
         if is_own_fault {
             return Err(failure);
         }
-        tracing::warn!("the store was lost while the queue manager started: {failure}");
+        tracing::warn!(
+            "ownership of the store was lost while the queue manager was starting: {failure}"
+        );
         std::thread::sleep(self.member.beat());
         Ok(None)
     }
@@ -127,7 +129,10 @@ impl SharedHost<'_> {
             name = self.front.handover_due(term) => Some(name),
         };
         let deadline = self.config.duration("shutdown-deadline");
-        tracing::info!(?deadline, "giving the store up once its tasks have ended");
+        tracing::info!(
+            ?deadline,
+            "giving up ownership of the store once the running tasks have finished"
+        );
         // Tasks still running at the deadline are aborted without counting a failed attempt.
         let _ = tokio::time::timeout(deadline, term.finish_work()).await;
         let successor = match named {

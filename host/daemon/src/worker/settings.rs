@@ -58,7 +58,7 @@ pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerCli
     };
     let route = ["url", "ca-file", "insecure-http"];
     if let Some(why) = token.as_ref().and_then(|it| it.withheld(config, &route)) {
-        return Err(invalid(format!("a worker needs its token, and {why}")));
+        return Err(invalid(format!("a worker needs its token, but {why}")));
     }
     OwnerClient::new(hosts, token.map(|token| token.text()))
         .ok_or_else(|| invalid("no host is given; add --of https://NAME:PORT"))

@@ -214,7 +214,7 @@ impl Screen {
         }
         Err(Failure::new(
             Exit::Refused,
-            format!("nothing was done: \"{name}\" was not typed"),
+            format!("nothing was done: the confirmation did not match \"{name}\""),
         ))
     }
 }

@@ -32,7 +32,7 @@ impl Partial {
         // Ignore other errors, so that a network share without lock support still works.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             let path = path.display();
-            let message = format!("another backup is writing \"{path}\"; wait for it");
+            let message = format!("another backup is writing \"{path}\"; wait for it to finish");
             return Err(Failure::new(Exit::Refused, message));
         }
         Ok(Self { path, file })

@@ -49,7 +49,8 @@ pub(in crate::commands) fn run(
     }
     refuse_copy(
         data,
-        "to leave that store, stop the host and remove the copy; or name --store",
+        "to restore locally, stop the host and remove its copy of the shared store; to restore \
+         into a database, use --store",
     )?;
     let _locks = claim(data)?;
     let staging = data.join(RESTORING);
@@ -65,8 +66,8 @@ pub(in crate::commands) fn run(
     let _ = fs::remove_dir(&staging);
     BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
-        "backups do not include plugins, tokens or settings; put them in place, then start the \
-         host",
+        "backups do not include plugins, tokens or settings; restore those separately, then start \
+         the host",
     );
     Ok(())
 }
@@ -83,7 +84,7 @@ fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> R
         .or_else(|_| builder.tempdir_in(file.with_file_name(".")))
         .map_err(|error| {
             let message = format!(
-                "the check needs a temporary directory, and none can be made: {error}; set TMPDIR"
+                "cannot create a temporary directory for checking the backup: {error}; set TMPDIR"
             );
             Failure::new(Exit::Failed, message)
         })?;

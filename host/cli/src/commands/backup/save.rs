@@ -43,7 +43,8 @@ fn begin<'a>(context: &'a Context, args: &BackupArgs) -> Result<Source<'a>, Fail
 
 fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
-        let message = "a backup is not written to a terminal; name a file, or add a pipe";
+        let message =
+            "a backup cannot be written to a terminal; give a file name, or pipe the output";
         return Err(Failure::new(Exit::Usage, message));
     }
     let mut source = begin(context, args)?;
@@ -63,7 +64,8 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
         return Err(Failure::new(Exit::Usage, message));
     }
     if target.exists() && !args.force {
-        let message = format!("file \"{shown}\" exists; name another, or replace it with --force");
+        let message =
+            format!("file \"{shown}\" exists; choose another name, or replace it with --force");
         return Err(Failure::new(Exit::Refused, message));
     }
     let partial = Partial::open(target)?;

@@ -98,8 +98,10 @@ impl<'a> Source<'a> {
             Err(error) => Some(error.to_string()),
         };
         if let Some(why) = why_not {
-            let message =
-                format!("no store is found in \"{data}\": {why}; name the host's data-dir");
+            let message = format!(
+                "no store found in \"{data}\": {why}; give the host's data directory with \
+                     --data-dir"
+            );
             return Err(Failure::coded(Code::NotFound, message));
         }
         let refused = |error| match error {

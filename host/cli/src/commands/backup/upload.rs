@@ -45,8 +45,8 @@ pub(super) fn run(
     done?;
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
-        "backups do not include plugins, tokens or settings; first start the host that has \
-         them, with --store",
+        "backups do not include plugins, tokens or settings; the first host that you start with \
+         --store must be one that has those files",
     );
     Ok(())
 }
@@ -73,7 +73,8 @@ fn upload(built: &Path, database: &Postgres) -> Result<(), Failure> {
     let done = store.upload(database);
     store.close();
     done.map_err(|error| {
-        let cure = "the database has all of the backup or none of it; run this again";
+        let cure =
+            "the backup was restored either completely or not at all; run this command again";
         let is_refused = error.kind() == io::ErrorKind::AlreadyExists;
         failed(error).with_faults(Vec::from_iter((!is_refused).then(|| cure.to_owned())))
     })

@@ -25,7 +25,9 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     }
     screen.raw(text.as_bytes())?;
     if chosen.is_empty() {
-        screen.say("nothing is defined by an operator; --all shows what manifests define");
+        screen.say(
+            "no definitions were set by an operator; --all includes definitions from manifests",
+        );
     }
     Ok(())
 }

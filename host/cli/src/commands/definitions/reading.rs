@@ -47,7 +47,8 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     let Raw::Table(tables) = raw else {
         return Err(vec![
-            "it has no tables; write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
+            "the file has no tables; write [queue.NAME], [process.NAME] or [channel.NAME]"
+                .to_owned(),
         ]);
     };
     let mut wanted = Vec::new();

@@ -65,7 +65,9 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
         }
         Err(failure) if failure.exit == Exit::Unreachable => {
             let base = context.client.base();
-            let fact = format!("none at {base}; the checks below are for starting a host here");
+            let fact = format!(
+                "no host is running at {base}; the checks below are for starting a host here"
+            );
             let lines = vec![Line::ok("host", fact), address(config.text("listen"))];
             (lines, false)
         }

@@ -134,7 +134,7 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
         return choice;
     }
     if READ_ONLY.contains(&keyword) || parameter.says_local() {
-        return Translation::Ignored("MQ reports it; it sets nothing".into());
+        return Translation::Ignored("this attribute is read-only in IBM MQ".into());
     }
     let (known, ignored, empty_only): (&[Known], _, &[_]) = match object {
         Object::Channel => return channels::meaning(parameter),
@@ -150,7 +150,9 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
     }
     if keyword == "BOTHRESH" && text == Some("0") {
         return Translation::Ignored(
-            "0 is \"never\" in MQ; no message goes round for ever here, the default holds".into(),
+            "0 means unlimited retries in IBM MQ, which oncue does not allow; the default \
+             threshold applies"
+                .into(),
         );
     }
     if let Some(switch) = events::switch(keyword).filter(|_| object != Object::Process) {
@@ -176,7 +178,7 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
         Some(why) if text.unwrap_or_default().is_empty() => Translation::Ignored(why),
         Some(why) => Translation::Refused(why),
         None => Translation::Unknown(format!(
-            "it is no attribute of a {} that is known here; leave it out",
+            "not a known attribute of a {}; remove it",
             object.word()
         )),
     }
@@ -199,13 +201,17 @@ fn nearest(keyword: &str, text: Option<&str>) -> Option<Translation> {
         ("MAXDEPTH", 0) => (
             "put",
             "disabled".to_owned(),
-            "every put is refused, as in MQ; a later PUT(ENABLED) opens the queue",
+            "every put is refused, as in MQ; use PUT(ENABLED) to allow puts again",
         ),
-        ("MAXMSGL", 0) => ("max-message-length", "1".to_owned(), "the lowest here"),
+        ("MAXMSGL", 0) => (
+            "max-message-length",
+            "1".to_owned(),
+            "the lowest value that oncue allows",
+        ),
         ("BOTHRESH", count @ ..=999_999_999) if count > MAX_BACKOUT_THRESHOLD => (
             "backout-threshold",
             MAX_BACKOUT_THRESHOLD.to_string(),
-            "the highest here",
+            "the highest value that oncue allows",
         ),
         _ => return None,
     };
@@ -229,8 +235,8 @@ fn choice(parameter: &Parameter) -> Option<Translation> {
 fn read(reading: ValueFormat, text: Option<&str>) -> Result<String, String> {
     match (reading, text) {
         (ValueFormat::Flag(value), None) => Ok(value.to_owned()),
-        (ValueFormat::Flag(_), Some(_)) => Err("it takes no value".to_owned()),
-        (_, None) => Err("it has no value; write it in brackets behind it".to_owned()),
+        (ValueFormat::Flag(_), Some(_)) => Err("this keyword takes no value".to_owned()),
+        (_, None) => Err("this attribute has no value; add the value in parentheses".to_owned()),
         (ValueFormat::Number(min, max), Some(text)) => number(text, min, max),
         (ValueFormat::Millis(min, max), Some(text)) => {
             number(text, min, max).map(|number| format!("{number}ms"))
@@ -262,8 +268,8 @@ fn component(text: &str) -> Translation {
     }
     if text.contains(['/', '\\', ' ']) {
         return Translation::Refused(
-            "it names a program of the system; here it is the file of a component in the plugins \
-             directory, such as 'orders.wasm'"
+            "APPLICID cannot be a native program; name a component file in the plugins directory, \
+             such as 'orders.wasm'"
                 .to_owned(),
         );
     }
@@ -281,12 +287,14 @@ pub(super) fn name(text: &str) -> Result<(), String> {
         .collect();
     if !bad.is_empty() {
         return Err(format!(
-            "the name \"{text}\" has {bad:?}, which MQ allows in part and names here do not; use \
-             A-Z a-z 0-9 . _ -"
+            "the name \"{text}\" contains {bad:?}, which oncue does not allow in names; use A-Z \
+             a-z 0-9 . _ -"
         ));
     }
     if matches!(text, "." | "..") {
-        return Err(format!("\"{text}\" cannot be a name; use another"));
+        return Err(format!(
+            "\"{text}\" is not a valid name; choose another name"
+        ));
     }
     Ok(())
 }
@@ -421,12 +429,12 @@ mod tests {
             "INITQ(SYSTEM.DEFAULT.INITIATION.QUEUE)",
             "no initiation queue",
         );
-        ignored("QLOCAL", "BOTHRESH(0)", "never");
+        ignored("QLOCAL", "BOTHRESH(0)", "unlimited retries");
         ignored("QLOCAL", "QDPMAXEV(ENABLED)", "always on");
         refused("QLOCAL", "QDEPTHHI(101)", "from 0 to 100");
         refused("QLOCAL", "QSVCINT(1000000000)", "from 0 to 999999999");
         refused("QLOCAL", "QSVCIEV(LOW)", "use HIGH, OK or NONE");
-        refused("PROCESS", "QDPHIEV(ENABLED)", "no attribute");
+        refused("PROCESS", "QDPHIEV(ENABLED)", "not a known attribute");
         ignored("QLOCAL", "CLUSTER(' ')", "no clusters");
         ignored("PROCESS", "APPLTYPE(UNIX)", "WebAssembly component");
         refused("QLOCAL", "CLUSTER(C)", "no clusters");
@@ -434,8 +442,8 @@ mod tests {
         refused("QLOCAL", "TRIGTYPE(OFTEN)", "use FIRST, EVERY");
         refused("QLOCAL", "TRIGGER(YES)", "takes no value");
         refused("QLOCAL", "USAGE(OTHER)", "NORMAL, XMITQ");
-        refused("QLOCAL", "PROCESS('A/B')", "has \"/\"");
-        refused("QLOCAL", "FROB(1)", "no attribute");
+        refused("QLOCAL", "PROCESS('A/B')", "contains \"/\"");
+        refused("QLOCAL", "FROB(1)", "not a known attribute");
         refused(
             "PROCESS",
             "APPLICID('/opt/bin/orders')",

@@ -25,26 +25,44 @@ pub(super) const SETS: [(&str, &str); 6] = [
 
 /// Space-separated MQSC channel keywords that have no effect, with the reason.
 const IGNORED: [(&str, &str); 12] = [
-    ("CHLTYPE", "every channel sends"),
-    ("SHORTRTY LONGRTY", "a channel never gives up"),
-    ("BATCHINT BATCHLIM", "a batch is what waits, up to 4 MiB"),
-    ("BATCHHB HBINT KAINT DISCINT", "no connection is held open"),
+    ("CHLTYPE", "every oncue channel is a sender channel"),
+    ("SHORTRTY LONGRTY", "channels retry without limit"),
+    (
+        "BATCHINT BATCHLIM",
+        "a batch contains the messages that are already waiting, up to 4 MiB",
+    ),
+    (
+        "BATCHHB HBINT KAINT DISCINT",
+        "channels do not keep a connection open",
+    ),
     (
         "SSLCIPH CERTLABL",
-        "https is used; see the attribute ca-file",
+        "channels use HTTPS; set trusted certificates with the ca-file attribute",
     ),
-    ("MCAUSER USERID PASSWORD", "a token says who sends"),
-    ("MAXMSGL", "the limit of the transmission queue holds"),
-    ("NPMSPEED SEQWRAP", "every message goes in a numbered batch"),
-    ("COMPHDR COMPMSG PROPCTL", "messages travel as they are"),
-    ("MONCHL STATCHL", "figures are always kept"),
+    (
+        "MCAUSER USERID PASSWORD",
+        "the sender authenticates with an access token",
+    ),
+    (
+        "MAXMSGL",
+        "the transmission queue's maximum message length applies",
+    ),
+    (
+        "NPMSPEED SEQWRAP",
+        "all messages are sent in batches with automatic sequence numbers",
+    ),
+    (
+        "COMPHDR COMPMSG PROPCTL",
+        "messages are sent uncompressed and unchanged",
+    ),
+    ("MONCHL STATCHL", "channel statistics are always collected"),
     (
         "MCANAME MCATYPE MSGDATA RCVDATA SCYDATA SENDDATA",
-        "there are no agents and exits",
+        "oncue has no message channel agents or channel exits",
     ),
     (
         "DEFCDISP QSGDISP CMDSCOPE MODENAME TPNAME",
-        "it is of z/OS or SNA",
+        "this attribute applies only to z/OS or SNA",
     ),
 ];
 
@@ -53,18 +71,36 @@ const FIXED: [(&str, &str, &str); 7] = [
     ("TRPTYPE", "TCP", "channels use TCP"),
     ("CONVERT", "NO", "bodies are never converted"),
     ("SPLPROT", "PASSTHRU", "bodies are never changed"),
-    ("USEDLQ", "YES", "an undeliverable message is a dead letter"),
-    ("LOCLADDR", "", "the system chooses the local address"),
-    ("SSLPEER", "", "a certificate is checked by its host name"),
-    ("MSGEXIT RCVEXIT SCYEXIT SENDEXIT", "", "there are no exits"),
+    (
+        "USEDLQ",
+        "YES",
+        "undeliverable messages always become dead letters",
+    ),
+    (
+        "LOCLADDR",
+        "",
+        "the operating system chooses the local address",
+    ),
+    (
+        "SSLPEER",
+        "",
+        "the remote certificate is verified against the host name only",
+    ),
+    (
+        "MSGEXIT RCVEXIT SCYEXIT SENDEXIT",
+        "",
+        "oncue has no channel exits",
+    ),
 ];
 
 pub(super) fn meaning(parameter: &Parameter) -> Translation {
     let (keyword, text) = (parameter.keyword.as_str(), parameter.text());
     if let Some((_, name)) = SETS.iter().find(|(known, _)| *known == keyword) {
         let value = match keyword {
-            _ if parameter.value.is_none() => Err("write its value in brackets behind it"),
-            "CONNAME" => urls(text).ok_or("write 'HOST(PORT)' of the other oncue, in quotes"),
+            _ if parameter.value.is_none() => Err("this attribute needs a value in parentheses"),
+            "CONNAME" => {
+                urls(text).ok_or("write the remote host's address in quotes, as 'HOST(PORT)'")
+            }
             "SHORTTMR" | "LONGTMR" => match text.parse::<u32>() {
                 Ok(seconds) => Ok(format!("{seconds}s")),
                 Err(_) => Err("use a whole number of seconds"),
@@ -84,7 +120,7 @@ pub(super) fn meaning(parameter: &Parameter) -> Translation {
         Some((_, value, why)) if value == text => Translation::Ignored(why.to_owned()),
         Some((_, _, why)) => Translation::Refused(why.to_owned()),
         None => {
-            Translation::Unknown("it is no attribute of a sender channel; leave it out".to_owned())
+            Translation::Unknown("not a known attribute of a sender channel; remove it".to_owned())
         }
     }
 }
@@ -117,8 +153,8 @@ pub(super) fn assumed(name: &str) -> AttributeReport {
         outcome: Outcome::Assumed,
         attribute: format!("CHANNEL({})", quoted_name(name)),
         text: format!(
-            "the other manager has this name; for its token, \"oncue channel alter {name} \
-             --token-secret NAME\""
+            "the channel is named after the remote queue manager; set its token with \"oncue \
+             channel alter {name} --token-secret NAME\""
         ),
     }
 }
@@ -132,10 +168,10 @@ pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Optio
         _ => return None,
     };
     if !is_sender {
-        return Some("only CHLTYPE(SDR) is defined here; receivers and clients need only a token");
+        return Some("only CHLTYPE(SDR) is supported; receivers and clients need only a token");
     }
     name.starts_with("SYSTEM.")
-        .then_some("MQ's own channels are not needed here")
+        .then_some("oncue does not need IBM MQ's SYSTEM channels")
 }
 
 /// Runs an MQSC `START`, `STOP` or `PING` command on a channel.
@@ -156,7 +192,7 @@ pub(super) fn operate(
     };
     if let Some(other) = command.parameters.iter().find(|it| !is_usual(it)) {
         return Ok(Report::refused(format!(
-            "{} is not known here; leave it out",
+            "{} is not supported; remove it",
             other.shown()
         )));
     }

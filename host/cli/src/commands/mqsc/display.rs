@@ -74,7 +74,7 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
     let sentence = if known || wanted.is_empty() {
         String::new()
     } else {
-        format!("not all of {} are known here", wanted.join(", "))
+        format!("not all of {} are supported attributes", wanted.join(", "))
     };
     Ok(Report {
         sentence,

@@ -153,7 +153,7 @@ impl<'a> Executor<'a> {
             return Ok(Report {
                 attributes: translated.told,
                 unknown: translated.unknown,
-                ..Report::refused(format!("{whom} is left as it is"))
+                ..Report::refused(format!("{whom} was not changed"))
             });
         }
         let is_there = there.is_some();
@@ -164,10 +164,10 @@ impl<'a> Executor<'a> {
             ..Report::default()
         };
         if command.verb == Verb::Alter && !is_there {
-            return Ok(report(format!("{whom} is not there; use DEFINE"), true));
+            return Ok(report(format!("{whom} does not exist; use DEFINE"), true));
         }
         if command.verb == Verb::Define && is_there && !translated.replace {
-            let sentence = format!("{whom} is there already; add REPLACE, or use ALTER");
+            let sentence = format!("{whom} already exists; add REPLACE, or use ALTER");
             return Ok(report(sentence, true));
         }
         let replaced = there.flatten().filter(|_| command.verb == Verb::Define);
@@ -175,7 +175,8 @@ impl<'a> Executor<'a> {
         if let Some(name) = &translated.like {
             match like {
                 None => {
-                    let sentence = format!("{} \"{name}\", of LIKE, is not there", what.word());
+                    let sentence =
+                        format!("{} \"{name}\", named in LIKE, does not exist", what.word());
                     return Ok(report(sentence, true));
                 }
                 Some(like) => merge_entries(
@@ -225,7 +226,7 @@ impl<'a> Executor<'a> {
             return Ok(report(sentence, true));
         }
         if self.find(what, &command.name)?.is_none() {
-            return Ok(report(format!("{whom} is not there"), true));
+            return Ok(report(format!("{whom} does not exist"), true));
         }
         if self.dry_run {
             self.made.insert((what, command.name.clone()), false);
@@ -285,7 +286,10 @@ fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     if spared.is_empty() {
         return String::new();
     }
-    format!("; it keeps what MQSC cannot set: {}", spared.join(", "))
+    format!(
+        "; kept the attributes that MQSC cannot set: {}",
+        spared.join(", ")
+    )
 }
 
 /// Returns the phrase that reports what happened to a definition, or would happen in a dry run.
@@ -356,7 +360,7 @@ fn translate(command: &MqscCommand) -> Translated {
             {
                 (
                     Outcome::Ignored,
-                    "a message always starts the channel".to_owned(),
+                    "a channel starts automatically when a message arrives".to_owned(),
                 )
             }
             Translation::Sets("put", _) if is_closed => {
@@ -380,7 +384,7 @@ fn translate(command: &MqscCommand) -> Translated {
                 translated.switches.push((switch, is_on));
                 let (name, none) = (switch.attribute, switch.none);
                 let text = if is_on {
-                    format!("{name} has a level")
+                    format!("{name} has a threshold")
                 } else {
                     format!("{name} = {none}")
                 };
@@ -419,7 +423,7 @@ fn assume(translated: &mut Translated, command: &MqscCommand) {
         translated.told.push(AttributeReport {
             outcome: Outcome::Assumed,
             attribute: "NOTRIGGER".to_owned(),
-            text: "trigger-control = off, the default of MQ".to_owned(),
+            text: "trigger-control = off, the default in IBM MQ".to_owned(),
         });
     }
 }
@@ -432,7 +436,7 @@ fn choose(translated: &mut Translated, verb: Verb, choice: Choice) -> (Outcome, 
     if !fits {
         return (
             Outcome::Refused,
-            "it does not go with this verb; leave it out",
+            "this keyword is not valid for this command; remove it",
         );
     }
     match choice {

@@ -4,7 +4,8 @@
 const OBJECTS: &[(&[&str], &str)] = &[
     (
         &["QALIAS", "QA", "QREMOTE", "QR", "QMODEL", "QM"],
-        "there are only local queues here; put to the queue itself, or to QUEUE@MANAGER",
+        "oncue has only local queues; put directly to the target queue, or to QUEUE@MANAGER for a \
+         remote queue",
     ),
     (
         &["QMGR"],
@@ -12,14 +13,14 @@ const OBJECTS: &[(&[&str], &str)] = &[
     ),
     (
         &["AUTHREC", "AUTHINFO", "CHLAUTH", "SECURITY", "POLICY"],
-        "rights are not brought over; give them with \"oncue token create\"",
+        "IBM MQ permissions are not imported; grant permissions with \"oncue token create\"",
     ),
     (
         &[
             "LISTENER", "LSTR", "SERVICE", "TOPIC", "SUB", "NAMELIST", "NL", "COMMINFO",
             "STGCLASS", "STC", "CFSTRUCT", "BUFFPOOL", "PSID",
         ],
-        "there is no such object here; only QLOCAL, PROCESS and CHANNEL",
+        "oncue supports only the object types QLOCAL, PROCESS and CHANNEL",
     ),
 ];
 

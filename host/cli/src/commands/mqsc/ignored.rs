@@ -4,76 +4,110 @@
 pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     (
         "INITQ",
-        "there is no initiation queue: the queue manager itself starts the process",
+        "oncue needs no initiation queue, because the queue manager starts the process",
     ),
-    ("SHARE", "input is always shared"),
+    ("SHARE", "queues are always shared between consumers"),
     (
         "NOSHARE",
-        "input is always shared; max-tasks, 1 by default, bounds the tasks of a queue",
+        "queues are always shared between consumers; max-tasks (default 1) limits a queue's \
+         concurrent tasks",
     ),
-    ("DEFSOPT", "input is always shared"),
+    ("DEFSOPT", "queues are always shared between consumers"),
     ("HARDENBO", "backout counts are always durable"),
     ("NOHARDENBO", "backout counts are always durable"),
     (
         "RETINTVL",
-        "a retention interval has no effect in MQ either",
+        "oncue never deletes a queue because of its retention interval, and neither does IBM MQ",
     ),
     (
         "QDPMAXEV",
-        "the alarm queue-full is always on: somebody's puts are refused",
+        "the queue-full alarm is always on, because a full queue rejects puts",
     ),
     (
         "CAPEXPRY",
-        "expiry is not capped; default-expiry is for puts that name none",
+        "message expiry cannot be capped; default-expiry applies to puts that set no expiry",
     ),
-    ("NPMCLASS", "non-persistent messages live in memory"),
-    ("DISTL", "there are no distribution lists"),
-    ("SCOPE", "names are known to their own queue manager"),
-    ("PROPCTL", "properties are always handed out"),
-    ("IMGRCOVQ", "the store recovers by itself"),
-    ("MONQ", "figures are always kept"),
-    ("STATQ", "figures are always kept"),
-    ("ACCTQ", "figures are always kept"),
-    ("DEFREADA", "there is no read ahead to be set"),
-    ("DEFPRESP", "a put is always answered when it is durable"),
-    ("DEFBIND", "there are no clusters"),
-    ("CLWLPRTY", "there are no clusters"),
-    ("CLWLRANK", "there are no clusters"),
-    ("CLWLUSEQ", "there are no clusters"),
-    ("CUSTOM", "it is for MQ's own use"),
-    ("INDXTYPE", "every index that is needed is kept"),
-    ("MAXFSIZE", "queues share one store; max-depth bounds each"),
-    ("STRMQOS", "it has no effect without STREAMQ"),
-    ("OTELTRAC", "traces are set for the host, by otlp-endpoint"),
-    ("OTELPCTL", "a trace's context travels with its message"),
-    ("AUTHREC", "rights belong to tokens, not to queues"),
-    ("DEFTYPE", "every queue stays until it is deleted"),
-    ("CFSTRUCT", "it is of z/OS"),
-    ("STGCLASS", "it is of z/OS"),
-    ("QSGDISP", "it is of z/OS"),
-    ("CMDSCOPE", "it is of z/OS"),
+    (
+        "NPMCLASS",
+        "non-persistent messages are kept only in memory",
+    ),
+    ("DISTL", "oncue has no distribution lists"),
+    ("SCOPE", "a queue name is always local to its queue manager"),
+    (
+        "PROPCTL",
+        "message properties are always delivered to consumers",
+    ),
+    (
+        "IMGRCOVQ",
+        "the store recovers automatically, without media images",
+    ),
+    ("MONQ", "queue statistics are always collected"),
+    ("STATQ", "queue statistics are always collected"),
+    ("ACCTQ", "queue statistics are always collected"),
+    ("DEFREADA", "oncue has no read-ahead setting"),
+    (
+        "DEFPRESP",
+        "a put always returns only after the message is durable",
+    ),
+    ("DEFBIND", "oncue has no clusters"),
+    ("CLWLPRTY", "oncue has no clusters"),
+    ("CLWLRANK", "oncue has no clusters"),
+    ("CLWLUSEQ", "oncue has no clusters"),
+    (
+        "CUSTOM",
+        "this attribute is reserved for IBM MQ's internal use",
+    ),
+    (
+        "INDXTYPE",
+        "oncue maintains all queue indexes automatically",
+    ),
+    (
+        "MAXFSIZE",
+        "queues have no files of their own; use max-depth to limit a queue's size",
+    ),
+    ("STRMQOS", "this attribute has no effect without STREAMQ"),
+    (
+        "OTELTRAC",
+        "tracing is configured for the whole host with the otlp-endpoint setting",
+    ),
+    (
+        "OTELPCTL",
+        "trace context is always propagated with the message",
+    ),
+    (
+        "AUTHREC",
+        "permissions are granted to access tokens, not stored with queues",
+    ),
+    (
+        "DEFTYPE",
+        "all queues are permanent; oncue has no temporary queues",
+    ),
+    ("CFSTRUCT", "this attribute applies only to IBM MQ for z/OS"),
+    ("STGCLASS", "this attribute applies only to IBM MQ for z/OS"),
+    ("QSGDISP", "this attribute applies only to IBM MQ for z/OS"),
+    ("CMDSCOPE", "this attribute applies only to IBM MQ for z/OS"),
     (
         "FORCE",
-        "changes hold at once, for whoever has the queue open too",
+        "changes take effect immediately, even while the queue is in use",
     ),
 ];
 
 /// The MQ process attributes that are ignored, with the reason.
 pub(super) const PROCESS_IGNORED: &[(&str, &str)] = &[
     ("APPLTYPE", "every application is a WebAssembly component"),
-    ("QSGDISP", "it is of z/OS"),
-    ("CMDSCOPE", "it is of z/OS"),
-    ("FORCE", "changes hold at once"),
+    ("QSGDISP", "this attribute applies only to IBM MQ for z/OS"),
+    ("CMDSCOPE", "this attribute applies only to IBM MQ for z/OS"),
+    ("FORCE", "changes take effect immediately"),
 ];
 
 /// The MQ queue attributes that are ignored when empty and refused otherwise, with the reason.
 pub(super) const QUEUE_EMPTY_ONLY: &[(&str, &str)] = &[
-    ("CLUSTER", "there are no clusters"),
-    ("CLUSNL", "there are no clusters"),
-    ("CLCHNAME", "there are no clusters"),
+    ("CLUSTER", "oncue has no clusters"),
+    ("CLUSNL", "oncue has no clusters"),
+    ("CLCHNAME", "oncue has no clusters"),
     (
         "STREAMQ",
-        "messages are not copied to a second queue; have a handler do it",
+        "oncue has no streaming queues; use a handler to copy messages to a second queue",
     ),
 ];
 

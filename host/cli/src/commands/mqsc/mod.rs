@@ -115,7 +115,10 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     let path = args.file.as_deref().unwrap_or(Path::new(input::STDIN));
     let commands = lines::commands(&read(context, path)?, MAX_COMMANDS).ok_or_else(|| {
         let fact = format!("the script has more than {MAX_COMMANDS} commands");
-        Failure::new(Exit::Usage, format!("{fact}, and none was done; split it"))
+        Failure::new(
+            Exit::Usage,
+            format!("{fact}, so no command was run; split the script"),
+        )
     })?;
     let mut executor = Executor::new(context, args.dry_run);
     let mut tally = Tally::default();
@@ -170,7 +173,8 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
 
 fn stopped_at(line: usize, mut failure: Failure) -> Failure {
     failure.faults.push(format!(
-        "the script stopped at line {line}: that command may have been done, those after it are not"
+        "the script stopped at line {line}: that command may have taken effect, and later \
+         commands were not run"
     ));
     failure
 }

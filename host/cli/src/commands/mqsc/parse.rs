@@ -139,7 +139,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     if text.len() > MAX_COMMAND {
         let length = text.len();
         return Err(format!(
-            "the command has {length} bytes of {MAX_COMMAND}; is it MQSC?"
+            "the command has {length} bytes, more than the limit of {MAX_COMMAND}; is it MQSC?"
         ));
     }
     let mut words = parameters(text)?.into_iter();
@@ -187,7 +187,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     };
     let filter = match rest.iter().position(|one| one.keyword == "WHERE") {
         Some(_) if verb != Verb::Display => {
-            return Err("WHERE goes with DISPLAY only; leave it out".to_owned());
+            return Err("WHERE is valid with DISPLAY only; remove it".to_owned());
         }
         Some(at) => Some(filter(&rest.remove(at))?),
         None => None,
@@ -236,11 +236,13 @@ fn verb(word: &str) -> Option<Verb> {
 
 fn unknown_verb(word: &str) -> String {
     match word {
-        "CLEAR" => "CLEAR is not done from a script; use \"oncue queue clear\"".to_owned(),
+        "CLEAR" => "CLEAR is not supported in scripts; use \"oncue queue clear\"".to_owned(),
         "RESET" | "RESOLVE" => {
-            format!("{word} is not done from a script; for a channel, see \"oncue channel reset\"")
+            format!(
+                "{word} is not supported in scripts; for a channel, see \"oncue channel reset\""
+            )
         }
-        _ => format!("{word} is not known here; use DEFINE, ALTER, DISPLAY or DELETE"),
+        _ => format!("{word} is not a supported command; use DEFINE, ALTER, DISPLAY or DELETE"),
     }
 }
 
@@ -249,14 +251,14 @@ fn object(verb: Verb, word: &str) -> Result<Object, String> {
         "CHANNEL" | "CHL" => Ok(Object::Channel),
         "CHSTATUS" | "CHS" if verb == Verb::Display => Ok(Object::Channel),
         _ if matches!(verb, Verb::Start | Verb::Stop | Verb::Ping) => {
-            Err(format!("{} goes with CHANNEL only", verb.word()))
+            Err(format!("{} is valid with CHANNEL only", verb.word()))
         }
         "QLOCAL" | "QL" => Ok(Object::Queue),
         "QUEUE" | "Q" if verb == Verb::Display => Ok(Object::Queue),
         "QSTATUS" | "QS" if verb == Verb::Display => Ok(Object::QueueStatus),
         "PROCESS" | "PRO" => Ok(Object::Process),
         _ => Err(format!(
-            "{word} is no object that is known here; use QLOCAL, PROCESS or CHANNEL"
+            "{word} is not a supported object type; use QLOCAL, PROCESS or CHANNEL"
         )),
     }
 }
@@ -270,7 +272,7 @@ fn filter(parameter: &Parameter) -> Result<Filter, String> {
         return Err(FORM.to_owned());
     };
     if !["EQ", "NE", "LT", "LE", "GT", "GE", "LK", "NL"].contains(&operator) {
-        return Err(format!("operator {operator} is not known here; {FORM}"));
+        return Err(format!("operator {operator} is not supported; {FORM}"));
     }
     let value = value.trim().trim_matches('\'');
     Ok(Filter {
@@ -295,7 +297,7 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
             .unwrap_or(rest.len());
         if end == 0 {
             let character: String = rest.chars().take(1).collect();
-            return Err(format!("{character:?} stands where a keyword is expected"));
+            return Err(format!("{character:?} appears where a keyword is expected"));
         }
         let keyword = rest[..end].to_ascii_uppercase();
         rest = rest[end..].trim_start();
@@ -345,7 +347,9 @@ fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), Strin
                 return Ok((value, &text[at + 1..]));
             }
             '"' | '‘' | '’' | '“' | '”' => {
-                return Err(format!("{keyword}: {character} is no quote in MQSC; use '"));
+                return Err(format!(
+                    "{keyword}: {character} is not a valid quote character in MQSC; use '"
+                ));
             }
             '(' => depth += 1,
             ')' => depth -= 1,
@@ -424,7 +428,7 @@ mod tests {
         check("DEFINE NOREPLACE QMODEL(A) PROCESS(P)", "only local queues");
         check("DELETE QLOCAL(A) PURGE NOPURGE", "contradicts PURGE");
         check("DELETE QLOCAL(A) WHERE(CURDEPTH EQ 0)", "DISPLAY only");
-        check("DEFINE QLOCAL(A) DESCR(\"text\")", "is no quote");
+        check("DEFINE QLOCAL(A) DESCR(\"text\")", "is not a valid quote");
         check(&"W ".repeat(MAX_KEYWORDS + 1), "more than 400 keywords");
         check(&"W".repeat(MAX_COMMAND + 1), "32769 bytes");
         check("DEFINE", "names no object");
@@ -435,12 +439,12 @@ mod tests {
         check("DEFINE QLOCAL(A) GET(ENABLED) GET(DISABLED)", "given twice");
         check("DEFINE QALIAS(A)", "only local queues");
         check("DEFINE CHANNEL(A)", "only CHLTYPE(SDR)");
-        check("START LISTENER(A)", "no such object here");
+        check("START LISTENER(A)", "only the object types");
         check("START QLOCAL(A)", "with CHANNEL only");
         check("CLEAR QLOCAL(A)", "oncue queue clear");
         check("FROB QLOCAL(A)", "use DEFINE, ALTER");
         check("DISPLAY QLOCAL(*) WHERE(CURDEPTH)", "WHERE(CURDEPTH GT 0)");
         check("DISPLAY QLOCAL(*) WHERE(CURDEPTH CT 1)", "operator CT");
-        check("ALTER QSTATUS(A)", "no object that is known");
+        check("ALTER QSTATUS(A)", "not a supported object type");
     }
 }

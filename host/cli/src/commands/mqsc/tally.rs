@@ -52,10 +52,13 @@ impl Tally {
             let kinds: Vec<_> = kinds
                 .map(|(kind, count)| format!("{count} {kind}"))
                 .collect();
-            sentences.push(format!("without a counterpart here: {}", kinds.join(", ")));
+            sentences.push(format!(
+                "object types that oncue does not support: {}",
+                kinds.join(", ")
+            ));
         }
         let Some(last) = self.lines.last() else {
-            sentences.push("no local queue and no process was refused".to_owned());
+            sentences.push("no local queue or process was refused".to_owned());
             return sentences;
         };
         let lines: Vec<_> = self
@@ -72,8 +75,8 @@ impl Tally {
         sentences.push(format!("to correct: line {}{more}", lines.join(", ")));
         if self.gives_up() {
             sentences.push(format!(
-                "nothing after line {last} was done: {MAX_UNKNOWN} words were not understood; is \
-                 the file MQSC?"
+                "stopped after line {last} because {MAX_UNKNOWN} keywords or commands were not \
+                 recognized; is the file MQSC?"
             ));
         }
         sentences

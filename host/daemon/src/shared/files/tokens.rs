@@ -108,7 +108,9 @@ impl SharedTokens {
             while let Some(done) = exchange.upgrade().map(|it| it.lock().merge()) {
                 let is_waiting = matches!(done, Ok(Some(OutOfSync::Unconfirmed(_))));
                 let error = done.map_or_else(Some, |behind| behind.map(io::Error::from));
-                let trouble = error.map(|why| format!("tokens are not shared for now: {why}"));
+                let trouble = error.map(|why| {
+                    format!("tokens are temporarily not synchronized between hosts: {why}")
+                });
                 match trouble.as_ref().filter(|_| trouble != said) {
                     // A short wait is normal after a revocation, so it is not a warning.
                     Some(why) if is_waiting => tracing::info!("{why}"),
@@ -225,8 +227,8 @@ impl Exchange {
 
 fn damaged(error: serde_json::Error) -> io::Error {
     let text = format!(
-        "the tokens in the database are damaged ({error}); empty their body in table \
-         \"documents\", and the hosts send theirs again"
+        "the tokens in the database are damaged ({error}); clear the body column of their row in \
+         table \"documents\", so that the hosts upload their own tokens again"
     );
     io::Error::new(io::ErrorKind::Unsupported, text)
 }
