@@ -234,7 +234,7 @@ impl Identity {
         }
     }
 
-    /// Returns whether the identity has a right everywhere, through its role or a grant of `*`.
+    /// Returns whether the identity has a right on all queues, through its role or a grant of `*`.
     #[must_use]
     pub fn may(&self, right: Right) -> bool {
         let all = |pattern: &Pattern| pattern.as_str() == "*";

@@ -8,7 +8,7 @@ use std::path::Path;
 
 const ROOT: u32 = 0;
 
-/// The user that the host of a data directory runs as.
+/// The operating system user that runs the host for a data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner {
     /// The numeric user id.
@@ -20,9 +20,9 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Returns the owner of the audit log's directory, which every host creates itself. The data
-    /// directory is only a fallback, because it may be a volume that root owns and the host can
-    /// write.
+    /// Determines the host's user from the owner of the audit log's directory, which every host
+    /// creates itself. The data directory's owner is only a fallback, because that directory may be
+    /// a volume owned by root.
     ///
     /// # Errors
     /// Fails if the directory's metadata cannot be read.
@@ -37,9 +37,9 @@ impl Owner {
         })
     }
 
-    /// Returns whether the host could not read a private file that user `writer` creates. An
-    /// ordinary user who writes to a directory that no host has used is assumed to be the future
-    /// host's user.
+    /// Returns whether a private file created by user `writer` would be unreadable to the host. If
+    /// no host has used the directory yet, a non-root `writer` is assumed to be the user that will
+    /// run the host.
     #[must_use]
     pub fn is_shut_out_by(&self, writer: u32) -> bool {
         self.user != writer && self.user != ROOT && (self.has_served || writer == ROOT)

@@ -26,7 +26,8 @@ static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 pub struct Holder(Option<u64>);
 
 impl Holder {
-    /// The shared holder for all clients that only another host can authenticate.
+    /// The quota holder shared by all clients that this host cannot authenticate itself, and whose
+    /// requests it forwards.
     pub const UNKNOWN: Self = Self(Some(0));
 
     /// Returns the holder for an identity.
@@ -54,7 +55,8 @@ pub fn network_of(address: IpAddr) -> u128 {
     }
 }
 
-/// Returns how much one token may hold if the other tokens leave it `available`.
+/// Returns one token's quota, which is three quarters of the `available` amount that other tokens
+/// are not using.
 pub fn share_of(available: usize) -> usize {
     available - available.div_ceil(4)
 }
@@ -77,7 +79,8 @@ struct PoolUsage {
     all: usize,
     /// The amount that each token holds. Tokens that hold nothing have no entry.
     by_token: HashMap<u64, usize>,
-    /// Whether a request was rejected since the last release, and may be waiting for the next one.
+    /// Whether a request was denied units since units were last released. Such a request may be
+    /// waiting to be notified.
     has_waiters: bool,
 }
 
@@ -157,9 +160,9 @@ impl Share {
         self.holder
     }
 
-    /// Takes `more` units as soon as there is room for `rest`, the total that the request may still
-    /// need. The request that grew last can therefore always finish, so partly read bodies cannot
-    /// deadlock.
+    /// Waits until the pool has room for `rest`, the total that the request may still need, and
+    /// then takes `more` units. This prevents a deadlock between partly read bodies, because the
+    /// request that grew last can always finish.
     ///
     /// # Errors
     /// Returns `too-many-requests` if no room became free within `wait_max`.

@@ -29,7 +29,8 @@ impl Throttle {
 /// Events per second that an identity may cause once its burst is used up.
 const SUSTAINED_RATE: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
-/// A rate limit for each identity. Only administrators create identities, which bounds its size.
+/// A separate rate limiter for each identity. The number of limiters is bounded, because only
+/// administrators create identities.
 pub struct IdentityThrottle {
     quota: Quota,
     /// Each identity's limiter, and the number of its events rejected since the last accepted one.

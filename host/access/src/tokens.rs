@@ -478,7 +478,8 @@ fn change<T>(
     Ok(done)
 }
 
-/// Locks the data directory. A separate lock file would be owned by the first user to create it.
+/// Takes an exclusive lock on the data directory itself. A separate lock file would belong to the
+/// user who created it, and other users might be unable to open it.
 fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
     let failed = |source| TokensError::io(path, "written", source);
     let directory = std::fs::File::open(directory_of(path)).map_err(failed)?;

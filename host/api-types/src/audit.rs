@@ -30,7 +30,7 @@ api_types! {
         /// The number of messages that were removed or moved.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub messages: Option<u64>,
-        /// The copy that a resend put, as `QUEUE/ID`.
+        /// For a resend, the queue and id of the new copy, as `QUEUE/ID`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub copy: Option<String>,
         /// For a plugin change, the digest of the version that is active afterwards, if any.
@@ -44,7 +44,8 @@ api_types! {
         /// The request's id.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub request_id: Option<String>,
-        /// The number of refused or failed requests before this one that the rate limit left out.
+        /// The number of denied or failed requests before this entry that were not logged because
+        /// of the audit log's rate limit.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub unwritten: Option<u64>,
     }

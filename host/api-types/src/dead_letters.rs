@@ -88,13 +88,13 @@ api_types! {
     pub struct Imported {
         /// The number of dead letters added to the queue.
         pub imported: u64,
-        /// The number skipped because the original is still on this queue, or on a queue that the
-        /// caller may browse.
+        /// The number of dead letters skipped because the original message is still on this queue,
+        /// or on a queue that the caller may browse.
         pub present: u64,
-        /// The number skipped because they were imported to this queue under the same label within
-        /// the last year.
+        /// The number of dead letters skipped because they were imported to this queue under the
+        /// same label within the last year.
         pub repeated: u64,
-        /// The number skipped because they have expired.
+        /// The number of dead letters skipped because they have expired.
         pub expired: u64,
     }
 }

@@ -7,8 +7,8 @@ use oncue_core::trigger::TaskId;
 api_types! {
     /// The recent failures and the dead letters of a queue or plugin.
     pub struct FailuresView as Failures {
-        /// Whether attempts failed recently, messages remain, and messages have not been succeeding
-        /// since.
+        /// Whether the queue or plugin is currently failing: an attempt failed recently, messages
+        /// are still waiting, and processing has not recovered since.
         pub failing: bool,
         /// The number of failed attempts in the last hour. The count restarts with the host.
         pub last_hour: u64,
@@ -45,8 +45,8 @@ api_types! {
 }
 
 impl FailuresView {
-    /// Combines two summaries. The last failure comes from the failing summary if only one is
-    /// failing, and is otherwise the later one.
+    /// Combines two failure summaries. If only one is currently failing, its last failure is kept.
+    /// Otherwise the more recent last failure is kept.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let is_other = (other.failing, other.last.time) > (self.failing, self.last.time);

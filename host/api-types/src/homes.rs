@@ -4,8 +4,8 @@ use oncue_core::home::MovePhase;
 use oncue_core::names::QueueName;
 
 api_types! {
-    /// The home of a queue, which is the queue manager that stores its messages, as this manager
-    /// knows it.
+    /// This manager's view of a queue's home, which is the queue manager that stores the queue's
+    /// messages.
     pub struct HomeView as Home {
         /// The name of the queue.
         pub queue: QueueName as String,
@@ -15,7 +15,7 @@ api_types! {
         pub is_here: bool,
         /// A human-readable summary of the home and of any move.
         pub sentence: String,
-        /// The progress of a move from or to this manager, if one is under way.
+        /// The progress of moving the queue from or to this manager, if a move is under way.
         pub moving: Option<MoveView>,
     }
 
@@ -30,7 +30,7 @@ api_types! {
         pub moved: u64,
         /// The number of messages still to be moved. Only the old home reports it.
         pub left: Option<u64>,
-        /// What the move is waiting for, or why its last attempt failed.
+        /// A description of what is blocking the queue's move, or the error from its last attempt.
         pub hindrance: Option<String>,
     }
 }

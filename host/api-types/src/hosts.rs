@@ -21,13 +21,13 @@ api_types! {
         pub database_error: Option<String>,
         /// Up to 256 hosts, with the owner first and unresponsive hosts last.
         pub hosts: Vec<HostView>,
-        /// Up to 10 descriptions of a running host that cannot forward requests to another, with
-        /// the reason.
+        /// Up to 10 messages, each naming a running host that cannot forward requests to another
+        /// host, and the reason.
         pub unreached: Vec<String>,
         /// Up to 100 changes of owner, newest first.
         pub takeovers: Vec<TakeoverView>,
     } internal {
-        /// The alarms for conditions that running hosts report, with their causes.
+        /// The alarms that running hosts have reported, each with a description of its cause.
         pub causes: Vec<(Alarm, String)>,
     }
 

@@ -54,7 +54,8 @@ api_types! {
         pub backout_count: u32,
         /// The number of times that the host crashed while the message was in flight.
         pub interrupted_count: u32,
-        /// The number of handlers between this message and the application's original put.
+        /// The length of the chain of handlers that led from an application's original put to this
+        /// message.
         pub hop_count: u8,
         /// The producer of the message, such as a token's name, or `process/NAME` for a handler.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,8 +111,8 @@ api_types! {
 
     /// The record of why a message was moved to a backout or dead-letter queue.
     pub struct DeadLetterJson as DeadLetter {
-        /// The reason for the move: `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`,
-        /// `undeliverable`, `in-doubt` or `not-permitted`.
+        /// The reason for dead-lettering: `backout`, `rejected`, `consumer`, `deferred`,
+        /// `hop-limit`, `undeliverable`, `in-doubt` or `not-permitted`.
         pub reason: &'static str as String,
         /// The outcome of the last attempt, if the reason is `backout`.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,7 +138,7 @@ api_types! {
         /// The id of the last task that failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<String>,
-        /// The time at which the message was moved.
+        /// The time at which the message became a dead letter.
         pub time: u64,
         /// Whether the message expired while it was a dead letter. A redrive skips it by default.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -149,8 +150,9 @@ api_types! {
 
     /// One page of a queue's messages, without their bodies.
     pub struct PageJson {
-        /// The messages, ordered by priority and then arrival, with waiting messages last. Gets use
-        /// a different order for groups and `fifo` queues, where only arrival counts.
+        /// The messages, ordered by priority and then by arrival, with waiting messages last. This
+        /// can differ from the delivery order, because groups and `fifo` queues deliver by arrival
+        /// only.
         pub messages: Vec<MessageJson>,
         /// The number of messages scanned. Present only with `search` or `preview`.
         #[serde(skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,7 @@ api_types! {
         pub counted: u64,
         /// The number of running tasks.
         pub running: u32,
-        /// The number of task starts that the trigger rule calls for but that have not begun.
+        /// The number of tasks that the trigger should start but has not started yet.
         pub owed: u64,
         /// The trigger rule's decision: `fire` to start a task, or `hold`.
         pub verdict: &'static str as String,
@@ -36,7 +36,7 @@ api_types! {
         pub start_owed: bool,
         /// Whether an operator has paused the queue.
         pub paused: bool,
-        /// The number of waiting gets that accept any message.
+        /// The number of waiting get requests that have no selector and so accept any message.
         pub waiting_inputs: u32,
         /// Age of the oldest ready message, in milliseconds.
         pub oldest_age: Option<u64>,
@@ -156,7 +156,7 @@ api_types! {
         pub sentence: String,
         /// Every condition of the trigger rule with its current value, in evaluation order.
         pub conditions: Vec<ConditionView>,
-        /// The numbers of the trigger-flow steps that the last trigger went through.
+        /// The step numbers in the trigger flowchart that the queue's last trigger went through.
         pub last_trace: Vec<u8>,
         /// The time at which the trigger last fired.
         pub last_fired: Option<Timestamp> as Option<u64>,
@@ -169,8 +169,8 @@ api_types! {
         /// The time at which this explanation was produced.
         pub now: Timestamp as u64,
     } internal {
-        /// The handler's text about the last failure, and its byte offset in `sentence`. It can
-        /// reveal a message, so it is left out until [`Self::reveal_cause`] inserts it.
+        /// The handler's last error message, and the byte offset in `sentence` at which it belongs.
+        /// It can reveal message content, so it is omitted until [`Self::reveal_cause`] inserts it.
         pub cause: Option<(usize, String)>,
     }
 
@@ -180,7 +180,7 @@ api_types! {
         pub name: String,
         /// Whether the condition allows the trigger to fire.
         pub holds: bool,
-        /// Whether this condition determines the decision.
+        /// Whether this is the condition that decided whether the trigger fires.
         pub decides: bool,
         /// The condition's current value.
         pub value: String,
@@ -190,7 +190,8 @@ api_types! {
 }
 
 impl Explanation {
-    /// Inserts the handler's text into the sentence, for a caller who may browse the queue.
+    /// Inserts the handler's error message into the `sentence` field, for a caller who may browse
+    /// the queue.
     pub fn reveal_cause(&mut self) {
         if let Some((offset, cause)) = self.cause.take().filter(|(_, it)| !it.is_empty()) {
             self.sentence.insert_str(offset, &format!(": {cause}"));

@@ -84,14 +84,14 @@ api_types! {
     /// The number of refused task starts, by the resource that was lacking.
     #[derive(Copy, Default, PartialEq, Eq)]
     pub struct RefusalsView as Refusals {
-        /// The starts refused because no task slot was free.
+        /// The number of task starts refused because no task slot was free.
         pub slots: u64,
-        /// The starts refused because the memory budget for tasks was used up.
+        /// The number of task starts refused because the memory budget for tasks was used up.
         pub memory: u64,
-        /// The starts refused because the fuel budget for tasks was used up.
+        /// The number of task starts refused because the fuel budget for tasks was used up.
         pub fuel: u64,
-        /// The starts refused because the machine had too little free memory, regardless of the
-        /// budget.
+        /// The number of task starts refused because the machine had too little free memory,
+        /// regardless of the budget.
         pub headroom: u64,
     }
 

@@ -44,9 +44,9 @@ api_types! {
         #[serde(default)]
         #[schema(required = true)]
         pub puts: Vec<PutCount>,
-        /// The numbers of the trigger-flow steps that led to the task's start.
+        /// The step numbers in the trigger flowchart that led to the task's start.
         pub steps: Vec<u8>,
-        /// Milliseconds from the event that fired the trigger to the start.
+        /// The time from the event that fired the trigger until the task started, in milliseconds.
         pub start_latency: u64,
         /// The trace id of the task's first sampled message. Absent if no message was traced.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,8 +106,8 @@ api_types! {
 }
 
 impl TaskRecord {
-    /// Returns whether the task has failed (see [`Outcome::fails_task`]), or runs and has had a
-    /// failure.
+    /// Returns whether the task has failed (see [`Outcome::fails_task`]), or is still running and
+    /// has failed on a message.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         match self.outcome {

@@ -11,8 +11,8 @@ api_types! {
     /// The machines that run tasks.
     #[derive(Default)]
     pub struct WorkersView as Workers {
-        /// The host itself, named `host`, followed by the workers sorted by name. Workers that are
-        /// drained or disconnected within the last hour are included.
+        /// The host itself, named `host`, followed by the workers sorted by name. The list includes
+        /// drained workers, and workers that disconnected within the last hour.
         pub workers: Vec<WorkerView>,
         /// The names of the drained hosts of a shared store.
         pub drained_hosts: Vec<String>,

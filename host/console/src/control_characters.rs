@@ -21,7 +21,8 @@ fn mark_of(character: char) -> String {
     format!("⟨U+{:04X}⟩", u32::from(character))
 }
 
-/// Returns the HTML with a visible mark for each such character outside form field values.
+/// Returns the HTML with invisible control characters replaced by visible marks, except inside form
+/// field values.
 pub(super) fn mark_page(html: String) -> String {
     if !html.contains(needs_mark) {
         return html;
@@ -47,7 +48,8 @@ fn hidden_in(stored: &str) -> BTreeSet<char> {
     stored.chars().filter(|it| needs_mark(*it)).collect()
 }
 
-/// Returns `text` for a form field, with marks for the hidden characters that `stored` contains.
+/// Prepares `text` for a form field. Invisible characters that occur in the `stored` value are
+/// replaced by visible marks.
 pub(super) fn mark_field(text: &str, stored: &str) -> String {
     hidden_in(stored)
         .into_iter()

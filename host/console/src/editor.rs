@@ -12,7 +12,7 @@ use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
 
-/// The maximum number of bytes read from a form field. No valid value is this long, so a truncated
+/// The maximum number of bytes read from a form field. Every valid value is shorter, so a truncated
 /// value is always rejected.
 const MAX_FIELD: usize = 256 << 10;
 

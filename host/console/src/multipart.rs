@@ -59,8 +59,9 @@ pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static 
     Ok(parts)
 }
 
-/// Returns the names in `form-data; name="a"; filename="b"`. `multer` reads a backslash in them as
-/// an escape, which browsers do not send, and would then report a file as a text field.
+/// Parses the field name and file name from a header such as `form-data; name="a"; filename="b"`.
+/// `multer` is not used for this because it treats backslashes as escapes, which browsers do not,
+/// and would then mistake a file for a text field.
 fn names(headers: &HeaderMap) -> Option<(String, Option<String>)> {
     let sizes = headers
         .iter()

@@ -101,8 +101,8 @@ fn label(name: &str) -> String {
     label.to_owned()
 }
 
-/// Returns the sentence that explains the trigger's status. An empty queue is described as idle,
-/// and a queue without a trigger as one that applications read, since neither is blocked.
+/// Returns the text that explains the trigger's status. An empty queue is described as idle, and a
+/// queue without a trigger as read directly by applications, because neither case is a problem.
 fn sentence_of(explained: &Explanation) -> String {
     let queue = &explained.queue;
     match explained.reason {
@@ -248,8 +248,8 @@ pub(super) async fn show(
     page(&page_of)
 }
 
-/// Returns the messages at the head of the queue, or `None` if they cannot be read. The rest of the
-/// page must still work then, and the linked list of messages reports the error.
+/// Returns the messages at the head of the queue, or `None` if they cannot be read. The error is
+/// ignored so that the rest of the page still works. The queue's messages page reports it.
 async fn first_messages(viewer: &Viewer, queue: &QueueName) -> Option<Vec<MessageRow>> {
     let search = Search {
         text: None,

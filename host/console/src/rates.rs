@@ -18,8 +18,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// The number of samples kept for the ten-minute chart.
 const POINTS: usize = 120;
 
-/// The number of points in the 24-hour chart. Each sums [`DAY_STEP`] milliseconds of samples, which
-/// takes 4.5 KiB per queue in total.
+/// The number of points in the 24-hour chart. Each point sums [`DAY_STEP`] milliseconds of samples.
+/// All points together take 4.5 KiB per queue.
 const DAY_POINTS: usize = 96;
 const DAY_STEP: u64 = 900_000;
 

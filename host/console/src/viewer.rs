@@ -64,7 +64,7 @@ impl Viewer {
         self.identity().may_on(right, queue)
     }
 
-    /// Returns whether the caller may open the page of an operation.
+    /// Returns whether the caller may open the console page that performs `operation`.
     pub(super) fn may_open(&self, operation: Operation) -> bool {
         operation.is_open_to(self.identity())
     }

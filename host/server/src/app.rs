@@ -89,7 +89,7 @@ impl App {
 impl FromRequestParts<App> for Session {
     type Rejection = Problem;
 
-    /// Returns the session that the guard has admitted.
+    /// Returns the caller's session, which the guard authenticated before the route ran.
     async fn from_request_parts(parts: &mut Parts, _: &App) -> Result<Self, Problem> {
         parts
             .extensions

@@ -30,7 +30,7 @@ pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
     accepts(headers, "application/json")
 }
 
-/// Returns whether a browser asks for a page.
+/// Returns whether the request comes from a browser that expects an HTML page.
 pub(crate) fn wants_page(path: &str, headers: &HeaderMap) -> bool {
     !is_api(path) && accepts(headers, "text/html")
 }

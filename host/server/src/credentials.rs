@@ -6,7 +6,8 @@ use oncue_access::{Credential, SESSION_LIFETIME};
 /// The header that carries a console session's CSRF token.
 const CSRF: &str = "oncue-csrf";
 
-/// The path at which a host of a shared store asks the owner whose session a cookie belongs to.
+/// The URL path at which a follower asks the store's owner for the identity behind a session
+/// cookie.
 pub const SESSION: &str = "/session";
 
 /// The response header of [`SESSION`] that carries the identity's name.
@@ -15,8 +16,8 @@ pub const IDENTITY_HEADER: &str = "oncue-identity";
 /// The maximum length of an accepted token, in bytes.
 const MAX_TOKEN: usize = 256;
 
-/// Returns the credential of a request. With `needs_csrf`, a cookie counts only together with the
-/// CSRF header of its session.
+/// Returns the credential of a request. If `needs_csrf` is set, a session cookie is valid only if
+/// the request also carries the session's CSRF header.
 pub(crate) fn credential(headers: &HeaderMap, needs_csrf: bool, is_secure: bool) -> Credential<'_> {
     if headers.contains_key(header::AUTHORIZATION) {
         let malformed = "the authorization header is not \"Bearer\" and a token of this host";

@@ -12,7 +12,7 @@ use oncue_manager::contract::port::MAX_WAIT;
 use oncue_service::{Effect, Operation};
 use percent_encoding::percent_decode_str;
 
-/// The operation that a request maps to, and where its path names the object.
+/// The operation that a request maps to, and the path segments that name its object and message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) operation: Operation,
@@ -30,10 +30,11 @@ impl Endpoint {
         segments: [Some(3), None],
     };
 
-    /// Returns the effect that decides whether a host may send the request to an owner again.
+    /// Returns the operation's [`Effect`], which decides whether a forwarded request may be
+    /// retried.
     ///
-    /// A put from a form is never repeated. An owner of an earlier release does not recognise the
-    /// repeat, and would put the message twice.
+    /// A put from a console form is never retried. An owner that runs an earlier release would not
+    /// recognise the retry, and would put the message twice.
     pub(crate) fn effect(self) -> Effect {
         match self.operation.effect() {
             Effect::Put if self.is_page => Effect::Change,
@@ -146,8 +147,9 @@ impl Endpoints {
         Some(*endpoint)
     }
 
-    /// Returns the endpoint for a path of the API that lacks `/v1`. No route serves that path, but
-    /// a caller with the operation's right gets a 404, as for a missing page, instead of a 403.
+    /// Returns the endpoint for an API path that was requested without its `/v1` prefix. No route
+    /// serves such a path. The lookup lets a caller with the operation's right get a 404 instead of
+    /// a 403.
     fn without_prefix(&self, method: &Method, path: &str) -> Option<Endpoint> {
         let found = self.declared(method, &["/v1", path].concat())?;
         Some(Endpoint {

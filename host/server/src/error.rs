@@ -13,7 +13,7 @@ use oncue_manager::contract::error::ApiError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The media type of a problem.
+/// The media type of an error response (RFC 9457).
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// The number of validation errors that a problem's `detail` repeats. Its `faults` list has all of
@@ -195,11 +195,12 @@ impl From<Problem> for ApiError {
     }
 }
 
-/// Marks a response whose problem is to be shown as a page.
+/// Marks an error response that must be rendered as an HTML page instead of as JSON.
 #[derive(Clone, Copy)]
 pub(crate) struct AsPage;
 
-/// Marks a response that is not an error itself but reports a failed action, for the audit log.
+/// Marks a non-error response, such as a redirect, whose action failed. The audit log records the
+/// enclosed error code.
 #[derive(Clone, Copy, Debug)]
 pub struct NotDone(pub Code);
 

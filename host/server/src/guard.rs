@@ -77,7 +77,8 @@ impl Api {
         }
     }
 
-    /// Returns a copy of the service for one connection, which counts as busy during its requests.
+    /// Returns a copy of the service for one connection. The copy marks the connection as busy
+    /// while it handles a request.
     pub(crate) fn on(&self, connection: Arc<Activity>, peer: Peer) -> Self {
         Self {
             connection: Some(connection),
@@ -194,7 +195,8 @@ async fn answer(
     response
 }
 
-/// Passes a request to the router, and counts the memory of a large response to a read.
+/// Passes a request to the router. A large response to a read request is counted against the
+/// response memory pool.
 async fn routed(
     api: &Api,
     endpoint: Endpoint,

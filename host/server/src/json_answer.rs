@@ -24,8 +24,8 @@ use crate::wire::message::{MessageContext, to_json};
 /// do not fit are marked as omitted.
 pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 
-/// How long a response may wait for memory, as a multiple of the wait for a request body. It is
-/// longer because the operation has already been carried out.
+/// How long a response may wait for memory, as a multiple of the time that a request body may wait.
+/// A response waits longer because its operation has already been carried out.
 const WAIT_FACTOR: u32 = 10;
 
 /// The JSON layout of the messages in a response.

@@ -93,8 +93,8 @@ pub async fn serve(
     run(listener, &options, service, kept, shutdown).await
 }
 
-/// Serves each connection with a service that `service` creates. `kept` is background work that
-/// must never finish.
+/// Runs the accept loop, and serves each connection with a tower service that `service` creates.
+/// `kept` is a background future that runs alongside and must never complete.
 pub(crate) async fn run<S>(
     listener: std::net::TcpListener,
     options: &ServerOptions,

@@ -35,8 +35,8 @@ pub struct ServerOptions {
     /// The maximum number of connections that changes, gets and streams may occupy. A few more are
     /// accepted for health probes and reads. Further connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// The number of queues that is shared out among tokens whose right to define queues comes from
-    /// a grant.
+    /// The total number of queues that may be defined by tokens whose `define` right comes from a
+    /// grant instead of a role. Each such token gets a share of this number.
     pub shared_queues: usize,
     /// The maximum number of extra connections that are only waiting to receive a 503 or to be
     /// closed cleanly.

@@ -69,7 +69,8 @@ fn text(value: &HeaderValue) -> &str {
     std::str::from_utf8(value.as_bytes()).unwrap_or_default()
 }
 
-/// Returns whether the request was sent to the same `HOST[:PORT]` that served its page.
+/// Returns whether the request was addressed to `authority`, the `HOST[:PORT]` of the web page that
+/// sent it.
 fn is_addressed_as(headers: &HeaderMap, authority: &str, has_tokens: bool) -> bool {
     let host = headers.get(header::HOST).map(text);
     if !has_tokens {

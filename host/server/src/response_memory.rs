@@ -16,8 +16,8 @@ use oncue_access::quota::{Holder, Pool, Share};
 
 use crate::wire::header::PUT_TIME;
 
-/// The size in bytes up to which a response is not counted, because the connection limit bounds the
-/// total.
+/// Responses up to this size in bytes do not count against the memory pool, because the connection
+/// limit already bounds their total.
 pub(crate) const UNCOUNTED: usize = 256 << 10;
 
 /// Marks a response that its route has already counted against the memory pool.
@@ -40,7 +40,8 @@ pub(crate) fn holding(bytes: Bytes, share: Arc<Share>) -> Bytes {
     Bytes::from_owner(Owner(bytes, share))
 }
 
-/// Returns the response, or a 503 if the caller's unread responses fill its share of `pool`.
+/// Counts a large response against `pool` and returns it. Returns a 503 instead if responses that
+/// the caller has not read yet already fill its share.
 pub(crate) fn count(pool: &Arc<Pool>, holder: Holder, response: Response) -> Response {
     let size = response.body().size_hint().exact().unwrap_or_default();
     let size = usize::try_from(size).unwrap_or(usize::MAX);
@@ -56,8 +57,9 @@ pub(crate) fn count(pool: &Arc<Pool>, holder: Holder, response: Response) -> Res
     response.map(|body| Body::new(CountedBody { body, share }))
 }
 
-/// Returns whether the response is an uncounted page or JSON document. A message's own body is
-/// shared with the store or streamed from it.
+/// Returns whether the response is a generated HTML page or JSON document that is not counted
+/// against the memory pool yet. Raw message bodies are excluded, because they are shared with the
+/// store or streamed from it.
 fn is_generated(response: &Response) -> bool {
     let headers = response.headers();
     let content_type = headers

@@ -60,7 +60,7 @@ impl Routes {
         self
     }
 
-    /// Adds the target of a form that performs `operation`.
+    /// Adds a route that receives a submitted HTML form and performs `operation`.
     #[must_use]
     pub fn form<T: 'static>(
         mut self,

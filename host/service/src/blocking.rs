@@ -2,10 +2,10 @@
 
 use crate::error::{Result, internal};
 
-/// Runs a read of the store, or work on a large body, on a thread that may block.
+/// Runs blocking work, such as a store read or parsing a large body, on a blocking thread.
 ///
 /// # Errors
-/// `internal` if the work panicked.
+/// Returns `internal` if the work panicked.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {

@@ -28,15 +28,16 @@ pub struct Call {
     permit: Option<Share>,
 }
 
-/// How the front end answered a request.
+/// The outcome of a request as the front end reported it to the client, for the audit log.
 pub struct Reply<'a> {
     /// The error code, if the request failed.
     pub failure: Option<Code>,
-    /// The protocol's own number for the outcome. It is only copied to the audit entry.
+    /// The protocol's status code, such as the HTTP status. It is only copied to the audit entry.
     pub status: u16,
     /// The request's id.
     pub request_id: &'a str,
-    /// Names a refused request in the audit log if its operation has no action.
+    /// A description of the request, such as its method and path. The audit log uses it for a
+    /// rejected request whose operation has no action name.
     pub description: &'a str,
 }
 
@@ -125,8 +126,8 @@ impl Call {
         &self.session
     }
 
-    /// Writes the request's audit entry: the outcome of the operation if it was performed, and
-    /// otherwise the reason why it was not.
+    /// Writes the request's audit entry. The entry has the operation's outcome, or the reason why
+    /// the operation was not performed.
     pub fn finish(&self, reply: &Reply<'_>) {
         let write = |mut record: Record| {
             record.entry.status = Some(reply.status);

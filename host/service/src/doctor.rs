@@ -62,10 +62,10 @@ impl Doctor {
     }
 }
 
-/// Examines the host's machine, for one request at a time.
+/// Runs the diagnostic checks on the host's machine. Concurrent requests run one at a time.
 ///
 /// # Errors
-/// `not-found` if the host has no doctor.
+/// Returns `not-found` if the host has no diagnostic checks.
 pub async fn diagnose(doctor: Option<&Doctor>) -> Result<Vec<Finding>> {
     let Some(Doctor { checks, permit }) = doctor else {
         let detail = "this host has no diagnostic checks";

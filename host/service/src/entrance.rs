@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 
 use crate::service::Service;
 
-/// The number of secret values remembered as already audited. The set is cleared when it is full.
+/// The maximum number of secret values that are remembered as already recorded in the audit log.
+/// The set is cleared when it is full.
 const MAX_AUDITED: usize = 4_096;
 
 type ReadPiece = dyn Fn(&ComponentVersion, u64, u64) -> io::Result<Vec<u8>> + Send + Sync;
@@ -52,8 +53,8 @@ pub(crate) struct AuditedEntrance {
     joins: Arc<IdentityThrottle>,
     who: Arc<Identity>,
     address: Option<IpAddr>,
-    /// Keyed hashes of the secrets that were already audited. An entry for every task would flood
-    /// the audit log.
+    /// Keyed hashes of the secrets whose delivery to a worker is already in the audit log. Logging
+    /// the delivery for every task would flood the log.
     audited: Mutex<HashSet<u64>>,
 }
 

@@ -16,21 +16,23 @@ use crate::error::Result;
 use crate::operation::{AtHome, Effect, Operation};
 use crate::session::{Session, Subject};
 
-/// The manager to which a request is forwarded.
+/// The remote queue manager that stores a queue's messages (its home), to which a request is
+/// forwarded.
 pub struct Home {
     /// The queue that the request is about.
     pub queue: QueueName,
-    /// The queue's home.
+    /// The name of the queue manager that stores the queue's messages.
     pub manager: ManagerName,
     /// The name of this manager.
     pub own_name: String,
-    /// The channel to the home, or why there is none.
+    /// The attributes of the channel to the home manager, or a message that explains why no channel
+    /// is available.
     pub channel: Result<ChannelAttributes, String>,
 }
 
-/// Carries a put to its queue's home.
+/// Forwards a put to the queue manager that stores the queue's messages.
 pub trait HomeLink: Send + Sync {
-    /// Sends the put at most once, and returns the home's answer.
+    /// Sends the put at most once, and returns the remote queue manager's response.
     fn put(
         &self,
         home: Home,
@@ -39,11 +41,12 @@ pub trait HomeLink: Send + Sync {
 }
 
 impl Session {
-    /// Returns the home to which a request must be forwarded, or `None` if it is carried out here.
-    /// `lease` is the lease that the request settles.
+    /// Returns the queue manager to which a request must be forwarded, or `None` if this manager
+    /// handles it. `lease` is the lease that the request settles, if any.
     ///
     /// # Errors
-    /// `not-permitted`, or `home-elsewhere` for an operation that must be done at the home.
+    /// Returns `not-permitted`, or `home-elsewhere` if the caller must send this operation directly
+    /// to the queue's home manager.
     pub async fn route(
         &self,
         operation: Operation,
@@ -76,10 +79,11 @@ impl Session {
         Ok(Some(home))
     }
 
-    /// Like [`Self::route`], for a front end that cannot relay the home's answer.
+    /// Checks that this manager can handle the operation itself. Front ends that cannot forward
+    /// requests use this instead of [`Self::route`].
     ///
     /// # Errors
-    /// `not-permitted`, or `home-elsewhere` if the queue's messages are at another manager.
+    /// Returns `not-permitted`, or `home-elsewhere` if another manager stores the queue's messages.
     pub fn route_locally(&self, operation: Operation, queue: &QueueName) -> Result<()> {
         if matches!(operation.at_home(), AtHome::Local | AtHome::Consult) {
             return Ok(());
@@ -88,11 +92,11 @@ impl Session {
         self.handle().homes().check_held_here(queue)
     }
 
-    /// Returns the home to which a put must be forwarded. Call this once the body has arrived,
-    /// because the home may change until then.
+    /// Returns the queue manager to which a put must be forwarded, if any. Call this only after the
+    /// body has arrived, because the queue may move to another manager until then.
     ///
     /// # Errors
-    /// `not-permitted`, or `commit-unknown` for a repeat that has no idempotency key.
+    /// Returns `not-permitted`, or `commit-unknown` for a retried put without an idempotency key.
     pub async fn route_put(
         &self,
         queue: &QueueName,
@@ -124,10 +128,12 @@ impl Session {
         Ok(Some(home))
     }
 
-    /// Waits for a get that was forwarded. Returns `None` if this host stops first.
+    /// Waits for the result of a get request that was forwarded to another queue manager. Returns
+    /// `None` if this host stops first.
     ///
     /// # Errors
-    /// `too-many-requests`, or `not-authorized` if the caller's credentials end meanwhile.
+    /// Returns `too-many-requests`, or `not-authorized` if the caller's credentials become invalid
+    /// while it waits.
     pub async fn wait_at_home<T>(&self, get: impl Future<Output = T>) -> Result<Option<T>> {
         // Two permits: at the home all callers share the channel's, and one must not use them up.
         let (waiter, _second) = (self.waiter()?, self.waiter()?);
@@ -138,7 +144,8 @@ impl Session {
         }
     }
 
-    /// Returns the name by which other managers know a queue that a caller names here.
+    /// Converts a queue name as used on this manager into the name that other queue managers must
+    /// use.
     pub fn name_abroad(&self, queue: &QueueName) -> QueueName {
         self.handle().homes().remote_name(queue)
     }

@@ -13,7 +13,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Ensures that at most one thread waits for the database on behalf of requests.
 static REFRESH_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// Returns a freshly read list of hosts, so that a script sees a handover that it has just made.
+/// Returns the list of hosts, freshly read from the database so that it reflects a handover that
+/// has just completed.
 pub async fn view(member: &Arc<Member>) -> HostsView {
     let refresh = async {
         let (guard, member) = (REFRESH_LOCK.lock().await, Arc::clone(member));

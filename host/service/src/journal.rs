@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::service::Service;
 
-/// An operation that has ended, and its error code if it failed.
+/// The audit record of a finished operation, with its error code if it failed.
 pub(crate) struct Record {
     pub(crate) entry: Entry,
     pub(crate) failure: Option<Code>,
@@ -22,8 +22,8 @@ impl Record {
         Self { entry, failure }
     }
 
-    /// Returns the record of an operation that was performed. If it failed partway, the entry
-    /// counts the messages that it had changed.
+    /// Returns the audit record of an operation that was performed. If the operation failed
+    /// partway, the record includes the number of messages that it had already changed.
     pub(crate) fn of_result(action: &str, object: &str, error: Option<&ApiError>) -> Self {
         let mut record = Self::new(action, object, error.map(|error| error.code));
         let changed = error.map(|error| u64::from(error.changed_messages));
@@ -31,13 +31,14 @@ impl Record {
         record
     }
 
-    /// Returns the error code, unless the operation succeeded at least in part. A record of a
-    /// change is never subject to a rate limit.
+    /// Returns the error code if the operation failed without changing anything. Only such failures
+    /// are rate-limited in the audit log.
     fn failure_without_change(&self) -> Option<Code> {
         self.failure.filter(|_| self.entry.messages.is_none())
     }
 
-    /// Writes the entry, unless the caller has caused too many of its kind.
+    /// Writes the record to the audit log, unless the caller has exceeded the rate limit for denied
+    /// or failed requests.
     pub(crate) fn write(mut self, service: &Service, name: Option<&str>, address: Option<IpAddr>) {
         let config = &service.0.config;
         let Some(audit) = &config.audit else {
@@ -64,12 +65,14 @@ impl Record {
 pub(crate) type Journal = Arc<Mutex<Pending>>;
 
 pub(crate) struct Pending {
-    /// The object and the message that the request names, in case it fails before it is performed.
+    /// The name of the object that the request addresses. The audit entry uses it if the request
+    /// fails before the operation is performed.
     pub(crate) object: String,
     pub(crate) message: Option<String>,
-    /// The operations that were performed. They wait for the reply's status and id.
+    /// The records of the operations performed so far. They are written once the response's status
+    /// and request id are known.
     pub(crate) performed: Vec<Record>,
-    /// Whether a change has begun and has no outcome yet.
+    /// Whether a modifying operation has started and not finished yet.
     pub(crate) is_changing: bool,
 }
 
@@ -81,7 +84,7 @@ pub(crate) fn is_refusal(code: Code) -> bool {
     )
 }
 
-/// Returns whether a caller can cause this failure at will, without anything being changed.
+/// Returns whether a caller can trigger this error repeatedly without changing any state.
 fn is_callers_fault(code: Code) -> bool {
     matches!(code, Code::StoreBusy | Code::TooManyLeases | Code::TimedOut)
         || !matches!(

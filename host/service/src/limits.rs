@@ -16,7 +16,7 @@ use crate::operation::{Admission, Effect, Operation};
 /// abandoned request.
 const WORKER_REQUESTS: usize = 4;
 
-/// The sizes of the [`Limits`].
+/// The configured capacities and timeouts of the resource pools in [`Limits`].
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// The maximum number of concurrent read operations.
@@ -25,8 +25,8 @@ pub struct Bounds {
     pub changes: usize,
     /// The maximum number of concurrent waiting gets and event streams.
     pub waiting: usize,
-    /// The number of queues that is shared out among tokens whose right to define queues comes from
-    /// a grant.
+    /// The total number of queues that may be defined by tokens whose `define` right comes from a
+    /// grant instead of a role. Each such token gets a share of this number.
     pub queues: usize,
     /// The maximum size of one request body, in bytes.
     pub body_limit: usize,
@@ -38,7 +38,8 @@ pub struct Bounds {
     pub thread_wait: Duration,
 }
 
-/// The pools from which each caller may take its share.
+/// The bounded pools of request permits, memory and threads. Each caller may use only a share of
+/// each pool.
 pub struct Limits {
     /// Permits for reads.
     pub reads: Arc<Pool>,
@@ -49,11 +50,13 @@ pub struct Limits {
     pub bodies: Arc<Pool>,
     /// The memory pool for large responses that have not been sent yet.
     pub answers: Arc<Pool>,
-    /// Threads that parse or encode large bodies. A parsed tree is much larger than its text.
+    /// Permits for threads that parse or encode large bodies. They are limited because parsed JSON
+    /// takes much more memory than its text.
     threads: Arc<Pool>,
     /// The sizes of the pools.
     pub bounds: Bounds,
-    /// A lock that is held from checking a token's queue quota until its new queues exist.
+    /// A lock that makes checking a token's queue quota and creating its new queues one atomic
+    /// step.
     pub(crate) defining: Mutex<()>,
 }
 
@@ -76,7 +79,8 @@ impl Limits {
         }
     }
 
-    /// Takes the permit that an operation holds while it runs, if it needs one.
+    /// Acquires the concurrency permit that an operation holds while it runs. Returns `None` if the
+    /// operation needs no permit.
     pub(crate) fn permit(&self, operation: Operation, holder: Holder) -> Result<Option<Share>> {
         let pool = match operation.admission() {
             Admission::Probe | Admission::Waiting | Admission::Unfinished => return Ok(None),
@@ -87,10 +91,10 @@ impl Limits {
         pool.take_one(holder).map(Some)
     }
 
-    /// Runs work on a large body when one of the threads for that is free.
+    /// Runs work on a large body on a blocking thread, after waiting for a thread permit.
     ///
     /// # Errors
-    /// `too-many-requests` if no thread became free in time.
+    /// Returns `too-many-requests` if no thread became free in time.
     pub async fn on_a_thread<T: Send + 'static>(
         &self,
         holder: Holder,

@@ -7,8 +7,8 @@ use oncue_manager::ApiError;
 
 use crate::error::Result;
 
-/// The right that an operation requires. An operation that touches further queues or settings
-/// requires more rights for those when it runs.
+/// The right that a caller needs to start an operation. If the operation affects other queues or
+/// settings, it checks additional rights while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// The operation needs no authentication.
@@ -31,7 +31,8 @@ pub(crate) enum Scope<'a> {
     /// The operation has no queue, or the request has not named it yet.
     Unnamed,
     Queue(&'a QueueName),
-    /// The name is not a valid queue name. Only a caller with the right on all queues learns that.
+    /// The request names an invalid queue. Only a caller with the right on all queues is told that
+    /// the name is invalid.
     Invalid(&'a str),
 }
 

@@ -24,7 +24,8 @@ pub enum Effect {
     /// The operation commits several times, so a failure may leave it partly done. It must run to
     /// completion even if the caller disconnects.
     Bulk,
-    /// The operation changes the store's owner, and responds only after the change.
+    /// The operation transfers a shared store to another host, and responds only after the
+    /// transfer.
     Handover,
     /// The operation makes any other change. It is never retried.
     Change,
@@ -33,43 +34,46 @@ pub enum Effect {
 /// The concurrency limit that an operation counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The operation takes a permit for reads or for changes.
+    /// The operation takes a permit from the pool for reads or from the pool for modifying
+    /// requests.
     Ordinary,
     /// The operation takes no permit, because a health probe must be answered under any load.
     Probe,
     /// The operation takes a permit for waiting requests, but only while it waits.
     Waiting,
-    /// The operation takes no permit, because an unauthenticated client could start it and never
-    /// finish.
+    /// The operation takes no permit, because an unauthenticated client could hold the permit by
+    /// never finishing its request.
     Unfinished,
-    /// The operation takes a permit for workers. The host sets their pace, so the rate limit does
-    /// not apply.
+    /// The operation takes a permit from the pool for workers. The rate limit does not apply,
+    /// because the host controls how often workers call.
     Worker,
 }
 
 /// Which host of a shared store answers an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnsweredBy {
-    /// The confirmed owner. Other hosts forward the request.
+    /// Only the host that the database has confirmed as the store's owner. Other hosts forward the
+    /// request to it.
     Owner,
-    /// The owner, even while the database has not confirmed its ownership, because the response
-    /// helps to diagnose that.
+    /// The store's owner, even while the database has not confirmed its ownership. The response
+    /// helps an operator to diagnose that situation.
     UnconfirmedOwner,
     /// The host that received the request.
     AnyHost,
 }
 
-/// What happens to an operation on a queue whose home is another manager.
+/// How an operation is handled when another queue manager (the queue's home) stores the queue's
+/// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AtHome {
     /// The operation is carried out on this manager.
     Local,
     /// The request is forwarded to the home unchanged.
     Forward,
-    /// The operation itself decides when to involve the home.
+    /// The operation's own code decides whether to contact the queue's home manager.
     Consult,
-    /// The operation is rejected. An operator must perform it at the home, so that it is audited
-    /// under the operator's name.
+    /// The operation is rejected. The operator must send it directly to the queue's home manager,
+    /// so that the audit log there records the operator's name.
     Refuse,
 }
 
@@ -83,7 +87,7 @@ struct Rule {
     answered_by: AnsweredBy,
 }
 
-/// Returns the rule of an operation that is not audited unless it is refused.
+/// Returns the rule for an operation that appears in the audit log only if it is denied.
 const fn traffic(need: Need, effect: Effect) -> Rule {
     Rule {
         need,
@@ -139,7 +143,7 @@ impl Rule {
 
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident => $rule:expr,)+) => {
-        /// Something that a caller can ask of the host.
+        /// An action that a caller can request from the host.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Operation {
             $($(#[$doc])* $name,)+
@@ -150,7 +154,7 @@ macro_rules! operations {
             pub const ALL: &[Self] = &[$(Self::$name,)+];
         }
 
-        /// The rules, in the order of the variants.
+        /// The access rule of each operation, in the order of the enum's variants.
         const RULES: &[Rule] = &[$($rule,)+];
     };
 }
@@ -158,15 +162,15 @@ macro_rules! operations {
 operations! {
     /// Puts one message.
     PutMessage => traffic(OnQueue(Put), Effect::Put).at_home(Consult),
-    /// Checks that a queue exists before a message for it is composed.
+    /// Checks that a queue exists before the user is shown a form for putting a message.
     PreparePut => read(OnQueue(Put)),
     /// Puts messages to several queues atomically.
     PutUnit => traffic(Somewhere(Put), Effect::Put),
     /// Gets messages under leases.
     GetMessages => traffic(OnQueue(Get), Effect::Get).admit(Waiting).at_home(Forward),
-    /// Settles a leased message.
+    /// Acknowledges a leased message, which removes it from its queue.
     AckLease => SETTLE,
-    /// Gives a leased message back.
+    /// Returns a leased message to its queue as a failed attempt.
     NackLease => SETTLE,
     /// Extends a lease.
     ExtendLease => SETTLE,
@@ -176,11 +180,11 @@ operations! {
     ShowMessage => read(OnQueue(Browse)).at_home(Forward),
     /// Removes one message.
     RemoveMessage => change(OnQueue(Operate), "message-remove").at_home(Refuse),
-    /// Frees a parked or waiting message.
+    /// Makes a parked or waiting message available immediately.
     ReleaseMessage => change(OnQueue(Operate), "message-release").at_home(Refuse),
-    /// Puts an edited copy. Also needs `put` on the copy's queue.
+    /// Puts an edited copy of a message. Also needs the right `put` on the copy's queue.
     ResendMessage => change(OnQueue(Browse), "message-resend").at_home(Refuse),
-    /// Ends the retry delays of a queue.
+    /// Retries a queue's failed messages immediately, skipping their retry delays.
     RetryMessages => bulk(OnQueue(Operate), "queue-retry").at_home(Refuse),
     /// Searches all queues that the caller may browse.
     SearchMessages => read(Somewhere(Browse)),
@@ -190,13 +194,14 @@ operations! {
     ShowLineage => read(Somewhere(Browse)),
     /// Counts dead letters by origin and reason.
     ShowDeadLetters => read(Everywhere(Observe)),
-    /// Reads the dead letters of many origins.
+    /// Lists the dead letters on a dead-letter or backout queue, whichever queues they came from.
     BrowseDeadLetters => read(Everywhere(Browse)),
-    /// Moves dead letters back.
+    /// Moves dead letters back to their original queues.
     RedriveMessages => bulk(OnQueue(Operate), "queue-redrive").at_home(Refuse),
     /// Removes dead letters.
     DiscardMessages => bulk(OnQueue(Operate), "queue-discard").at_home(Refuse),
-    /// Imports dead letters. Also needs `put` wherever they may arrive.
+    /// Imports dead letters. Also needs the right `put` on every queue to which a redrive would
+    /// move them.
     ImportMessages => change(OnQueue(Operate), "queue-import"),
     /// Lists queues.
     ListQueues => read(Identity),
@@ -220,18 +225,18 @@ operations! {
     PauseQueue => change(OnQueue(Operate), "queue-pause"),
     /// Resumes a queue.
     ResumeQueue => change(OnQueue(Operate), "queue-resume"),
-    /// Reads where a queue lives.
+    /// Returns which queue manager stores a queue's messages.
     ShowHome => read(SeesQueue),
-    /// Moves a queue to another home.
+    /// Moves a queue and its messages to another queue manager.
     MoveQueue => change(Everywhere(Define), "queue-move"),
-    /// Puts a schedule's message now. The queue's definition fixes the message, so `put` is not
-    /// needed.
+    /// Puts a schedule's message now. The right `put` is not needed, because the message comes from
+    /// the queue's definition and not from the caller.
     RunSchedule => change(OnQueue(Operate), "schedule-run"),
     /// Reads a queue in order to edit its definition.
     PrepareDefinition => read(OnQueue(Define)),
     /// Computes what a set of definitions would change.
     LookAtDefinitions => traffic(Somewhere(Define), Effect::Change),
-    /// Applies a set of definitions. Each one needs its own rights.
+    /// Applies a set of definitions. The caller's rights are checked for each definition.
     ApplyDefinitions => change(Somewhere(Define), "definitions-apply"),
     /// Lists process definitions.
     ListProcesses => read(Everywhere(Observe)),
@@ -261,9 +266,11 @@ operations! {
     ListTasks => read(Identity),
     /// Reads one task.
     ShowTask => read(Identity),
-    /// Reads a failed unit of work. Also needs `browse` on the task's queue.
+    /// Returns a failed unit of work as a test case. Also needs the right `browse` on the task's
+    /// queue.
     ShowCase => read(Identity),
-    /// Reads a recording. It is audited because it takes state off the host.
+    /// Returns the recording of a failed task. The operation is audited because the recording
+    /// contains plugin state.
     ShowRecording => read(Everywhere(Browse)).audited("task-recording"),
     /// Accepts a batch from another manager's channel.
     ReceiveBatch => traffic(Somewhere(Transfer), Effect::Change),
@@ -271,7 +278,8 @@ operations! {
     ListChannels => read(Everywhere(Observe)),
     /// Reads one channel.
     ShowChannel => read(Everywhere(Observe)),
-    /// Creates or alters a channel, which can send any secret of the host to any URL.
+    /// Creates or alters a channel. This needs the right `admin`, because a channel can send any of
+    /// the host's secrets to any URL.
     DefineChannel => change(Everywhere(Admin), "channel-define"),
     /// Alters a channel.
     AlterChannel => change(Everywhere(Admin), "channel-alter"),
@@ -285,13 +293,13 @@ operations! {
     ResetChannel => change(Everywhere(Operate), "channel-reset"),
     /// Tests a channel.
     PingChannel => change(Everywhere(Operate), "channel-ping"),
-    /// Unbinds a sender's name from its token.
+    /// Unbinds a sending queue manager's name from its token.
     ReleaseSender => change(Everywhere(Admin), "sender-release"),
-    /// Lists targets.
+    /// Lists targets, which are the external services that handlers call.
     ListTargets => read(Everywhere(Observe)),
-    /// Lets the next message probe an open circuit.
+    /// Lets the next message test a target whose circuit breaker is open.
     ProbeTarget => change(Everywhere(Operate), "target-probe"),
-    /// Closes a circuit.
+    /// Closes a target's circuit breaker.
     CloseTarget => change(Everywhere(Operate), "target-close"),
     /// Lists the machines that run tasks.
     ListWorkers => read(Everywhere(Observe)),
@@ -299,9 +307,10 @@ operations! {
     DrainMachine => change(Everywhere(Operate), "machine-drain"),
     /// Returns a machine to service.
     UndoDrain => change(Everywhere(Operate), "machine-undrain"),
-    /// Takes a worker's results and gives it work. Joins and secrets are audited.
+    /// Accepts a worker's results and returns new work. The audit log records when a worker joins
+    /// or receives a secret.
     Exchange => traffic(Somewhere(Work), Effect::Change).admit(Worker),
-    /// Reads a piece of a plugin's file.
+    /// Reads a chunk of a plugin's file.
     ReadComponent => read(Somewhere(Work)).admit(Worker),
     /// Reads the signatures of a plugin's file.
     ReadSignatures => read(Somewhere(Work)).admit(Worker),
@@ -321,27 +330,27 @@ operations! {
     ShowLedger => read(Everywhere(Observe)),
     /// Lists the hosts of the store.
     ListHosts => read(Everywhere(Observe)).answered_by(AnyHost),
-    /// Examines the host's machine.
+    /// Runs diagnostic checks on the host's machine.
     AskDoctor => read(Everywhere(Observe)).answered_by(AnyHost),
     /// Reads the host's metrics.
     Metrics => read(Everywhere(Observe)).answered_by(AnyHost),
-    /// Reads the metrics of single queues.
+    /// Returns per-queue metrics.
     MetricsDetailed => read(Everywhere(Observe)),
     /// Streams events.
     WatchEvents => read(Identity).admit(Waiting),
     /// Reads the audit log.
     ReadAudit => read(Everywhere(Admin)),
-    /// Begins a backup, which contains every body, all state and the tokens of leases.
+    /// Begins a backup, which contains all message bodies, plugin state and lease tokens.
     BeginBackup => change(Everywhere(Admin), "backup-begin"),
     /// Lists open backups.
     ListBackups => read(Everywhere(Admin)),
-    /// Reads a piece of a backup.
+    /// Reads a chunk of a backup file.
     ReadBackup => read(Everywhere(Admin)),
     /// Ends a backup.
     EndBackup => change(Everywhere(Admin), "backup-end"),
     /// Lists tokens, without their secrets.
     ListTokens => read(Everywhere(Admin)),
-    /// Checks whether a token may be defined.
+    /// Validates a token's definition without creating or altering the token.
     CheckToken => traffic(Everywhere(Admin), Effect::Change),
     /// Creates or alters a token.
     DefineToken => change(Everywhere(Admin), "token-define"),
@@ -365,9 +374,9 @@ operations! {
     ReadDocument => read(Nothing),
     /// Reads a static file of the console.
     ReadAsset => read(Nothing).answered_by(UnconfirmedOwner),
-    /// A read that the front end does not know.
+    /// A read request that matches no route.
     UnknownRead => read(Everywhere(Admin)),
-    /// Any other request that the front end does not know.
+    /// A modifying request that matches no route.
     UnknownChange => traffic(Everywhere(Admin), Effect::Change),
 }
 
@@ -386,7 +395,8 @@ impl Operation {
         self.rule().effect
     }
 
-    /// Returns the operation's name in the audit log, if every call is recorded.
+    /// Returns the operation's action name in the audit log, or `None` if successful calls are not
+    /// audited.
     pub const fn action(self) -> Option<&'static str> {
         self.rule().action
     }
@@ -405,7 +415,8 @@ impl Operation {
         self.rule().at_home
     }
 
-    /// Returns whether the operation may wait: for its input, the disk, messages or events.
+    /// Returns whether the operation may take a long time, because it waits for its input, the
+    /// disk, messages or events.
     pub fn may_last(self) -> bool {
         match self.admission() {
             Waiting => true,

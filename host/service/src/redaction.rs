@@ -14,14 +14,15 @@ use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView}
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
-/// Hides the queues that a handler's text names and the identity may not see.
+/// Masks the names of queues that the identity may not see in a handler's error message.
 fn handler_text(identity: &Identity, text: &mut String) {
     if !identity.may(Right::Observe) {
         *text = redact::queues(text, |queue| identity.sees(queue));
     }
 }
 
-/// Renders an error's advice, with its suggestion only if the identity may see that object.
+/// Renders the hint of an error. An object that the hint suggests is named only if the identity may
+/// see it.
 pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     advice.render(|suggestion| match suggestion {
         Suggestion::Queue(queue) => identity.sees(queue),
@@ -29,8 +30,8 @@ pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     })
 }
 
-/// Redacts a process for a caller that paused or resumed it, which does not need the right
-/// `observe`.
+/// Redacts a process definition in the response to a pause or resume request, whose caller may lack
+/// the right `observe`.
 pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView {
     view.queues.retain(|queue| identity.sees(queue));
     if !identity.may(Right::Observe) && !identity.may(Right::Bind) {
@@ -42,7 +43,8 @@ pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView
     view
 }
 
-/// Redacts a channel for a caller that operated it, which does not need the right `observe`.
+/// Redacts a channel in the response to a request such as start or stop, whose caller may lack the
+/// right `observe`.
 pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView {
     if !identity.may(Right::Observe) {
         view.attributes = ChannelAttributes::default();
@@ -107,10 +109,11 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     view
 }
 
-/// Redacts the sentence of an explanation that the queue's home has already rendered.
+/// Redacts the summary text of an explanation that was received from the queue's home manager.
 ///
-/// An older home includes the handler's text whenever the channel's token may browse, and does not
-/// say where. The reasons that can carry such text are therefore reported by their code alone.
+/// Older versions embed the handler's error message in the text, without marking its position,
+/// whenever the channel's token may browse the queue. For reasons that can include such a message,
+/// only the reason code is therefore reported.
 pub(crate) fn remote_explanation(
     identity: &Identity,
     queue: &QueueName,

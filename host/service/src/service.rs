@@ -21,13 +21,15 @@ use crate::entrance::WorkerAssets;
 use crate::homes::HomeLink;
 use crate::limits::{Bounds, Limits};
 
-/// Failed changes of one identity that the audit log records before its rate limit applies.
+/// The burst size of the per-identity rate limit on audit entries for failed modifying requests.
 const FAILED_CHANGES_BURST: usize = 100;
 
-/// Joins of one token before its rate limit applies: a full fleet can reconnect twice in a row.
+/// The burst size of the per-token rate limit on worker joins. It lets the maximum number of
+/// workers reconnect twice in a row.
 const JOINS_BURST: usize = 2 * MAX_WORKERS;
 
-/// A queue manager that a front end can pass to [`Service::new`], but cannot call.
+/// An opaque handle to a queue manager. A front end can only pass it to [`Service::new`], so it
+/// cannot bypass authorisation.
 #[derive(Clone)]
 pub struct Backend(Handle);
 
@@ -43,23 +45,24 @@ impl From<Backend> for Handle {
     }
 }
 
-/// What a service needs besides its queue manager.
+/// The configuration and dependencies of a [`Service`], other than its queue manager.
 pub struct Config {
     /// The tokens and the console's sessions.
     pub access: Access,
     /// The audit log, if one is kept.
     pub audit: Option<Audit>,
-    /// The sizes of the limits.
+    /// The limits on concurrent requests, memory and queues.
     pub bounds: Bounds,
-    /// The files and secrets that workers are sent.
+    /// Provides the plugin files and secrets that are sent to workers.
     pub supplies: Option<WorkerAssets>,
-    /// Examines the host's machine.
+    /// Runs diagnostic checks on the host's machine, if available.
     pub doctor: Option<Doctor>,
-    /// Carries a put to its queue's home.
+    /// Forwards a put to the queue manager that stores the queue's messages.
     pub home_link: Arc<dyn HomeLink>,
 }
 
-/// The service of one queue manager. Cheap to clone.
+/// The authorised and audited interface to one queue manager, shared by all front ends. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Service(pub(crate) Arc<Shared>);
 
@@ -67,10 +70,11 @@ pub(crate) struct Shared {
     pub(crate) handle: Handle,
     pub(crate) config: Config,
     limits: Limits,
-    /// Limits the audit entries for changes that failed through the caller's fault.
+    /// Rate-limits the audit entries for modifying requests that failed because of a caller's
+    /// error.
     pub(crate) failed_changes: IdentityThrottle,
     pub(crate) joins: Arc<IdentityThrottle>,
-    /// Starts the manager's end of the workers' exchanges at the first one.
+    /// Ensures that the manager starts serving workers once, when the first worker request arrives.
     pub(crate) serving_workers: Once,
     stopping: watch::Sender<bool>,
 }
@@ -95,7 +99,8 @@ impl Service {
         &self.0.limits
     }
 
-    /// Returns whether any queue has a home, so that requests may need forwarding.
+    /// Returns whether any queue has a `home` attribute, in which case requests may need forwarding
+    /// to another queue manager.
     #[inline]
     pub fn has_homes(&self) -> bool {
         self.0.handle.homes().in_use()
@@ -106,8 +111,9 @@ impl Service {
         self.0.handle.now()
     }
 
-    /// Returns the counters of all queues and the last step of the clock, for a background sampler.
-    /// The sampler must show a caller only the queues that the caller may see.
+    /// Returns the counters of all queues and the most recent jump of the system clock, for a
+    /// background sampler. The result is not filtered by rights, so the sampler must hide queues
+    /// that a caller may not see.
     pub fn sample_flows(&self) -> (Vec<QueueFlow>, Option<ClockStep>) {
         (
             self.0.handle.queues().flows(),
@@ -120,7 +126,7 @@ impl Service {
         self.0.handle.workers().drained()
     }
 
-    /// Starts no more tasks, and waits for the running ones.
+    /// Stops starting new tasks, and waits for the running tasks to finish.
     pub async fn finish_tasks(&self) {
         self.0.handle.finish_tasks().await;
     }
@@ -130,7 +136,7 @@ impl Service {
         self.0.handle.drain();
     }
 
-    /// Ends all operations that wait.
+    /// Interrupts all waiting operations, such as waiting get requests and event streams.
     pub fn stop(&self) {
         self.0.stopping.send_replace(true);
     }
@@ -141,7 +147,8 @@ impl Service {
         let _ = self.0.stopping.subscribe().wait_for(|it| *it).await;
     }
 
-    /// Raises or clears the alarm about the tokens file. Returns whether the manager took it.
+    /// Raises the alarm for an unusable tokens file, or clears it if `fault` is `None`. Returns
+    /// whether the queue manager received the report.
     pub async fn report_tokens(&self, fault: Option<String>) -> bool {
         self.0.handle.alarms().report_tokens(fault).await.is_ok()
     }

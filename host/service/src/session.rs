@@ -23,7 +23,8 @@ use crate::operation::{AtHome, Effect, Operation};
 use crate::redaction;
 use crate::service::{Config, Service};
 
-/// The service as one principal may use it. The operations are in [`crate::operations`].
+/// One caller's access to the service, limited by that caller's rights. The operations are in
+/// [`crate::operations`].
 #[derive(Clone)]
 pub struct Session {
     pub(crate) service: Service,
@@ -42,12 +43,13 @@ pub(crate) enum Subject<'a> {
     OnHost,
     OnQueue(&'a QueueName),
     OnMessage(&'a QueueName, MessageId),
-    /// Any other object, by its name.
+    /// An object other than a queue or message, identified by its name.
     OnObject(&'a str),
 }
 
 impl Session {
-    /// Returns the caller's identity. A front end uses it to offer only what will be permitted.
+    /// Returns the caller's identity, so that a front end can offer only the actions that the
+    /// caller may perform.
     #[inline]
     pub fn identity(&self) -> &Identity {
         &self.principal.identity
@@ -58,7 +60,7 @@ impl Session {
         self.principal.csrf.as_deref()
     }
 
-    /// Returns whose share of the limits the caller uses.
+    /// Returns the holder whose quota the caller's requests count against.
     #[inline]
     pub fn holder(&self) -> Holder {
         self.name().map(Holder::named).unwrap_or_default()
@@ -75,18 +77,18 @@ impl Session {
         self.service.now()
     }
 
-    /// Names the object of the request once its body is decoded. The audit entry needs the name if
-    /// the request fails before the operation is performed.
+    /// Records the name of the request's object when that name comes from the body. The audit entry
+    /// needs the name if the request fails before the operation is performed.
     pub fn name_object(&self, name: &str) {
         if let Some(journal) = &self.journal {
             journal.lock().object = printable(name);
         }
     }
 
-    /// Takes a permit for a stream or another long wait.
+    /// Acquires a permit for a long-running request, such as an event stream.
     ///
     /// # Errors
-    /// `too-many-requests`.
+    /// Returns `too-many-requests` if no permit is available.
     pub fn waiter(&self) -> Result<Waiter> {
         Ok(Waiter {
             _permit: self.limits().waiting.take_one(self.holder())?,
@@ -95,7 +97,8 @@ impl Session {
         })
     }
 
-    /// Renders an error for the caller. It suggests another name only if the caller may see it.
+    /// Redacts an error for the caller. A "did you mean" suggestion is kept only if the caller may
+    /// see the suggested object.
     pub(crate) fn redact(&self, mut error: ApiError) -> ApiError {
         if let Some(advice) = error.advice.take() {
             error.message =
@@ -122,7 +125,8 @@ impl Session {
         Some(self.identity().name.as_str()).filter(|name| !name.is_empty())
     }
 
-    /// Returns the putter of the caller's messages. A host without tokens records none.
+    /// Returns the name to record in the `put-by` field of the caller's messages, or `None` on a
+    /// host without tokens.
     pub(crate) fn putter(&self) -> Option<String> {
         self.name().filter(|name| *name != LOCAL).map(str::to_owned)
     }
@@ -149,7 +153,7 @@ impl Session {
         Need::Everywhere(right).check(self.identity(), Scope::Unnamed)
     }
 
-    /// Checks the operation's right.
+    /// Checks that the caller has the right that the operation needs on `subject`.
     #[inline]
     pub(crate) fn authorize(&self, operation: Operation, subject: Subject<'_>) -> Result<()> {
         let need = operation.need();
@@ -225,7 +229,8 @@ impl Session {
         result.map_err(|error| self.redact(error))
     }
 
-    /// Notes that an audited change has begun or ended, in case its request is cancelled.
+    /// Records whether an audited change is in progress, so that it can still be audited if the
+    /// request is cancelled.
     fn note_changing(&self, operation: Operation, is_changing: bool) {
         if let Some(journal) = &self.journal
             && operation.action().is_some()
@@ -244,7 +249,8 @@ impl Session {
         run_blocking(move || read(&handle)).await?
     }
 
-    /// Runs a read of many messages on one of the few threads for large bodies.
+    /// Runs a scan of many messages on a blocking thread, using the same thread limit as work on
+    /// large bodies.
     pub(crate) async fn scanning<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Handle) -> Result<T> + Send + 'static,
@@ -255,8 +261,8 @@ impl Session {
             .await?
     }
 
-    /// Updates the dead-letter counts of one queue, or of all. If that fails the last counts are
-    /// shown, because a list of queues is needed most when the store is in trouble.
+    /// Updates the dead-letter counts of one queue, or of all queues. On failure the previous
+    /// counts are kept, so that queues can still be listed while the store has problems.
     pub(crate) async fn recount(&self, queue: Option<&QueueName>) {
         let holders = self.handle().dead_letters().uncounted_holders(queue);
         if !holders.is_empty()
@@ -266,7 +272,7 @@ impl Session {
         }
     }
 
-    /// Runs a long wait, unless the host stops first.
+    /// Awaits a long-running future, but returns an error early if the host stops.
     pub(crate) async fn unless_stopping<T>(
         &self,
         work: impl Future<Output = Result<T>>,
@@ -285,7 +291,8 @@ impl Session {
     }
 }
 
-/// A permit to wait, which is returned when this is dropped.
+/// A permit for a long-running request, such as a waiting get or an event stream. It is released on
+/// drop.
 pub struct Waiter {
     _permit: Share,
     caller: WaitingCaller,
@@ -293,10 +300,10 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Resolves when the wait must end because the host stops.
+    /// Resolves when the waiting request must end because the host is stopping.
     ///
     /// # Errors
-    /// `not-authorized` if it must end because the caller's credentials are no longer valid.
+    /// Returns `not-authorized` if the caller's credentials become invalid first.
     pub async fn interrupted(&self) -> Result<()> {
         tokio::select! {
             biased;

@@ -20,7 +20,8 @@ pub(super) const MAX_SCAN: u64 = 16 << 20;
 /// An upper bound on the length of a line in the audit log, in bytes.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 
-/// The list name that is sealed into audit cursors, so that cursors of other lists are rejected.
+/// The name of this list, embedded in its pagination cursors so that cursors of other lists are
+/// rejected.
 const LIST: [&str; 1] = ["audit"];
 
 /// A query for a page of the audit log.

@@ -22,9 +22,9 @@ struct Attribution {
     result: String,
 }
 
-/// The owner of a share of the log: an identity (`None` for all anonymous clients) and whether the
-/// request succeeded. Failures have their own share, so they cannot displace the same caller's
-/// successful changes.
+/// The key by which space in the audit log is divided: an identity (`None` for all anonymous
+/// clients) and whether the request succeeded. Failures are counted separately, so that they cannot
+/// push out the same caller's successful changes.
 type Account = (Option<String>, bool);
 
 fn account_of(line: &[u8]) -> Account {
@@ -32,8 +32,8 @@ fn account_of(line: &[u8]) -> Account {
     (entry.identity, entry.result == DONE)
 }
 
-/// Replaces `newer` with at most `max_bytes` of the entries of both files. Does nothing unless
-/// both exist. The caller then drops `oldest`.
+/// Merges the audit files `oldest` and `newer` into `newer`, keeping at most `max_bytes` of
+/// entries. Does nothing unless both files exist. The caller then discards `oldest`.
 pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<()> {
     if !oldest.exists() || !newer.exists() {
         return Ok(());
@@ -60,7 +60,8 @@ pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<(
     })
 }
 
-/// Returns the most recent lines of each account that fit its share, in their original order.
+/// Selects the audit lines to keep within `max_bytes`. Each [`Account`] keeps its most recent
+/// lines, up to a fair share. The lines stay in their original order.
 fn select<'a>(lines: impl Iterator<Item = &'a [u8]>, max_bytes: u64) -> Vec<u8> {
     let lines: Vec<_> = lines.map(|line| (account_of(line), line)).collect();
     let mut totals: HashMap<&Account, u64> = HashMap::new();
@@ -79,7 +80,8 @@ fn select<'a>(lines: impl Iterator<Item = &'a [u8]>, max_bytes: u64) -> Vec<u8> 
     kept
 }
 
-/// Returns the largest limit per account with which all accounts together fit `capacity`.
+/// Returns the largest per-account size limit such that `totals`, each capped at that limit, sum to
+/// at most `capacity`.
 fn fair_share(mut totals: Vec<u64>, mut capacity: u64) -> u64 {
     totals.sort_unstable();
     for (served, total) in totals.iter().enumerate() {

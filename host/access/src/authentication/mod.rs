@@ -221,12 +221,12 @@ impl Access {
         Some((path, self.0.held.load().tokens.all().to_vec()))
     }
 
-    /// Returns the current stamp of the tokens file.
+    /// Returns the tokens file's current metadata, which is used to detect changes.
     fn stamp(&self) -> Option<Stamp> {
         self.0.path.as_deref().and_then(Stamp::of)
     }
 
-    /// Locks the stamp that the tokens file had when it was last read. The lock is held during a
+    /// Locks the metadata that the tokens file had when it was last read. The lock is held during a
     /// reload.
     fn lock_loaded_stamp(&self) -> MutexGuard<'_, Option<Stamp>> {
         self.0.stamp.lock().unwrap_or_else(PoisonError::into_inner)
@@ -263,7 +263,7 @@ impl Access {
         self.0.changes.subscribe()
     }
 
-    /// Returns the principal of a host that has no tokens.
+    /// Returns the principal for callers of a host that requires no tokens. It has all rights.
     pub fn local(&self) -> Principal {
         Principal {
             identity: Arc::clone(&self.0.local),
@@ -299,7 +299,8 @@ impl Access {
         principal.map_err(|error| self.failed(address, error))
     }
 
-    /// Returns the identity of a token without counting a failure.
+    /// Returns the identity of a token. Unlike authentication, an invalid token does not count
+    /// against the failure rate limit.
     pub fn peek(&self, token: Option<&str>) -> Option<Arc<Identity>> {
         if !self.is_enforced() {
             return Some(Arc::clone(&self.0.local));

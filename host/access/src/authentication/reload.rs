@@ -8,8 +8,8 @@ use crate::tokens::shared::TokenSet;
 use crate::tokens::{Tokens, TokensError};
 
 impl Access {
-    /// Applies the tokens of a shared store from memory, for as long as the file cannot be brought
-    /// up to date. `None` returns to the file.
+    /// Uses a shared store's tokens from memory instead of the tokens file, while that file cannot
+    /// be updated. Passing `None` switches back to the file.
     pub fn apply_shared(&self, set: Option<&TokenSet>) {
         if self.0.shared.load().as_deref() != set {
             self.0.shared.store(set.cloned().map(Arc::new));
@@ -86,9 +86,10 @@ impl Access {
         }
     }
 
-    /// Handles a tokens file that cannot be used. An unreadable file might revoke any token, so all
-    /// tokens stop working. A syntax error or wrong file mode keeps the previous tokens in effect.
-    /// In both cases a host that required no tokens starts to require them.
+    /// Handles a tokens file that cannot be used. If the file is unreadable, all tokens stop
+    /// working, because any of them may have been revoked. After a syntax error or a wrong file
+    /// mode, the previous tokens stay in effect. In both cases a host that required no tokens
+    /// starts to require them.
     fn handle_unusable_file(&self, error: &TokensError) {
         let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
         let closes = is_unreadable || self.has_no_tokens();

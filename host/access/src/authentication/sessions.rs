@@ -13,8 +13,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::tokens::{Hash, hash_of};
 
-/// The maximum number of sessions. At the limit, the token with the most sessions loses the one
-/// that has been idle the longest.
+/// The maximum number of console sessions. At the limit, a new login evicts the longest-idle
+/// session of the token that has the most sessions.
 const MAX_SESSIONS: usize = 1_000;
 
 /// The maximum lifetime of a session, in milliseconds (12 hours).
@@ -145,8 +145,8 @@ impl super::Access {
     }
 }
 
-/// Returns the unexpired sessions, with their deadlines converted from a clock that reads `now` to
-/// a clock that reads `other`.
+/// Returns the unexpired sessions, with their deadlines converted to another clock. `now` and
+/// `other` are the current time on the old and the new clock.
 fn moved(
     all: impl IntoIterator<Item = (Hash, Session)>,
     now: u64,

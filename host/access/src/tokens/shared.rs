@@ -18,11 +18,12 @@ use crate::files::Stamp;
 /// The interval at which a host checks its tokens file and the database for changes.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// How long a token change waits for this host to publish it and for the others to confirm it.
+/// How long a command that changes a token waits for the change to reach the shared store and the
+/// other hosts.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of revocations after which no token can be added, which leaves room to revoke all
-/// existing tokens.
+/// The number of recorded revocations at which new tokens are rejected. Existing tokens can still
+/// be revoked beyond this number.
 const MAX_REVOKED: usize = 100_000;
 
 /// The tokens of a shared store.
@@ -35,7 +36,8 @@ pub struct TokenSet {
 }
 
 impl TokenSet {
-    /// Returns this set's tokens with the changes in the host's files, as far as those can be read.
+    /// Returns the tokens in this set, with the changes in this host's local files applied if those
+    /// files are readable.
     pub(crate) fn in_effect(&self, path: &Path) -> Option<Tokens> {
         let local = Local {
             path: path.to_owned(),
@@ -75,7 +77,8 @@ fn remember(path: &Path, set: &TokenSet) -> Result<(), TokensError> {
     replace(&merged_set_path(path), &text)
 }
 
-/// Records a revocation for the other hosts, if the store is shared. The caller holds the lock.
+/// Records a token's revocation so that it is propagated to the other hosts of a shared store. The
+/// caller must hold the data directory's lock.
 pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(), TokensError> {
     let Some(mut set) = remembered(path)? else {
         return Ok(());
@@ -124,7 +127,8 @@ pub(super) fn wait(path: &Path) {
     std::thread::sleep(POLL * 2);
 }
 
-/// A snapshot of a host's tokens file and of the set that the host last merged.
+/// A snapshot of a host's tokens file, and of the shared store's token set as this host last merged
+/// it.
 #[derive(Debug)]
 pub struct Local {
     path: PathBuf,
@@ -162,8 +166,8 @@ impl Local {
             ]
     }
 
-    /// Returns whether a token was revoked on this host since the last [`Self::adopt`]. The command
-    /// that revoked it reports success once that is called again.
+    /// Returns whether a token was revoked on this host since the last call to [`Self::adopt`]. The
+    /// revoke command reports success only after the next such call.
     #[must_use]
     pub fn has_new_revocation(&self) -> bool {
         self.remembered.as_ref().is_some_and(|set| {

@@ -13,8 +13,9 @@ pub struct Failover {
     current: AtomicUsize,
 }
 
-/// A guard for one request to one host. Dropping it without calling [`Self::succeeded`] fails over
-/// to the next host, because a hanging host is detected only when the caller cancels the request.
+/// A guard for one request to one host. If it is dropped before [`Self::succeeded`] is called, the
+/// next request goes to the next host. This also covers a hanging host, whose request the caller
+/// eventually cancels.
 pub struct Attempt<'a> {
     failover: &'a Failover,
     index: usize,
@@ -22,7 +23,7 @@ pub struct Attempt<'a> {
 }
 
 impl Failover {
-    /// Starts with the host at index `first`.
+    /// Creates a failover list that tries the host at index `first` first.
     #[must_use]
     pub fn new(hosts: Vec<Peer>, first: usize) -> Self {
         let current = first.into();

@@ -28,7 +28,7 @@ pub struct Connection<T> {
 /// Opens connections, and keeps a bounded number of idle ones for a bounded time.
 pub struct Pool<T> {
     dialer: Dialer,
-    /// The most recently used connection is last.
+    /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<Connection<T>>>,
     max_idle: usize,
     idle_time: Duration,

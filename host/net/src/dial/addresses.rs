@@ -29,7 +29,8 @@ const MAX_SILENT: usize = 256;
 /// list is process-wide because clients are replaced after a failure.
 static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// Returns the result of the first attempt that succeeds, or else the last error.
+/// Races staggered connection attempts to several addresses. Returns the first success, or the last
+/// error if all attempts fail.
 pub(super) async fn first_to_answer<T, F>(
     mut addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,

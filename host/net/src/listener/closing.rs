@@ -21,7 +21,8 @@ use super::socket::Stream;
 /// How long the rest of a request is read and discarded after the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// Limits and runs the connections that are being rejected or drained before they close.
+/// Manages a bounded number of connections that are about to close, while they are sent a rejection
+/// or their unread input is drained.
 pub(crate) struct Closing {
     capacity: usize,
     permits: Arc<Semaphore>,
@@ -38,8 +39,8 @@ impl Closing {
         }
     }
 
-    /// Returns whether the limit on closing connections is reached, so that a newly rejected one
-    /// could not wait for its request.
+    /// Returns whether the limit on closing connections is reached. If so, another rejected
+    /// connection cannot be kept open until its request arrives.
     pub(crate) fn is_full(&self) -> bool {
         self.capacity > 0 && self.permits.available_permits() == 0
     }

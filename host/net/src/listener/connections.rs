@@ -30,8 +30,8 @@ const MAX_SPARE: usize = 32;
 /// How often a waiting new connection checks again for an idle connection to evict.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// The factor by which a new connection's idle grace period grows while it could not be sent a
-/// proper rejection.
+/// The factor by which a new connection may stay idle longer before eviction, while evicting it
+/// would close it without a proper rejection response.
 const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
@@ -242,8 +242,8 @@ impl Activity {
         Arc::clone(&self.asked_to_close).notified_owned()
     }
 
-    /// Returns whether the connection must still close. A request may have arrived since it was
-    /// asked to.
+    /// Returns whether the connection must close now. A connection that was asked to close may stay
+    /// open if a request has arrived since.
     pub(crate) fn must_close(&self) -> bool {
         self.all.is_cut_off.load(Ordering::SeqCst) || self.is_silent(Instant::now())
     }

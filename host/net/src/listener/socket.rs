@@ -15,7 +15,7 @@ pub(crate) enum Stream {
     /// The TLS handshake is in progress.
     Handshake(Box<Accept<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
-    /// The socket was handed over to be closed.
+    /// The socket has been moved out of this stream so that it can be closed separately.
     Closed,
 }
 

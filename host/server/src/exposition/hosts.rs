@@ -20,7 +20,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Takes a snapshot of the host's membership. `member` is `None` for a host with a local store.
+    /// Takes a snapshot of this host's role in a shared store. `member` is `None` for a host with a
+    /// local store.
     pub(crate) fn of(member: Option<&Member>) -> Self {
         let Some(member) = member else {
             let view = HostsView::alone("");

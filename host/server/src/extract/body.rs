@@ -88,8 +88,9 @@ impl Payload {
         Self::gather(&app.options, share, parts, body.into_data_stream(), None)
     }
 
-    /// Reads a body of at most `most` bytes, which an unauthenticated client may send. The
-    /// connection limit bounds such bodies, so they do not use the memory pool that puts need.
+    /// Reads a small body of at most `most` bytes, for routes that unauthenticated clients may
+    /// call. The connection limit already bounds the total size of such bodies, so they do not use
+    /// the memory pool that puts need.
     pub async fn read_small(
         app: &App,
         parts: &Parts,
@@ -113,8 +114,8 @@ impl Payload {
         named_length(&parts.headers).is_some_and(|length| length <= SHORT_BODY as u64)
     }
 
-    /// Reads a body before its route is known. A short body may be a login, so it does not count
-    /// against the memory pool.
+    /// Reads a request body before the request is routed. A short body does not count against the
+    /// memory pool, because it may be a login form.
     pub(crate) fn buffer(
         options: &ServerOptions,
         share: Share,
@@ -131,9 +132,9 @@ impl Payload {
         )
     }
 
-    /// Reads a body, reserving memory as its bytes arrive, because a client can declare any length
-    /// for free. The bytes are copied, because the connection's buffer would otherwise stay
-    /// allocated as long as the message.
+    /// Reads a body and reserves memory only as the bytes arrive, because the declared length
+    /// cannot be trusted. The bytes are copied, because otherwise the message would keep the
+    /// connection's whole buffer allocated.
     async fn gather(
         options: &ServerOptions,
         mut share: Share,
@@ -181,7 +182,7 @@ impl Payload {
         })
     }
 
-    /// Returns the holder whose quota the body counts against.
+    /// Returns the token or client network whose memory quota this body counts against.
     pub(crate) fn holder(&self) -> Holder {
         self.share.holder()
     }

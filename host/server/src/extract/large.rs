@@ -17,9 +17,9 @@ use crate::options::ServerOptions;
 /// The minimum rate at which a large batch must arrive, in bytes per second.
 const MIN_PACE: u64 = 256 << 10;
 
-/// The memory pool for channel batches larger than `body-limit`. The sender has already accepted
-/// their messages, so rejecting such a batch would block its channel permanently. The pool is
-/// separate from the one for puts.
+/// The memory pool for channel batches larger than `body-limit`, separate from the pool for puts.
+/// The sending queue manager has already accepted these messages, so rejecting such a batch would
+/// block its channel permanently.
 pub(crate) struct LargeBatches(Arc<Pool>);
 
 impl LargeBatches {

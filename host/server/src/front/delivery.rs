@@ -17,7 +17,7 @@ use super::request::{Buffered, millis};
 use super::{Front, RETRY, body, proof, service};
 use crate::error::Problem;
 
-/// The longest pause between two attempts.
+/// The longest pause between two attempts to deliver a request to the store's owner.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long the owner remembers a forwarded put to detect duplicates, as a multiple of the time
@@ -40,11 +40,12 @@ pub(super) enum Outcome {
 #[derive(Default)]
 struct Attempts {
     id: Option<u128>,
-    /// The start time of the first attempt that may have committed the puts.
+    /// The start time of the first attempt whose outcome is unknown, and which may therefore have
+    /// committed the request's puts.
     doubt: Option<Instant>,
     deadline: Option<Instant>,
     count: u32,
-    /// The error of the last attempt that the deadline did not cut short.
+    /// The error of the most recent attempt, ignoring attempts that the deadline interrupted.
     why: String,
 }
 
@@ -175,8 +176,8 @@ impl Front {
     }
 }
 
-/// Returns whether it is still unknown after this response if a put was committed. A host that
-/// rejects a retry because of load has not checked its idempotency key.
+/// Returns whether this response leaves it unknown if the put was committed. For example, a host
+/// that rejects a retry because of load has not checked the retry's idempotency key.
 fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {
     let status = response.status();
     match response.extensions().get::<Code>() {
@@ -190,8 +191,9 @@ fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {
     }
 }
 
-/// Returns whether a put was rejected before its idempotency key was checked, for a reason that may
-/// have arisen since an earlier attempt: its token, its queue or the owner's `body-limit`.
+/// Returns whether a put was rejected before its idempotency key was checked. An earlier attempt
+/// may still have succeeded, because the token, the queue or the owner's `body-limit` may have
+/// changed since.
 fn is_rejected_before_key_check(response: &Response) -> bool {
     [
         StatusCode::UNAUTHORIZED,
@@ -210,8 +212,8 @@ fn unknown(why: &str) -> Problem {
     Problem::new(Code::CommitUnknown, detail)
 }
 
-/// Returns whether the owner reports an unknown lease, which an earlier attempt may have settled or
-/// which may have expired.
+/// Returns whether the owner reports that the lease is unknown. In that case the lease has expired,
+/// or an earlier attempt has settled it.
 fn lacks_lease(response: &Response) -> bool {
     response.extensions().get::<Code>() == Some(&Code::UnknownLease)
 }

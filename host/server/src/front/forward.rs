@@ -80,8 +80,8 @@ impl Front {
         self.check_tokens(owner, greeting)
     }
 
-    /// Refuses an owner that requires no tokens if this host does, because forwarding would then
-    /// admit every client of this host.
+    /// Fails if this host requires tokens but the owner does not. Forwarding to such an owner would
+    /// let unauthenticated clients in through this host.
     pub(super) fn check_tokens(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
         if self.options.security.access.is_enforced() && !greeting.has_tokens {
             return Err(format!(

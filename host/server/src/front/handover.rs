@@ -25,7 +25,8 @@ impl Term {
         names
     }
 
-    /// Records the successor. Returns false if a handover is already in progress.
+    /// Records the name of the host that will take over the store. Returns false if a handover is
+    /// already in progress.
     fn name_successor(&self, successor: &str) -> bool {
         self.successor.send_if_modified(|named| {
             let is_first = named.is_none();
@@ -36,8 +37,8 @@ impl Term {
 }
 
 impl Front {
-    /// Returns the best follower to take over from an owner that is stopping. A drained follower is
-    /// chosen only if no other is fit, and an unfit follower only if there is no other.
+    /// Returns the best follower to take over from an owner that is stopping. Healthy followers are
+    /// preferred, then drained followers, and unfit followers come last.
     ///
     /// # Errors
     /// Returns a message that explains why no follower can take over.
@@ -58,8 +59,8 @@ impl Front {
         found
     }
 
-    /// Resolves to the successor's name once this host is drained or unfit and another host can
-    /// take over.
+    /// Waits until this host should give up the store, because it is drained or unfit, and another
+    /// host can take over. Returns that host's name.
     pub async fn handover_due(&self, term: &Term) -> String {
         let name = &self.member.identity().name;
         let is_drained = || term.drained_hosts().contains(name);
@@ -150,8 +151,9 @@ impl Front {
         }
     }
 
-    /// Contacts a candidate directly, because the roster may be one heartbeat old and does not show
-    /// whether requests can be forwarded to it.
+    /// Checks that a candidate for the next owner is reachable by contacting it directly. The list
+    /// of hosts may be one heartbeat old, and does not show whether forwarding to the candidate
+    /// works.
     async fn check_successor(&self, host: &Process) -> Result<(), String> {
         let greeting = self.links.greet(host).await?;
         if greeting.is_leaving {
@@ -197,8 +199,9 @@ impl Front {
         }
     }
 
-    /// Waits, on a host that has released the store and is exiting, until its pending requests have
-    /// a new owner to go to and no follower would send it a request without a handshake.
+    /// Delays the exit of a host that has released the store. Waits until a new owner can take this
+    /// host's pending requests, and until followers would need a new handshake before they send
+    /// this host another request.
     pub async fn await_successor(&self) {
         let quiet = Instant::now() + FRESH * 2;
         let track = async {

@@ -20,8 +20,8 @@ use tokio_rustls::rustls::RootCertStore;
 use super::process::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
 
-/// How long after a response a connection is used without a new handshake. It is shorter than the
-/// idle timeout of a host that is at its connection limit.
+/// How long after its last response a connection may be reused without a new handshake. This is
+/// shorter than the idle timeout that a host applies at its connection limit.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
 
 /// How long an unused connection is kept.
@@ -33,7 +33,7 @@ const GREETING_TIME: Duration = Duration::from_secs(3);
 /// A connection to another host.
 pub(super) type Link = Connection<Remote>;
 
-/// The process at the other end of a [`Link`].
+/// The nonce and last reported status of the host process at the other end of a [`Link`].
 pub(super) struct Remote {
     pub(super) greeting: Greeting,
     nonce: u64,
@@ -67,8 +67,8 @@ impl Links {
         Ok(greeting)
     }
 
-    /// Returns a connection on which the process has just responded. The handshake is skipped on a
-    /// recently used connection whose last greeting satisfies `accepts`.
+    /// Returns a connection to another host's process that is known to be responsive. A recently
+    /// used connection is reused without a handshake if its last greeting satisfies `accepts`.
     pub(super) async fn open(
         &self,
         to: &Process,

@@ -91,8 +91,8 @@ pub struct Front {
     permits: Arc<Pool>,
     bodies: Arc<Pool>,
     exchanges: ExchangeBodies,
-    /// The body memory for clients whose token this host does not know, so that they cannot exhaust
-    /// `bodies`.
+    /// A separate memory pool for request bodies from clients whose token this host does not know.
+    /// It keeps such clients from exhausting the main pool, `bodies`.
     unknown_bodies: Arc<Pool>,
     large_batches: LargeBatches,
     ids: RequestIds,
@@ -101,8 +101,8 @@ pub struct Front {
 }
 
 impl Front {
-    /// Creates the front. `secret` is the store's shared secret, and `roots` are the certificate
-    /// authorities for verifying other hosts.
+    /// Creates the HTTP front end for a host of a shared store. `secret` is the store's shared
+    /// secret, and `roots` are the certificate authorities for verifying other hosts.
     ///
     /// # Errors
     /// Fails if TLS cannot be set up.
@@ -188,7 +188,8 @@ impl Front {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the reported process, and not a later one, responds at the host's address.
+    /// Returns whether the process described by `host` still responds at its address. Returns false
+    /// if that host has restarted since the report.
     pub async fn reaches(&self, host: &HostReport) -> bool {
         self.links.greet(&host.into()).await.is_ok()
     }

@@ -76,9 +76,9 @@ impl Front {
         }
     }
 
-    /// Checks a follower's readiness. A follower stays ready as long as a request would wait for an
-    /// owner, because otherwise all hosts would leave the load balancer during a failover. The
-    /// probe needs no token, so its errors name no host.
+    /// Checks a follower's readiness. While the store has no owner, a follower stays ready for as
+    /// long as a request would wait for one. Otherwise the load balancer would drop every host
+    /// during a failover. The errors name no host, because the probe needs no token.
     fn check_follower_is_ready(&self, any_role: bool) -> Result<(), Problem> {
         let was_served_recently = self
             .last_served

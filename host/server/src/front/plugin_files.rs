@@ -23,9 +23,9 @@ pub(super) struct PluginFiles {
 }
 
 impl Front {
-    /// Sets the function that blocks, for a limited time, until this host's plugin files have
-    /// reached the database. `wait` fails if the files of the named plugin, or of any plugin, have
-    /// not.
+    /// Sets the function that waits, with a timeout, until this host's plugin files are uploaded to
+    /// the database. `wait` takes a plugin's name, or none for all plugins, and fails if the upload
+    /// is still incomplete.
     pub fn await_files_with(
         &self,
         wait: impl Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync + 'static,
@@ -35,8 +35,8 @@ impl Front {
             .get_or_init(|| Arc::new(PluginFiles { wait, threads }));
     }
 
-    /// Waits for this host's plugin files. Returns an error if the request would otherwise act on
-    /// the previous version instead of the new one.
+    /// Waits until this host's plugin files are uploaded to the database. Returns an error if the
+    /// request would otherwise act on a plugin's previous version instead of the new one.
     pub(super) async fn await_files(&self, endpoint: Endpoint, request: &Parts) -> Option<Problem> {
         let operation = endpoint.operation;
         let is_change = matches!(

@@ -2,7 +2,8 @@
 
 use oncue_store::cluster::{HostReport, Identity};
 
-/// One run of a host, identified by the host's identity and a nonce.
+/// A running host process. A random nonce distinguishes it from earlier and later processes of the
+/// same host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) identity: Identity,

@@ -8,10 +8,12 @@ use oncue_manager::contract::hosts::unreached_note;
 use super::Front;
 use super::process::Process;
 
-/// The longest interval between two rounds of tests. The lease period is used if it is shorter.
+/// The longest interval between two checks that the other hosts are reachable. The lease period is
+/// used if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long the record of an unreachable host is kept. It is not shown once that host has left.
+/// How long the record that a host is unreachable is kept. The record is hidden once that host has
+/// left the store.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
 impl Front {

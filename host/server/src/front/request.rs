@@ -36,7 +36,8 @@ impl Buffered {
         self.wait().is_some()
     }
 
-    /// Returns the milliseconds that a get may wait for a message, unless it does not wait.
+    /// Returns how long a get request may wait for a message, in milliseconds, or `None` if the
+    /// request does not wait.
     fn wait(&self) -> Option<u64> {
         let wait = (self.effect() == Effect::Get).then(|| wait_of(&self.parts.uri))?;
         wait.filter(|wait| *wait > 0)

@@ -11,13 +11,15 @@ use tokio::task::JoinSet;
 use super::Front;
 use super::process::Process;
 
-/// The lower and upper bounds on the wait for responses, which is one heartbeat. An unresponsive
-/// host delays each failover by that long.
+/// The lower and upper bounds on the timeout for asking other hosts whether they own the store.
+/// Within these bounds the timeout is one heartbeat. An unresponsive host delays each failover by
+/// that long.
 const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(1));
 
 impl Front {
-    /// Returns a host that answers in time that it is the confirmed owner. The holders of `leases`
-    /// are asked, and all known hosts, since a holder may have handed the store over.
+    /// Returns another host that reports being the store's confirmed owner, if one responds in
+    /// time. All known hosts are asked, not only the holders of `leases`, because a holder may have
+    /// handed the store over.
     pub async fn find_rival(self: &Arc<Self>, leases: &[Lease]) -> Option<Identity> {
         let held = leases.iter().filter(|lease| lease.nonce != 0);
         let mut hosts: BTreeMap<_, _> = held.map(|it| (it.nonce, it.holder.clone())).collect();

@@ -145,8 +145,8 @@ impl FrontService {
         self.front.secret.read_forwarded(request, &header)
     }
 
-    /// Reads the request's body. Meanwhile an unauthenticated client counts as idle and holds no
-    /// permit.
+    /// Reads the request's body. While an unauthenticated client sends its body, the connection
+    /// counts as idle and holds no permit.
     async fn receive(
         &self,
         parts: &Parts,
@@ -191,8 +191,9 @@ impl FrontService {
         ))
     }
 
-    /// Returns the identity that sends a long console form, so that the form does not compete with
-    /// unauthenticated requests for memory. Only the owner knows the sessions, so it is asked.
+    /// Returns the quota holder for a large console form, by asking the owner whose session sent
+    /// it. Only the owner knows the sessions. Without this, the form would compete for memory with
+    /// unauthenticated requests.
     async fn session_holder(&self, parts: &Parts, kind: Effect, client: Peer) -> Option<Holder> {
         let is_form = kind != Effect::Read && !parts.headers.contains_key(header::AUTHORIZATION);
         if !is_form || Payload::is_short(parts) || !parts.headers.contains_key(header::COOKIE) {
@@ -228,8 +229,8 @@ impl FrontService {
 }
 
 impl Front {
-    /// Adapts the error for a store without an owner. A browser gets a page, and an unauthenticated
-    /// client is told no host name or address.
+    /// Builds the error response for a store that has no owner. A browser gets an HTML page. Host
+    /// names and addresses are hidden from unauthenticated clients.
     fn refuse(
         &self,
         request: &Buffered,

@@ -24,7 +24,8 @@ use crate::app::App;
 use crate::guard::Api;
 use crate::options::ServerOptions;
 
-/// How long requests in flight may delay the end of a term, while new requests wait.
+/// How long an owner waits for requests in flight before it releases the store. New requests are
+/// held back meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One period in which this host owns the store, from [`Front::begin_term`] to [`Front::end_term`].
@@ -40,7 +41,8 @@ pub struct Term {
     upkeep: AbortHandle,
 }
 
-/// A request in flight. The end of the term waits until it is dropped.
+/// A guard for a request in flight. The owner waits for it to be dropped before releasing the
+/// store.
 pub(super) struct Admitted {
     term: Arc<Term>,
     counted: watch::Receiver<()>,
@@ -126,8 +128,8 @@ impl Front {
         term.upkeep.abort();
     }
 
-    /// Admits a request to the current term, or returns `None` unless this host is the confirmed
-    /// owner.
+    /// Registers a request as in flight on this host. Returns `None` if this host is not the
+    /// store's confirmed owner.
     pub(super) fn admit(&self, kind: Effect) -> Option<Admitted> {
         // The request is counted while the route is borrowed, so that `end_term` cannot miss it.
         let route = self.route.borrow();

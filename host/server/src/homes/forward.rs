@@ -28,7 +28,8 @@ use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
 use crate::wire::header::{EVENT_PREFIX, PREFIX};
 
-/// Forwards the puts of front ends that have no HTTP request to relay.
+/// Forwards a put to the queue's home manager by building a new HTTP request. It serves front ends,
+/// such as the console, that have no API request to relay.
 pub(crate) struct Relay(pub(crate) Option<Peers>);
 
 impl HomeLink for Relay {
@@ -78,7 +79,8 @@ const PASSED: [&str; 7] = [
     "x-oncue-via",
 ];
 
-/// Headers of the home's response that reach the client, besides a message's own.
+/// The headers that are copied from the home manager's response to the client, in addition to the
+/// message's fields.
 const RETURNED: [&str; 4] = [
     "content-type",
     "content-length",
@@ -86,11 +88,11 @@ const RETURNED: [&str; 4] = [
     "tracestate",
 ];
 
-/// Returns the headers under which a home's response is passed on.
+/// Returns the headers to send to the client with a response from the queue's home manager.
 ///
 /// The response is served from this host's origin, where an administrator may be logged in to the
-/// console. The home is not trusted with that origin, so it sets no header that a browser acts on,
-/// and its body is always sandboxed.
+/// console. The home manager is not trusted with that origin. Headers that a browser would act on
+/// are therefore dropped, and the body is always sandboxed.
 fn returned_headers(theirs: &HeaderMap) -> HeaderMap {
     let is_returned = |name: &str, value: &HeaderValue| {
         name.starts_with(PREFIX)

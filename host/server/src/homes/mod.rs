@@ -42,8 +42,8 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
-/// Rewrites a message's `reply-to` for the client of a forwarded request, which will send its reply
-/// through the manager that it contacted.
+/// Rewrites a message's `reply-to` in the response to a forwarded request. The client will send its
+/// reply through the forwarding queue manager, so the name must be valid there.
 pub(crate) fn name_reply_for(session: &Session, request: &HeaderMap, header: &mut Header) {
     if let Some(queue) = &mut header.reply_to
         && let Some(Ok(via)) = request.get(VIA).map(HeaderValue::to_str)
@@ -56,13 +56,15 @@ pub(crate) fn name_reply_for(session: &Session, request: &HeaderMap, header: &mu
     }
 }
 
-/// Returns whether an explanation may include a handler's text. A forwarding manager has to ask for
-/// it, because an older one passes on whatever it does not recognise.
+/// Returns whether an explanation may include a handler's error message. A forwarding queue manager
+/// must request the message explicitly, because older versions would pass it to their clients
+/// without redacting it.
 pub(crate) fn wants_cause(headers: &HeaderMap) -> bool {
     !is_forwarded(headers) || headers.contains_key(CAUSE)
 }
 
-/// Asks the service whether a request belongs to another home.
+/// Returns the queue manager to which the request must be forwarded, if the queue's home is not
+/// this manager.
 pub(crate) async fn route(
     session: &Session,
     endpoint: Endpoint,
@@ -86,7 +88,7 @@ pub(crate) async fn route(
     }
 }
 
-/// Relays a request as it is, and returns the home's response.
+/// Forwards a request unchanged to the queue's home manager, and returns that manager's response.
 pub(crate) async fn pass_on(
     app: &App,
     session: &Session,
@@ -107,7 +109,8 @@ pub(crate) async fn pass_on(
     answer.unwrap_or_else(|| Ok(StatusCode::NO_CONTENT.into_response()))
 }
 
-/// Relays a put and returns the home's response, or `None` if the put is to be made here.
+/// Forwards a put to the queue's home manager and returns the response. Returns `None` if this
+/// manager must store the message itself.
 pub(crate) async fn put(
     app: &App,
     session: &Session,
@@ -130,8 +133,9 @@ pub(crate) async fn put(
     forward.send(body, 0).await.map(Some)
 }
 
-/// Returns the explanation from a queue's home, with an added condition for reaching the home. If
-/// the home does not respond, returns `own` with the error.
+/// Fetches a queue's trigger explanation from its home manager, and adds a condition that shows
+/// whether the home is reachable. If the home does not respond, returns the local explanation `own`
+/// with the error.
 pub(crate) async fn explain(
     app: &App,
     session: &Session,

@@ -20,8 +20,8 @@ pub(super) fn plain(operation: &mut Operation) {
     }
 }
 
-/// Declares bodies of bytes as binary. They are derived from `Vec<u8>` as arrays of integers, which
-/// a client generator cannot send.
+/// Declares byte bodies as binary in the OpenAPI document. The schema derived from `Vec<u8>` is an
+/// array of integers, which generated clients cannot send as raw bytes.
 pub(super) fn binary(operation: &mut Operation) {
     let request = match &mut operation.request_body {
         Some(RefOr::T(body)) => Some(&mut body.content),

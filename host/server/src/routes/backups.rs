@@ -46,10 +46,10 @@ async fn list_backups(session: Session, _: NoQuery) -> RouteResult<Json<Backups>
     Ok(Json(Backups { backups }))
 }
 
-/// Begins a backup of everything that is durable now.
+/// Begins a backup of all data that is durable now.
 ///
-/// The host keeps working. At most two backups can be open, each until it is ended or has not been
-/// read for ten minutes.
+/// The host keeps working. At most two backups can be open at a time. A backup stays open until it
+/// is ended, or until it has not been read for ten minutes.
 #[utoipa::path(
     post, path = "/v1/backups", tag = "host",
     responses(

@@ -49,9 +49,9 @@ async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<V
 
 /// Moves dead letters back to their original queues and resets their attempt counts.
 ///
-/// The request first waits up to 5 minutes until any new files of those queues' plugins are active
-/// or rejected. If that times out, it fails with `plugin-loading`. Nothing is moved after a
-/// timeout, or if the client disconnects during the wait.
+/// If the plugins of those queues have new files, the request first waits up to 5 minutes until the
+/// files are active or rejected. If that times out, it fails with `plugin-loading`. Nothing is
+/// moved after a timeout, or if the client disconnects during the wait.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),

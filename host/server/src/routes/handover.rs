@@ -22,8 +22,8 @@ pub(super) fn routes() -> Routes {
 
 /// Makes another host the owner of a shared store.
 ///
-/// Running tasks finish first, within the shutdown deadline. Other requests wait during the change.
-/// The response is sent once the new owner serves requests.
+/// Running tasks finish first, within the shutdown deadline. Other requests wait during the
+/// handover. The response is sent once the new owner serves requests.
 #[utoipa::path(
     post, path = "/v1/handover", tag = "host",
     params(("to" = Option<String>, Query,

@@ -23,7 +23,8 @@ pub(super) fn routes() -> Routes {
         .api(Operation::MoveQueue, routes!(move_queue))
 }
 
-/// Returns a queue's home, and the progress of any move.
+/// Returns the queue manager that stores a queue's messages, and the progress of any move to
+/// another one.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/home", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

@@ -62,8 +62,8 @@ fn relative_json(relative: Relative) -> RelativeJson {
 
 /// Returns a message's ancestors and descendants across queues.
 ///
-/// Until it restarts, the host remembers the last 32 768 messages, and 8 192 that failed or led to
-/// a failure.
+/// The host remembers the last 32 768 messages, and 8 192 messages that failed or led to a failure.
+/// This history is lost when the host restarts.
 #[utoipa::path(
     get, path = "/v1/messages/{id}/lineage", tag = "messages",
     params(("id" = String, Path, description = "Any message of the lineage")),

@@ -106,8 +106,9 @@ async fn put_message(
     put_to(&app, &session, &queue, request).await
 }
 
-/// Returns the target queue if the request is a put that can bypass the router: it has no query and
-/// no escapes in the name. The router's allocations cost about as much as the put itself.
+/// Returns the target queue if the request is a simple put, with no query string and no escapes in
+/// the queue name. Such a put bypasses the router, whose allocations cost about as much as the put
+/// itself.
 pub(crate) fn queue_of_plain_put(request: &Request) -> Option<QueueName> {
     if request.method() != Method::POST || request.uri().query().is_some() {
         return None;

@@ -26,7 +26,8 @@ pub(super) fn routes() -> Routes {
         .api(Operation::PromotePlugin, routes!(promote_plugin))
 }
 
-/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
+/// The name of this list, embedded in its pagination cursors so that cursors of other lists are
+/// rejected.
 const LIST: [&str; 1] = ["plugins"];
 
 /// Lists plugins, sorted by name.

@@ -34,7 +34,8 @@ fn patch(raw: Raw) -> RouteResult<ProcessPatch> {
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
+/// The name of this list, embedded in its pagination cursors so that cursors of other lists are
+/// rejected.
 const LIST: [&str; 1] = ["processes"];
 
 /// Lists process definitions, sorted by name.

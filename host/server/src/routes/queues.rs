@@ -76,8 +76,8 @@ impl ListRequest {
         self.descending.unwrap_or(self.sort != QueueSort::Name)
     }
 
-    /// Returns the parameters that are sealed into a cursor, so that it is valid only for the same
-    /// query.
+    /// Returns the query parameters that are embedded in a pagination cursor, so that the cursor is
+    /// valid only for the same query.
     fn list(&self) -> [&str; 5] {
         let flag = |is_set| if is_set { "1" } else { "" };
         [

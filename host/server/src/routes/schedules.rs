@@ -18,7 +18,8 @@ use crate::wire::page::{Paging, cut};
 /// The number of upcoming runs that are listed for each schedule.
 const RUNS: usize = 3;
 
-/// The list name that is sealed into cursors, so that cursors of other lists are rejected.
+/// The name of this list, embedded in its pagination cursors so that cursors of other lists are
+/// rejected.
 const LIST: [&str; 1] = ["schedules"];
 
 pub(super) fn routes() -> Routes {

@@ -29,8 +29,9 @@ async fn list_workers(session: Session, _: NoQuery) -> RouteResult<Json<WorkersV
 
 /// Takes a machine out of service, even across restarts.
 ///
-/// Its tasks end after their current unit of work, and the owner of a shared store hands over. The
-/// request does not wait for this, so watch `/v1/workers` and `/v1/hosts`.
+/// Its tasks end after their current unit of work. If the machine owns a shared store, it hands the
+/// store over to another host. The request does not wait for this, so watch `/v1/workers` and
+/// `/v1/hosts`.
 #[utoipa::path(
     post, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path,

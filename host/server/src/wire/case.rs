@@ -58,8 +58,8 @@ pub(crate) struct CaseJson {
     undone: Vec<PutJson>,
     /// Notes on anything that is missing from the case or truncated.
     notes: Vec<String>,
-    /// The message ids of the task's other retained failures. Request one with the `message`
-    /// parameter.
+    /// The ids of other messages on which this task failed. Pass one as the `message` parameter to
+    /// get its test case.
     others: Vec<String>,
 }
 
@@ -369,7 +369,8 @@ fn reply(kept: &KeptMessage) -> ReplyJson {
     }
 }
 
-/// Returns the state entries that existed, with each value converted by `body`.
+/// Returns the state entries that existed when the handler read them, with each value converted by
+/// `body`.
 fn state<T>(unit: &FailedUnit, body: impl Fn(&[u8]) -> T) -> BTreeMap<String, T> {
     let kept = unit.state.iter();
     kept.filter_map(|kept| {

@@ -253,8 +253,8 @@ pub fn essence(content_type: &str) -> String {
         .to_ascii_lowercase()
 }
 
-/// Returns whether a content type has the given [`essence`]. A length check avoids the allocation
-/// for most types.
+/// Returns whether a content type equals `wanted`, ignoring case and parameters. A length check
+/// avoids the allocation in [`essence`] for most types.
 pub(crate) fn is_type(content_type: &[u8], wanted: &str) -> bool {
     content_type.len() >= wanted.len() && essence(&String::from_utf8_lossy(content_type)) == wanted
 }

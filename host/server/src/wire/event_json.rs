@@ -9,14 +9,15 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-/// The maximum number of members in an event. It exceeds the limit on properties, because null
-/// members do not become properties.
+/// The maximum number of JSON members in a CloudEvent. It exceeds the limit on properties, because
+/// null members do not become properties.
 const MAX_MEMBERS: usize = 4 * MAX_PROPERTIES;
 
-/// The members that must not be numbers. In any other member, a number is converted to text.
+/// The JSON members of a CloudEvent that must not be numbers. In any other member, a number is
+/// converted to text.
 const TEXT_ONLY: [&str; 2] = ["data_base64", "datacontenttype"];
 
-/// The members of an event.
+/// The top-level JSON members of a structured-mode CloudEvent.
 #[derive(Debug, Default)]
 pub(crate) struct EventJson<'a> {
     /// The event's `data` member, as unparsed JSON.

@@ -148,7 +148,7 @@ pub(crate) fn boolean(raw: &Raw) -> Result<bool, String> {
     }
 }
 
-/// Reads one of the values in `all`, whose names `write` returns.
+/// Parses a string as one of the values in `all`. `write` returns the name of each value.
 pub(crate) fn word<T: Copy, const N: usize>(
     raw: &Raw,
     all: [T; N],
@@ -179,8 +179,8 @@ pub(crate) fn millis_or_never(raw: &Raw) -> Result<Option<Millis>, String> {
         .map_err(|error| format!("is {}, which {}", shown(raw), error.fact()))
 }
 
-/// Returns a duration's text. A bare number is passed on too, so that the parser reports its
-/// missing unit.
+/// Returns the text of a duration field. A bare number is also returned as text, so that the
+/// duration parser can report the missing unit.
 fn time_text(raw: &Raw) -> Result<String, String> {
     match raw {
         Raw::Text(text) => Ok(text.clone()),

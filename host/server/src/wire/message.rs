@@ -196,8 +196,8 @@ pub(crate) fn headers(message: &Message, context: MessageContext<'_>) -> HeaderM
     map
 }
 
-/// Returns the message's lifetime counted from its put, so that a put with the same headers gets
-/// the same lifetime.
+/// Returns the value of the expiry header, which is the message's lifetime counted from its put
+/// time. A new put with the same headers therefore gets the same lifetime.
 fn expiry(header: &Header) -> Option<HeaderValue> {
     let end = header.expires?;
     if end == NO_END {

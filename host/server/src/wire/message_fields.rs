@@ -13,8 +13,8 @@ use super::put;
 /// The memory limit for the properties of one request, excluding their values, in bytes.
 pub(super) const PROPERTY_ROOM: usize = 128 << 20;
 
-/// Describes an object with the given fields and [`put::FIELDS`]. A flattened struct would become
-/// an `allOf`, which cannot refuse unknown fields.
+/// Declares an OpenAPI object schema with the given fields plus [`put::FIELDS`]. A macro is needed
+/// because a flattened struct would become an `allOf` schema, which cannot reject unknown fields.
 macro_rules! message_schema {
     ($(#[doc = $doc:tt])* $name:ident as $schema:ident { $($own:tt)* }) => {
         $(#[doc = $doc])*

@@ -39,7 +39,8 @@ impl Paging {
         }
     }
 
-    /// Reads the parameter `cursor`, or `max` for any other name.
+    /// Parses one pagination parameter. `value` is the cursor if `name` is `cursor`, and otherwise
+    /// the page size `max`.
     ///
     /// # Errors
     /// Returns a message that states the problem and the fix.

@@ -9,11 +9,12 @@ use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use super::cloud_event::{self, SPEC_VERSION};
 use super::{header, text};
 
-/// The header count after which the remaining properties share one header. Python accepts 100
-/// headers, and the server and proxies add their own.
+/// The maximum number of headers in a response before the remaining properties are packed into one
+/// header. Python's HTTP client accepts only 100 headers, and the server and proxies add some.
 const MAX_HEADERS: usize = 84;
 
-/// Adds a header for each property. Those past [`MAX_HEADERS`] share one.
+/// Adds one header per property. Once there are [`MAX_HEADERS`] headers, the remaining properties
+/// are packed into a single header.
 pub(super) fn add(map: &mut HeaderMap, properties: &[(String, String)]) {
     if properties.is_empty() {
         return;

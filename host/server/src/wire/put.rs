@@ -58,7 +58,8 @@ pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), Strin
     Ok(())
 }
 
-/// Reads an idempotency key, rejecting a reserved one together with the request's other errors.
+/// Parses an idempotency key. Reserved keys are rejected here so that the error is reported
+/// together with the request's other validation errors.
 fn idempotency_key(raw: &Raw) -> Result<&str, String> {
     let key = text(raw)?;
     if key.starts_with(IMPORT_KEY_PREFIX) {

@@ -29,8 +29,8 @@ struct ConfigError {
     code: Code,
     why: String,
     since: Instant,
-    /// The earliest time of the next attempt. The pause grows with the error's age, because each
-    /// rejection adds an entry to the host's audit log.
+    /// The earliest time of the next attempt. The pause grows the longer the error persists,
+    /// because each rejected request adds an entry to the host's audit log.
     retry_at: Instant,
 }
 
@@ -74,7 +74,8 @@ impl OwnerClient {
         self.hosts.host(self.hosts.current())
     }
 
-    /// Resolves to the first error once every host has returned a configuration error.
+    /// Waits until every host has returned a configuration error, and returns the first of those
+    /// errors.
     pub async fn shut_out(&self) -> (Code, String) {
         let mut config_errors = self.config_errors.subscribe();
         let all = config_errors

@@ -18,7 +18,7 @@ impl Backups<'_> {
         self.perform(ListBackups, OnHost, work).await
     }
 
-    /// Begins a backup of everything that is durable now.
+    /// Begins a backup of all data that is durable now.
     pub async fn begin(self) -> Result<Summary> {
         let work = self.blocking(|handle| handle.backups().begin());
         self.perform(BeginBackup, OnHost, work).await

@@ -105,7 +105,8 @@ impl Channels<'_> {
             .await
     }
 
-    /// Accepts an encoded batch from another manager's channel, and returns the encoded answer.
+    /// Accepts an encoded batch from another queue manager's channel, and returns the encoded
+    /// response.
     pub async fn receive(self, batch: Bytes) -> Result<Bytes> {
         let sender = Arc::clone(&self.principal.identity);
         let of_clients = [Right::Put, Right::Get, Right::Browse];

@@ -65,8 +65,8 @@ impl DeadLetters<'_> {
         self.perform(BrowseDeadLetters, OnHost, work).await
     }
 
-    /// Moves dead letters back to the queues they came from. It first waits for new plugin files,
-    /// and moves nothing if `client` closes during that wait.
+    /// Moves dead letters back to their original queues, after waiting for new plugin files to
+    /// load. Moves nothing if the client disconnects during that wait.
     pub async fn redrive(
         self,
         queue: &QueueName,
@@ -85,7 +85,7 @@ impl DeadLetters<'_> {
             .await
     }
 
-    /// Removes dead letters for good.
+    /// Deletes dead letters permanently.
     pub async fn discard(
         self,
         queue: &QueueName,
@@ -122,7 +122,8 @@ impl DeadLetters<'_> {
             .await
     }
 
-    /// Requires `browse` for a filter on the handler's error text, which the counts would reveal.
+    /// Requires the right `browse` if the filter matches on the handler's error message. Otherwise
+    /// the caller could infer that message from the number of matches.
     fn check_filter(self, queue: &QueueName, filter: &DeadLetterFilter) -> Result<()> {
         if filter.detail.is_some() || filter.cause.is_some() {
             return self.require(Right::Browse, queue);

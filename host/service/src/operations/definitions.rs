@@ -26,7 +26,7 @@ fn queue_name(text: &str) -> Result<QueueName> {
 }
 
 impl Definitions<'_> {
-    /// Returns a queue whose definition the caller may change.
+    /// Returns a queue for editing, after checking that the caller may change its definition.
     pub async fn prepare(self, queue: &QueueName) -> Result<QueueView> {
         let work = self.handle().queues().get(queue.clone());
         self.perform(PrepareDefinition, OnQueue(queue), work).await
@@ -55,8 +55,8 @@ impl Definitions<'_> {
         self.perform(AlterQueue, OnQueue(queue), work).await
     }
 
-    /// Replaces all of the operator's values for a queue, if that makes exactly the `agreed`
-    /// changes.
+    /// Replaces all operator-set attributes of a queue. Fails unless the resulting changes are
+    /// exactly the `agreed` changes that the user previewed.
     pub async fn replace_queue(
         self,
         queue: &QueueName,
@@ -130,9 +130,11 @@ impl Definitions<'_> {
         Ok(changes)
     }
 
-    /// Refuses new queues beyond the caller's share, and keeps other callers with a share from
-    /// creating any until the result is dropped. No creator is stored, so a queue counts for every
-    /// token whose grant covers it. Administrators and operators have no limit.
+    /// Checks that the `new` queues fit the caller's queue quota. The returned guard blocks other
+    /// callers with a quota from creating queues. Administrators and operators have no quota.
+    ///
+    /// A queue's creator is not stored, so a queue counts against every token whose grant covers
+    /// it.
     async fn reserve(&self, mut new: BTreeSet<QueueName>) -> Result<Option<MutexGuard<'_, ()>>> {
         let (identity, limits) = (self.identity(), self.limits());
         if identity.role.gives(Right::Define) {
@@ -179,7 +181,8 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Requires the right that setting a queue's attribute needs beyond `define`. Null resets it.
+    /// Checks any right besides `define` that is needed to set this queue attribute. A null `value`
+    /// resets the attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
         match (attribute, value) {
             ("process", _) => self.require(Right::Bind, queue),

@@ -1,6 +1,7 @@
 //! Declares a group of operations.
 
-/// Declares a view of a session, and the session's method that returns it.
+/// Declares a wrapper around a session that groups related operations, and the session method that
+/// returns the wrapper.
 macro_rules! facet {
     ($name:ident, $method:ident, $objects:literal) => {
         #[doc = concat!("A session's operations on ", $objects, ".")]

@@ -15,26 +15,26 @@ use crate::session::Subject::*;
 
 facet!(Health, health, "the host's health");
 
-/// How long the loop may take to answer a check.
+/// How long the queue manager's event loop may take to respond to a health check.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 
-/// One thing that is checked.
+/// A health check that can be requested by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// There is room for puts.
+    /// Checks that the disk has enough free space for puts.
     Disk,
-    /// The store writes.
+    /// Checks that the store accepts writes.
     Store,
-    /// The listener answers.
+    /// Checks that the HTTP listener responds.
     Listeners,
-    /// The loop answers, and nobody has paused it.
+    /// Checks that the queue manager's event loop responds and that the host is not paused.
     Triggers,
-    /// The dead-letter queue takes messages, and none is parked.
+    /// Checks that the dead-letter queue accepts messages and that no message is parked.
     Dlq,
 }
 
 impl Check {
-    /// All of them with their names.
+    /// All health checks, each with its name.
     pub const ALL: [(Self, &str); 5] = [
         (Self::Disk, "disk"),
         (Self::Store, "store"),
@@ -43,7 +43,7 @@ impl Check {
         (Self::Dlq, "dlq"),
     ];
 
-    /// What is wrong, if anything is.
+    /// Runs the check. Returns a description of the problem, or `None` if the check passes.
     async fn fault(self, handle: &Handle) -> Result<Option<String>> {
         let store = handle.store_status();
         Ok(match self {
@@ -112,7 +112,7 @@ impl Health<'_> {
         }
     }
 
-    /// Fails unless the host takes work.
+    /// Returns an error unless the host is ready to accept requests.
     pub fn ready(self) -> Result<()> {
         self.handle().is_ready().map_err(|why| {
             let code = match store_word(self.handle().store_status().stopped) {

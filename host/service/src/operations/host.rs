@@ -28,7 +28,7 @@ use crate::{doctor, hosts};
 
 facet!(Host, host, "the host");
 
-/// The host's events, without those that the caller may not see.
+/// A subscription to the host's events, filtered to those that the caller may see.
 pub struct Events {
     receiver: Receiver<HostEvent>,
     identity: Arc<Identity>,
@@ -58,7 +58,7 @@ impl Events {
     }
 }
 
-/// Whether an identity may know of an event.
+/// Returns whether an identity may see an event.
 fn is_for(identity: &Identity, event: &HostEvent) -> bool {
     if identity.may(Right::Observe) {
         return true;
@@ -86,7 +86,7 @@ impl Host<'_> {
         self.perform(ShowStatus, OnHost, work).await
     }
 
-    /// Pauses or resumes the starting of tasks.
+    /// Pauses or resumes the host. No tasks start while it is paused.
     pub async fn pause(self, paused: bool) -> Result<StatusView> {
         let operation = if paused { PauseHost } else { ResumeHost };
         let work = async {
@@ -114,7 +114,7 @@ impl Host<'_> {
         self.perform(ListTargets, OnHost, work).await
     }
 
-    /// Examines the host's machine.
+    /// Runs diagnostic checks on the host's machine.
     pub async fn diagnose(self) -> Result<Vec<Finding>> {
         let work = doctor::diagnose(self.config().doctor.as_ref());
         self.perform(AskDoctor, OnHost, work).await
@@ -157,7 +157,8 @@ impl Host<'_> {
         .await
     }
 
-    /// Reads the host's metrics. `encode` runs on a thread that may block.
+    /// Takes a snapshot of the host's metrics and passes it to `encode`, which runs on a blocking
+    /// thread.
     pub async fn metrics<T: Send + 'static, F>(self, encode: F) -> Result<T>
     where
         F: FnOnce(MetricsView, Option<ChannelsView>, Vec<AlarmCount>, Option<&Member>) -> T,
@@ -178,7 +179,8 @@ impl Host<'_> {
         .await
     }
 
-    /// Reads the metrics of single queues, with the ages of their oldest messages if `ages` is set.
+    /// Returns per-queue metrics. If `ages` is set, they include the age of each queue's oldest
+    /// message.
     pub async fn queue_metrics(self, wanted: QueuesWanted, ages: bool) -> Result<QueuesView> {
         self.authorize(MetricsDetailed, OnHost)?;
         let mut view = self.handle().metrics().by_queue(wanted).await?;
@@ -191,7 +193,8 @@ impl Host<'_> {
         .await
     }
 
-    /// Subscribes to the events that the caller may see. The stream holds the [`Waiter`].
+    /// Subscribes to the events that the caller may see. The caller must keep the returned
+    /// [`Waiter`] permit for as long as it streams them.
     pub fn events(self) -> Result<(Events, Waiter)> {
         self.authorize(WatchEvents, OnHost)?;
         let events = Events {
@@ -208,7 +211,7 @@ impl Host<'_> {
             .then(|| self.handle().store_status().commits)
     }
 
-    /// Reads a page of the audit log. Returns `None` if the host keeps none.
+    /// Reads a page of the audit log. Returns `None` if the host has no audit log.
     pub async fn audit(self, query: AuditQuery) -> Result<Option<AuditEntries>> {
         self.authorize(ReadAudit, OnHost)?;
         let Some(log) = self.config().audit.clone() else {

@@ -17,15 +17,17 @@ facet!(Leases, leases, "leases");
 
 /// The result of a get. Dropping it before [`Self::delivered`] releases the leases.
 pub struct Got {
-    /// The messages.
+    /// The messages that were leased to the caller.
     pub leased: Vec<Leased>,
-    /// Whether the queue has a home, so that another manager may be asked to settle the leases.
+    /// Whether the queue has a `home` attribute. If so, the client may settle the leases through
+    /// another queue manager.
     pub has_home: bool,
     handle: Handle,
 }
 
 impl Got {
-    /// Keeps the leases, because the caller is being sent the messages.
+    /// Marks the messages as delivered to the caller, so that their leases are not released on
+    /// drop.
     pub fn delivered(mut self) {
         self.leased.clear();
     }
@@ -40,8 +42,8 @@ impl Drop for Got {
 }
 
 impl Leases<'_> {
-    /// Gets messages, waiting as long as the request says. `max_bytes` bounds their bodies
-    /// together. `caller` is the caller's position in its own trace.
+    /// Gets messages under leases, waiting up to the request's wait time. `max_bytes` limits the
+    /// total size of their bodies. `caller` is the caller's trace context.
     pub async fn get(
         self,
         mut request: GetRequest,
@@ -77,14 +79,14 @@ impl Leases<'_> {
         })
     }
 
-    /// Removes a leased message for good.
+    /// Acknowledges a leased message, which removes it permanently.
     pub async fn ack(self, token: LeaseToken, caller: Option<TraceContext>) -> Result<()> {
         let handle = self.handle().called_from(caller);
         self.perform(AckLease, OnHost, handle.leases().ack(token))
             .await
     }
 
-    /// Gives a leased message back, which counts as a failed attempt.
+    /// Returns a leased message to its queue, which counts as a failed attempt.
     pub async fn nack(
         self,
         token: LeaseToken,
@@ -97,7 +99,7 @@ impl Leases<'_> {
         self.perform(NackLease, OnHost, work).await
     }
 
-    /// Extends a lease from now, and returns its new end.
+    /// Extends a lease, counting from now, and returns its new expiry time.
     pub async fn extend(self, token: LeaseToken, lease: Millis) -> Result<Timestamp> {
         let work = self.handle().leases().extend(token, lease);
         self.perform(ExtendLease, OnHost, work).await

@@ -23,8 +23,8 @@ use crate::session::Subject::*;
 
 facet!(Messages, messages, "messages");
 
-/// Reads what belongs to a message that the caller already has. It needs no right of its own,
-/// because only an authorised operation returns a message.
+/// Reads the body and last error of a message that another operation returned. It checks no rights,
+/// because that operation was already authorised.
 #[derive(Clone)]
 pub struct Contents(Handle);
 
@@ -39,15 +39,16 @@ impl Contents {
         self.0.messages().read_body(body, offset, length)
     }
 
-    /// Returns why the last attempt on a message failed, if it waits for a retry.
+    /// Returns the error of a message's last failed attempt, if the message is waiting for a retry.
     pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
         self.0.messages().last_error(message, state)
     }
 }
 
 impl Messages<'_> {
-    /// Puts one message, at its queue's home if that is another manager. `repeatable` identifies a
-    /// request that another host of a shared store may have sent before.
+    /// Puts one message, forwarding it if another queue manager is the queue's home. `repeatable`
+    /// identifies a request that another host of a shared store may already have sent, so that a
+    /// duplicate is detected.
     pub async fn put(
         self,
         mut put: PutRequest,
@@ -66,8 +67,8 @@ impl Messages<'_> {
         answer.map_err(|error| self.redact(error))
     }
 
-    /// Commits puts to this manager's store. A front end that relays puts itself calls this after
-    /// [`route_put`](crate::Session::route_put) has found no other home.
+    /// Commits puts to this manager's own store. A front end that forwards puts itself must first
+    /// check with [`route_put`](crate::Session::route_put) that the queue is local.
     pub async fn put_here(
         self,
         puts: Vec<PutRequest>,
@@ -85,8 +86,8 @@ impl Messages<'_> {
         answers.map_err(|error| self.redact(error))
     }
 
-    /// Puts messages atomically. Also returns, as `QUEUE@HOME`, the queues whose messages were
-    /// committed to a transmission queue because their home is another manager.
+    /// Puts messages atomically. Messages for a queue whose home is another manager are committed
+    /// to a transmission queue, and those queues are also returned, as `QUEUE@HOME`.
     pub async fn put_unit(
         self,
         puts: Vec<PutRequest>,
@@ -108,7 +109,7 @@ impl Messages<'_> {
         Ok((self.put_here(puts, repeatable).await?, transmitted))
     }
 
-    /// Fails if a put to the queue would fail because the queue does not exist.
+    /// Checks that the target queue of a put exists, without putting a message.
     pub async fn prepare_put(self, queue: &QueueName) -> Result<()> {
         let work = async {
             if !queue.is_remote() {
@@ -119,8 +120,9 @@ impl Messages<'_> {
         self.perform(PreparePut, OnQueue(queue), work).await
     }
 
-    /// Reads a page of a queue's messages, with previews if `reads_bodies` is set. `encode` runs on
-    /// the reading thread, which bounds the number of pages in memory.
+    /// Reads a page of a queue's messages, with body previews if `reads_bodies` is set. `encode`
+    /// runs on the thread that read the page, so the thread limit also bounds the number of pages
+    /// in memory.
     pub async fn browse<T: Send + 'static>(
         self,
         queue: &QueueName,
@@ -173,14 +175,14 @@ impl Messages<'_> {
         self.perform(FindMessage, OnHost, work).await
     }
 
-    /// Returns a message's lineage, as far as the caller may browse its queues.
+    /// Returns a message's lineage, limited to the queues that the caller may browse.
     pub async fn lineage(self, id: MessageId) -> Result<Lineage> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| handle.messages().lineage(id, &browsable));
         self.perform(ShowLineage, OnHost, work).await
     }
 
-    /// Returns one message without taking it.
+    /// Returns one message, leaving it on the queue.
     pub async fn show(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
         let name = queue.clone();
         let work = self.blocking(move |handle| handle.messages().peek(&name, id));
@@ -201,7 +203,7 @@ impl Messages<'_> {
             .await
     }
 
-    /// Ends the retry delays of a queue's messages, and returns how many there were.
+    /// Retries a queue's failed messages immediately, and returns the number of messages affected.
     pub async fn retry(self, queue: &QueueName) -> Result<u64> {
         let work = self.handle().messages().retry_now(queue);
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
@@ -209,7 +211,7 @@ impl Messages<'_> {
             .await
     }
 
-    /// Puts an edited copy of a message. Returns the copy's queue and the answer to its put.
+    /// Puts an edited copy of a message. Returns the copy's queue and the result of the put.
     pub async fn resend(
         self,
         queue: &QueueName,

@@ -16,7 +16,8 @@ use crate::session::Subject::*;
 
 facet!(Plugins, plugins, "plugins");
 
-/// Returns a fingerprint of everything that decides where a rollback leads.
+/// Returns a fingerprint of the plugin's versions. It changes whenever a rollback would activate a
+/// different version.
 pub fn versions_of(plugin: &PluginView) -> String {
     let serving = plugin.digest.as_deref().unwrap_or_default();
     let next = plugin
@@ -27,8 +28,8 @@ pub fn versions_of(plugin: &PluginView) -> String {
 }
 
 impl Plugins<'_> {
-    /// Returns up to `max` plugins, by name, starting after `after`. Also returns the files in the
-    /// plugins directory whose names no plugin can have.
+    /// Returns up to `max` plugins, sorted by name, starting after `after`. Also returns the files
+    /// that are ignored because their names are not valid plugin names.
     pub async fn list(
         self,
         after: Option<PluginName>,
@@ -56,7 +57,7 @@ impl Plugins<'_> {
         Ok(view)
     }
 
-    /// Waits until the new files of one plugin, or of all, serve or are refused.
+    /// Waits until the new files of the named plugin, or of all plugins, are active or rejected.
     pub async fn until_loaded(self, name: Option<&PluginName>, wait: Millis) -> Result<()> {
         let work = async {
             // Without a permit, only the waiting is refused.
@@ -81,8 +82,9 @@ impl Plugins<'_> {
         self.perform(AwaitPlugins, OnHost, work).await
     }
 
-    /// Serves the previous version, and returns its digest. If `expected` is given it must equal
-    /// [`versions_of`] the plugin, so that a stale view does not take back a good version.
+    /// Rolls a plugin back to its previous version, and returns that version's digest. If
+    /// `expected` is given, it must equal the plugin's current [`versions_of`] fingerprint. This
+    /// keeps a stale page from rolling back a good version.
     pub async fn roll_back(self, name: &PluginName, expected: Option<&str>) -> Result<String> {
         let work = async {
             if let Some(expected) = expected
@@ -98,7 +100,8 @@ impl Plugins<'_> {
             .await
     }
 
-    /// Gives all messages to the next version if its digest starts with `digest`.
+    /// Completes a rollout by sending all messages to the new version, provided that its digest
+    /// starts with `digest`.
     pub async fn promote(self, name: &PluginName, digest: String) -> Result<String> {
         let work = self.handle().plugins().promote(name.clone(), digest);
         self.perform(PromotePlugin, OnObject(name.as_str()), work)

@@ -52,10 +52,12 @@ impl Queues<'_> {
         Ok(view)
     }
 
-    /// Explains why a queue does or does not start a task, and returns its home if that is another
-    /// manager. For `QUEUE@MANAGER` it explains the transmission queue, if the caller may see that.
-    /// With `names_no_other`, the explanation names no other queue. Without `with_cause`, it omits
-    /// the handler's error text even if the caller may read that.
+    /// Explains why a queue does or does not start a task. Also returns the queue's home if that is
+    /// another manager. For `QUEUE@MANAGER`, explains the transmission queue if the caller may see
+    /// it.
+    ///
+    /// If `names_no_other` is set, the names of other queues are hidden. The handler's error
+    /// message is included only if `with_cause` is set and the caller may read it.
     pub async fn explain(
         self,
         queue: &QueueName,
@@ -82,7 +84,7 @@ impl Queues<'_> {
         Ok((redaction::explanation(self.identity(), view), home))
     }
 
-    /// Redacts the verdict that a queue's home has given.
+    /// Redacts a trigger explanation that was received from the queue's home manager.
     pub fn redact_verdict(self, queue: &QueueName, reason: Option<&str>, sentence: &mut String) {
         redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }
@@ -117,7 +119,7 @@ impl Queues<'_> {
         self.perform(RunSchedule, OnQueue(queue), work).await
     }
 
-    /// Returns where a queue lives.
+    /// Returns which queue manager stores a queue's messages.
     pub async fn home(self, queue: &QueueName) -> Result<HomeView> {
         let work = async { self.handle().homes().get(queue) };
         self.perform(ShowHome, OnQueue(queue), work).await
@@ -130,7 +132,7 @@ impl Queues<'_> {
         Ok(channels.into_iter().map(|channel| channel.name).collect())
     }
 
-    /// Begins or cancels a move to another home.
+    /// Begins or cancels moving a queue to another queue manager.
     pub async fn move_home(self, queue: &QueueName, order: MoveOrder) -> Result<HomeView> {
         let destination = format!("{queue}@{}", order.to);
         let work = self.handle().homes().move_queue(queue.clone(), order);

@@ -37,7 +37,8 @@ impl Tasks<'_> {
         })
     }
 
-    /// Returns a task's failed unit of work, and notes on what the caller may not read of it.
+    /// Returns a task's failed unit of work, with notes on the parts that were redacted for the
+    /// caller.
     pub async fn case(
         self,
         task: TaskId,
@@ -52,8 +53,8 @@ impl Tasks<'_> {
         Ok((failure, withheld))
     }
 
-    /// Returns a task's recording. A part of it would not replay, so the caller needs the rights to
-    /// all of it.
+    /// Returns a task's recording. A redacted recording could not be replayed, so the caller needs
+    /// the rights to read all of its contents.
     pub async fn recording(self, task: TaskId, message: Option<MessageId>) -> Result<Recording> {
         let work = async {
             self.require_everywhere(Right::Observe)?;

@@ -30,7 +30,7 @@ fn check_role(role: Role) -> Result<()> {
 }
 
 impl Tokens<'_> {
-    /// Returns all tokens, or `None` on a host that asks for none.
+    /// Returns all tokens, or `None` if the host does not require tokens.
     pub fn list(self) -> Result<Option<Vec<Token>>> {
         self.authorize(ListTokens, OnHost)?;
         Ok(self.config().access.tokens().map(|(_, all)| all))
@@ -44,7 +44,8 @@ impl Tokens<'_> {
         Ok(all.into_iter().find(|token| token.identity.name == name))
     }
 
-    /// Checks that the token `known`, or a new one, may be given the rights of `wanted`.
+    /// Checks that a token may be given the rights in `wanted`. `known` is the existing token, or
+    /// `None` for a new token.
     pub fn check(self, known: Option<&Token>, wanted: &Identity) -> Result<()> {
         self.authorize(CheckToken, OnHost)?;
         check_role(wanted.role)?;
@@ -55,7 +56,8 @@ impl Tokens<'_> {
         Ok(())
     }
 
-    /// Alters the token `known`, or creates a token and returns its secret.
+    /// Alters the existing token `known`. If `known` is `None`, creates a token and returns its
+    /// secret.
     pub async fn define(self, known: Option<Token>, wanted: NewToken) -> Result<Option<String>> {
         let name = wanted.identity.name.clone();
         let work = async {

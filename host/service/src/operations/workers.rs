@@ -41,8 +41,8 @@ impl Workers<'_> {
         self.perform(operation, OnObject(machine), work).await
     }
 
-    /// Takes a worker's encoded results and returns its encoded work. Waits briefly if there is
-    /// none.
+    /// Accepts a worker's encoded results and returns new work for it, also encoded. Waits briefly
+    /// if no work is available.
     pub async fn exchange(self, request: &Bytes) -> Result<Bytes> {
         let work = async {
             self.service.0.serving_workers.call_once(|| {
@@ -96,8 +96,8 @@ impl Workers<'_> {
         self.perform(ReadSignatures, OnHost, work).await
     }
 
-    /// Finds a version that the caller may run. A missing one and a forbidden one give the same
-    /// error.
+    /// Finds the plugin version with this digest, if the caller may run it. An unknown version and
+    /// a forbidden version give the same error.
     async fn version(self, digest: String) -> Result<(ComponentVersion, WorkerAssets)> {
         let unknown = |detail| ApiError::new(Code::UnknownPlugin, detail);
         let version = self
