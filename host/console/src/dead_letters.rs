@@ -329,12 +329,13 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let compiling = done.compiling.iter().map(|plugin| {
         format!(
             " The next version of plugin \"{plugin}\" is still being compiled, so the previous \
-             version handles them until it is ready."
+             version handles the redriven messages meanwhile."
         )
     });
     let quarantined = done.quarantined.iter().map(|plugin| {
         format!(
-            " The latest file of \"{plugin}\" was rejected, so the previous version handles them."
+            " The latest file of \"{plugin}\" was rejected, so the previous version handles the \
+             redriven messages."
         )
     });
     let skipped = [(done.expired, "expired"), (done.resent, "already resent")];

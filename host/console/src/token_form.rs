@@ -18,14 +18,26 @@ use super::tokens::{PATH, end_of, joined, listed};
 use super::viewer::Viewer;
 
 const GRANTS: [(Right, &str); 8] = [
-    (Right::Put, "Queues it may put to."),
-    (Right::Get, "Queues it may get from."),
-    (Right::Browse, "Queues whose messages it may read."),
-    (Right::Define, "Queues it may define, alter and delete."),
-    (Right::Operate, "Queues it may pause, clear and redrive."),
-    (Right::Bind, "Queues it may bind a process to."),
-    (Right::Work, "Queues whose tasks it may run as a worker."),
-    (Right::Transfer, "Queues it may deliver to over a channel."),
+    (Right::Put, "Queues that the token may put to."),
+    (Right::Get, "Queues that the token may get from."),
+    (Right::Browse, "Queues whose messages the token may read."),
+    (
+        Right::Define,
+        "Queues that the token may define, alter and delete.",
+    ),
+    (
+        Right::Operate,
+        "Queues that the token may pause, clear and redrive.",
+    ),
+    (Right::Bind, "Queues that the token may bind a process to."),
+    (
+        Right::Work,
+        "Queues whose tasks the token may run as a worker.",
+    ),
+    (
+        Right::Transfer,
+        "Queues that the token may deliver to over a channel.",
+    ),
 ];
 
 const ROLES: &str = "An application has only its grants. An observer can see the host but not \

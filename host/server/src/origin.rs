@@ -44,9 +44,9 @@ pub(crate) fn check(options: &ServerOptions, request: &Request) -> Result<(), Pr
         return Ok(());
     }
     let detail = format!(
-        "the origin header names \"{}\", which is not this host; only its own pages may use it. If \
-         that is a proxy's address, load the page again with cookies allowed, or have the proxy \
-         pass the host header on",
+        "the origin header names \"{}\", which is not this host; cross-origin requests are not \
+         allowed. If that origin is a reverse proxy, reload the page with cookies enabled, or \
+         make the proxy forward the host header",
         origin.escape_debug()
     );
     Err(Problem::new(Code::ForeignOrigin, detail))
@@ -106,8 +106,8 @@ fn check_local(
         return Ok(());
     }
     let detail = format!(
-        "the {header} header names \"{}\", which is not this machine; only programs of this \
-         machine may use the queue manager until it has a token (\"oncue token create\")",
+        "the {header} header names \"{}\", which is not this machine; only local programs may use \
+         the queue manager until a token is created (\"oncue token create\")",
         value.escape_debug()
     );
     Err(Problem::new(Code::ForeignOrigin, detail))

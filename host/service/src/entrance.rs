@@ -88,7 +88,7 @@ impl Entrance for AuditedEntrance {
         if own > 0 && own >= share_of(MAX_WORKERS.saturating_sub(others)) {
             let detail = format!(
                 "token \"{name}\" has {own} of the host's {MAX_WORKERS} workers, which is its \
-                 share; stop one of them, or give this worker another token"
+                 maximum share; stop one of them, or give this worker another token"
             );
             return Err(ApiError::new(Code::TooManyWorkers, detail));
         }

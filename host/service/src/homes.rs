@@ -121,8 +121,9 @@ impl Session {
         };
         if !has_key && repeatable.is_some_and(|it| it.in_doubt_for.is_some()) {
             let home = home.manager;
-            let detail =
-                format!("the last owner of the store may have forwarded the put to \"{home}\"");
+            let detail = format!(
+                "the store's previous owner may already have forwarded the put to \"{home}\""
+            );
             return Err(ApiError::new(Code::CommitUnknown, detail));
         }
         Ok(Some(home))

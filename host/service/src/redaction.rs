@@ -162,19 +162,22 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
     let mut notes = Vec::new();
     if count(unit) < before {
         notes.push(format!(
-            "left out: {} of its messages, answers and puts; they need the right \"browse\" on \
-             their queues",
+            "left out: {} of the task's messages, replies and puts; reading them needs the right \
+             \"browse\" on their queues",
             before - count(unit)
         ));
     }
     // A plugin's state can contain data from every queue that it has ever served.
     if !identity.may(Right::Browse) && !unit.state.is_empty() {
         unit.state.clear();
-        notes.push("left out: the state; it needs the right \"browse\" on all queues".to_owned());
+        notes.push(
+            "left out: the plugin's state; reading it needs the right \"browse\" on all queues"
+                .to_owned(),
+        );
     }
     if !identity.may(Right::Observe) && !unit.attributes.config.is_empty() {
         Arc::make_mut(&mut unit.attributes).config.clear();
-        notes.push("left out: the configuration; it needs the right \"observe\"".to_owned());
+        notes.push("left out: the configuration, which needs the right \"observe\"".to_owned());
     }
     notes
 }

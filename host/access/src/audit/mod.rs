@@ -148,7 +148,9 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {
         // On a full disk, dropping the file is what makes room for new entries.
         let oldest = oldest.display();
-        tracing::error!("audit file \"{oldest}\" cannot be merged and is dropped whole: {error}");
+        tracing::error!(
+            "audit file \"{oldest}\" cannot be merged, so all its entries are dropped: {error}"
+        );
     }
     for number in (0..FILES - 1).rev() {
         let moved = std::fs::rename(path_of(directory, number), path_of(directory, number + 1));

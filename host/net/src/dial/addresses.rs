@@ -42,7 +42,7 @@ where
     let silent = SILENT.lock().clone();
     addresses.sort_by_key(|address| silent.iter().position(|it| it == address));
     let (mut waiting, mut running) = (addresses.into_iter(), JoinSet::new());
-    let mut failure: DialError = "its name does not resolve to any address".into();
+    let mut failure: DialError = "the host name does not resolve to any address".into();
     loop {
         if let Some(address) = waiting.next() {
             running.spawn(attempt(address));

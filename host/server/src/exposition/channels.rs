@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use super::{Labels, MetricsPage, seconds};
 
 pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Result {
-    let help = "1 for the current state of a channel";
+    let help = "1 for the channel's current state, 0 for the others";
     page.family("oncue_channel_state", help, MetricType::Gauge, |family| {
         for channel in &view.channels {
             for state in CHANNEL_STATES {

@@ -137,7 +137,7 @@ impl HostPage {
         let name = "oncue_queue_oldest_message_age_seconds";
         let help = "Age of the oldest available message, or 0 if there is none";
         page.gauge(name, help, seconds(age))?;
-        let help = "Waiting gets that accept any message";
+        let help = "Waiting get requests that accept any message";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
         let help = "Messages on the dead-letter queue";
@@ -207,7 +207,7 @@ impl HostPage {
         let help = "Queues that have messages but start no task, by reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
-        let help = "Queues with a trigger in progress (steps 10 to 66)";
+        let help = "Queues whose trigger has fired and is still being processed";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
         let help = "Messages that are eligible to fire their queue's trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
@@ -221,7 +221,8 @@ impl HostPage {
         page.gauge("oncue_handler_inflight", help, state.status.running)?;
         let help = "Tasks that have not yet received their first message";
         page.gauge("oncue_handler_starting", help, state.starting)?;
-        let help = "Handler calls: one per message, or one per task for a trigger-style handler";
+        let help =
+            "Handler calls: one per message, or one per task if the handler gets its own messages";
         let calls = self.view.calls.iter().copied();
         page.counters("oncue_handler_invocations", help, "outcome", calls)?;
         let outcomes = self.view.calls.iter().map(|(name, _)| {
@@ -260,7 +261,7 @@ impl HostPage {
         let guest = of(|p| p.guest_micros / 1000);
         let guest = guest.map(|(name, millis)| (name, seconds(millis)));
         page.counters("oncue_process_guest_seconds", help, "process", guest)?;
-        let help = "Largest memory of an instance so far, by process definition";
+        let help = "Peak memory use of a handler instance, by process definition";
         let name = "oncue_process_peak_memory_bytes";
         page.gauges(name, help, "process", of(|p| p.peak_memory))
     }
@@ -321,7 +322,10 @@ impl HostPage {
         page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
         let (name, help) = ("oncue_target_waiting_queues", "Queues waiting for a target");
         page.gauges(name, help, "target", of(|it| it.waiting))?;
-        let (name, help) = ("oncue_target_circuit_open", "1 while the circuit is open");
+        let (name, help) = (
+            "oncue_target_circuit_open",
+            "1 while the target's circuit breaker is open",
+        );
         page.gauges(name, help, "target", of(|it| it.is_open().into()))?;
         let (name, help) = ("oncue_target_outages", "Times the circuit has opened");
         page.counters(name, help, "target", of(|it| it.opened))
@@ -330,7 +334,7 @@ impl HostPage {
     fn store(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (store, word) = (&self.view.store, self.view.state.status.store);
         let stopped = STOP_REASONS.map(|reason| (reason, u64::from(reason == word)));
-        let help = "1 for the reason why the store is not accepting writes";
+        let help = "1 if the store is rejecting writes for the labelled reason";
         page.gauges("oncue_store_stopped", help, "reason", stopped)?;
         page.counter(
             "oncue_store_commits",

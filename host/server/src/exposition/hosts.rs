@@ -58,7 +58,7 @@ impl Membership {
         let roles = ["owner", "follower", "waiting"].map(|it| (it, u64::from(it == self.role)));
         page.gauges(
             "oncue_host_role",
-            "1 for the role of this host",
+            "1 for this host's current role",
             "role",
             roles,
         )?;
@@ -92,7 +92,7 @@ impl Membership {
             let found = view.takeovers.iter().find(|it| it.reason == reason);
             (reason, seconds(found.map_or(0, |it| it.time.0)))
         });
-        let help = "Time of the last change of owner for each reason, or 0";
+        let help = "Time of the store's last change of owner, by reason; 0 if none";
         page.gauges(
             "oncue_last_takeover_timestamp_seconds",
             help,

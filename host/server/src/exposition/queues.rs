@@ -68,7 +68,7 @@ impl Collector for QueuesPage {
 
 impl QueuesPage {
     fn info(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
-        let help = "A queue's process, trigger and hold reason; join on the label queue";
+        let help = "A queue's process, trigger and reason for starting no task, as labels";
         page.family("oncue_queue", help, MetricType::Info, |family| {
             for queue in &self.view.queues {
                 let labels: Labels<'_> = &[
@@ -166,7 +166,7 @@ impl QueuesPage {
             ("tasks", "Running tasks", |q| u64::from(q.running)),
             (
                 "open_input_handles",
-                "Waiting gets that accept any message",
+                "Waiting get requests that accept any message",
                 |q| u64::from(q.waiting_inputs),
             ),
         ];

@@ -14,22 +14,22 @@ type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
-        "Calls of a version for its own share of messages",
+        "Handler calls of a plugin version for its share of a rollout's messages",
         |version| (version.handled + version.failed) as f64,
     ),
     (
         "oncue_rollout_failures",
-        "Calls of a version that did not succeed",
+        "Failed handler calls of a plugin version",
         |version| version.failed as f64,
     ),
     (
         "oncue_rollout_fuel",
-        "Fuel used by the calls of a version",
+        "Fuel used by the handler calls of a plugin version",
         |version| version.fuel as f64,
     ),
     (
         "oncue_rollout_call_seconds",
-        "Time that the calls of a version took",
+        "Total duration of the handler calls of a plugin version",
         |version| version.micros as f64 / 1e6,
     ),
 ];
@@ -37,10 +37,10 @@ const COUNTERS: [Counter; 4] = [
 pub(super) fn encode(page: &mut MetricsPage<'_>, all: &[(String, RolloutView)]) -> fmt::Result {
     let each = || all.iter().map(|(plugin, view)| (plugin.as_str(), view));
     let shares = each().map(|(plugin, view)| (plugin, f64::from(view.next.share) / 100.0));
-    let help = "The share of messages that the next version gets";
+    let help = "Share of messages sent to the new plugin version";
     page.gauges("oncue_rollout_share_ratio", help, "plugin", shares)?;
     let regressions = each().map(|(plugin, view)| (plugin, view.regressions));
-    let help = "Messages that the next version failed and the current one then handled";
+    let help = "Messages that failed in the new plugin version but succeeded in the current one";
     page.counters("oncue_rollout_regressions", help, "plugin", regressions)?;
     for (name, help, value) in COUNTERS {
         page.family(name, help, MetricType::Counter, |family| {

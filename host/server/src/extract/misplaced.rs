@@ -47,8 +47,8 @@ impl FromRequest<App> for NoBody {
         if !has_parameters(without_bom(&payload.bytes).trim_ascii()) {
             return Ok(Self);
         }
-        let detail = "this request takes no body; its parameters, if /openapi.json names any, go \
-                      in the query";
+        let detail = "this request takes no body; send any parameters in the query string \
+                      (see /openapi.json)";
         Err(Problem::new(Code::InvalidParameter, detail))
     }
 }

@@ -80,7 +80,8 @@ impl Front {
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
                     attempts.doubt.get_or_insert(began);
-                    "the owner could not tell whether it was done".to_owned()
+                    "the store's owner could not tell whether the request was carried out"
+                        .to_owned()
                 }
                 Outcome::Answered(response)
                     if attempts.doubt.is_some() && is_rejected_before_key_check(&response) =>

@@ -218,7 +218,7 @@ impl Front {
 
 fn not_serving(owner: &Process) -> String {
     format!(
-        "host \"{}\" is changing its role, or has lost the database",
+        "host \"{}\" is changing its role, or has lost its database connection",
         owner.identity.name
     )
 }

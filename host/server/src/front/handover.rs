@@ -80,7 +80,7 @@ impl Front {
                 Ok(to) if should_leave() && term.name_successor(&to) => return to,
                 Err(why) if why != logged => {
                     let state = if is_drained() { "drained" } else { "unfit" };
-                    tracing::warn!("this host is {state} and must stay the owner: {why}");
+                    tracing::warn!("this host is {state} but cannot hand over the store: {why}");
                     logged = why;
                 }
                 _ => {}
@@ -171,7 +171,7 @@ impl Front {
         if to == Some(&from) {
             return Ok((from.clone(), from));
         }
-        let under_way = || refused("the owner is changing already");
+        let under_way = || refused("a handover of the store is already in progress");
         let term = self.term().ok_or_else(under_way)?;
         let successor = self
             .find_successor(to, &term.drained_hosts())

@@ -207,8 +207,9 @@ impl<'a> Forward<'a> {
         if via.contains(&own) || via.len() == MAX_HOPS {
             let (queue, way) = (&self.to.queue, via.join(" -> "));
             let detail = format!(
-                "queue \"{queue}\" has no home that the managers agree on ({way} -> {own}); run \
-                 \"oncue queue move {queue} --to HOME --force\" at each"
+                "the queue managers disagree about the home of queue \"{queue}\" (forwarding path \
+                 {way} -> {own}); run \"oncue queue move {queue} --to HOME --force\" on each of \
+                 them"
             );
             return Err(Problem::new(Code::HomeDisputed, detail));
         }
@@ -294,8 +295,8 @@ impl<'a> Forward<'a> {
         }
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
-            "queue \"{queue}\": its home \"{home}\" may or may not have done it: {why}; retry \
-             a put only with an idempotency key"
+            "queue \"{queue}\": its home \"{home}\" may or may not have carried out the request: \
+             {why}; retry a put only with an idempotency key"
         );
         Problem::new(Code::CommitUnknown, detail)
     }

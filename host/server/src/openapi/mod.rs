@@ -80,8 +80,8 @@ fn meaning(status: u16) -> &'static str {
         415 => "The content type is not accepted here",
         422 => "The definition is invalid or cannot be applied; all errors are listed",
         429 => {
-            "The queue is full, the disk is behind, too many leases are open, or requests come \
-             faster than the host allows; try again later"
+            "The queue is full, disk writes are lagging, too many leases are open, or requests \
+             come faster than the host allows; try again later"
         }
         500 => "An internal error occurred; report it with the request id",
         503 => "The host is busy, is stopping, or cannot write to its store; try again later",

@@ -228,7 +228,8 @@ async fn ping_channel(
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
         (status = 200,
-            description = "The sender; its next batch binds the name again", body = SenderView),
+            description = "The sender, whose next batch binds its name to a token again",
+            body = SenderView),
         Common, Absent, Conflict
     )
 )]

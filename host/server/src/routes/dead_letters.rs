@@ -147,7 +147,7 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
         one => std::slice::from_ref(one),
     };
     if list.is_empty() {
-        return Err("is empty; name a message, or leave it out to mean all".to_owned());
+        return Err("is empty; list message ids, or omit it to select all".to_owned());
     }
     if list.len() > MAX_IDS {
         return Err(format!(
@@ -164,7 +164,7 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
 
 fn detail(raw: &Raw) -> Result<String, String> {
     match text(raw)? {
-        "" => Err("is empty; give a text, or leave it out to mean all".to_owned()),
+        "" => Err("is empty; give a search text, or omit it to select all".to_owned()),
         detail => Ok(detail.to_owned()),
     }
 }

@@ -176,7 +176,10 @@ fn read<N: PartialEq, P, E: std::fmt::Display>(
     faults: &mut Vec<Fault>,
 ) {
     let Raw::Table(definitions) = table else {
-        let message = format!("is {}; use an object of names", shown(table));
+        let message = format!(
+            "is {}; use an object that maps names to definitions",
+            shown(table)
+        );
         faults.push(Fault::new(kind, message));
         return;
     };

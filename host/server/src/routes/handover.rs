@@ -46,7 +46,8 @@ async fn hand_over(
         Ok(())
     })?;
     let Some(Extension(front)) = front else {
-        let detail = "this host shares its store with no other; start hosts with --store";
+        let detail = "a handover needs a shared store, but this host's store is local; start the \
+                      hosts with --store";
         return Err(Problem::new(Code::NoSuccessor, detail));
     };
     let work = async { Ok(front.hand_over(to.as_deref()).await?) };

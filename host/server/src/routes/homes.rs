@@ -75,7 +75,7 @@ async fn move_queue(
     let to = to.ok_or_else(|| {
         let fault = Fault::new(
             "to",
-            "is missing; name the queue manager that is to be the home",
+            "is missing; name the queue manager to move the queue to",
         );
         Problem::with_faults(Code::InvalidJson, vec![fault])
     })?;

@@ -413,7 +413,8 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         let (id, count) = (kept.header.id, kept.attempts.backout_count);
         if count > 0 {
             notes.push(format!(
-                "message \"{id}\" had failed {count} times before; in the case it is new"
+                "message \"{id}\" had failed {count} times before; the test case treats it as a \
+                 new message"
             ));
         }
     }
@@ -430,10 +431,16 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         notes.push("secrets are masked: each is replaced by [secret NAME]".to_owned());
     }
     if unit.listed_keys {
-        notes.push("the handler listed its state keys; the case has only those it read".to_owned());
+        notes.push(
+            "the handler listed its state keys; the test case has only the keys that it read"
+                .to_owned(),
+        );
     }
     if unit.browsed {
-        notes.push("the handler browsed a queue or read its depth; the case omits that".to_owned());
+        notes.push(
+            "the handler browsed a queue or read its depth; the test case omits those results"
+                .to_owned(),
+        );
     }
     notes
 }

@@ -128,7 +128,7 @@ fn add_attributes(
         if value_of(name).is_none() {
             faults.add(
                 &format!("{prefix}{name}"),
-                "is missing or empty; every event has it",
+                "is missing or empty; every CloudEvent must have this attribute",
             );
         }
     }

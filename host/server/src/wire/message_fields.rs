@@ -101,7 +101,10 @@ impl<'a> MessageFields<'a> {
 /// Reads the field `body` or `body-base64`. Only one of them may be given.
 pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
     if body.replace(Bytes::new()).is_some() {
-        return Err("is given together with the other form of the body; remove one".to_owned());
+        return Err(
+            "is given together with the other form of the body; use only body or body-base64"
+                .to_owned(),
+        );
     }
     let read = if field == "body" {
         read_text

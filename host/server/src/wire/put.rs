@@ -111,7 +111,7 @@ pub(crate) fn set_properties(
             let Some(left) = room.checked_sub(name.len() + size_of::<(String, String)>()) else {
                 faults.add(
                     path,
-                    "are too many for one request; send fewer, or shorter names",
+                    "are too many for one request; send fewer properties, or use shorter names",
                 );
                 return;
             };

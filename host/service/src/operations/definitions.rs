@@ -155,8 +155,8 @@ impl Definitions<'_> {
             return Ok(Some(guard));
         }
         let detail = format!(
-            "token \"{}\" may define {own} existing queues, and its share is {share}; delete some, \
-             or ask an operator to define more",
+            "token \"{}\" has the right to define {own} existing queues, and its quota is \
+             {share}; delete some queues, or ask an operator to define more",
             identity.name
         );
         Err(ApiError::new(Code::TooManyDefinitions, detail))

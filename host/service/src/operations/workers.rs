@@ -105,7 +105,7 @@ impl Workers<'_> {
             .workers()
             .component(rights(self.identity()), digest)
             .await?;
-        let detail = "no task that this token may run has a component of that digest";
+        let detail = "no plugin version with that digest is available to this token";
         let supplies = self.config().supplies.clone();
         Ok((
             version.ok_or_else(|| unknown(detail))?,
