@@ -68,11 +68,11 @@ struct WaitingQueue {
 pub struct Ledger {
     capacity: Resources,
     in_use: Resources,
-    /// The resources that each grant currently holds, excluding a slot or fuel that it has lent
-    /// out.
+    /// The resources that each grant holds. A slot or fuel that a waiting task has released is not
+    /// included.
     grants: BTreeMap<u64, Resources>,
-    /// The maximum number of grants, including those that have lent their slot. `None` means that
-    /// the sandbox has no instance limit.
+    /// The maximum number of grants, including those of waiting tasks that have released their
+    /// slot. `None` means that the sandbox has no instance limit.
     instances: Option<u32>,
     next_id: u64,
     headroom: Option<u64>,
@@ -95,8 +95,8 @@ impl Ledger {
         }
     }
 
-    /// Limits the number of grants to the sandbox's instance limit. A task that lends its slot
-    /// keeps its instance, so another task can use the slot only while the sandbox has room.
+    /// Limits the number of grants to the sandbox's instance limit. A waiting task releases its
+    /// slot but keeps its sandbox instance, so a free slot does not imply a free instance.
     #[must_use]
     pub fn with_instances(self, instances: Option<u32>) -> Self {
         Self { instances, ..self }
@@ -116,8 +116,8 @@ impl Ledger {
         self.grant(queue, demand, false, now)
     }
 
-    /// Like [`Self::reserve`], but for a queue's first task, which ignores fuel held by other
-    /// tasks.
+    /// Like [`Self::reserve`], but for a queue that has no running task. The fuel that other tasks
+    /// have reserved does not count against this reservation.
     ///
     /// # Errors
     /// Returns the first resource that is short.
@@ -225,7 +225,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the resources that a grant currently holds, excluding those it has lent out.
+    /// Returns the resources that a grant holds, excluding those released while its task waits.
     #[must_use]
     pub fn holding(&self, grant: &Grant) -> Resources {
         self.grants.get(&grant.id).copied().unwrap_or_default()
@@ -280,8 +280,8 @@ impl Ledger {
         )
     }
 
-    /// Records a queue as waiting here after another machine's ledger refused it. This does not
-    /// count as a refusal.
+    /// Adds a queue to this ledger's waiting list after another machine refused its reservation.
+    /// This ledger's refusal counts do not change.
     pub fn line_up(&mut self, queue: &QueueName, demand: Demand, is_first: bool, now: Timestamp) {
         match self.lacks(queue, demand, is_first, now) {
             None | Some(Shortage::Headroom { .. }) => self.forget(queue),
@@ -369,9 +369,10 @@ impl Ledger {
         }
     }
 
-    /// Returns the queue for which freed capacity is set aside, with its demand. This is the queue
-    /// that has waited longest, if it has waited over [`STARVED_AFTER`] and its demand fits the
-    /// total capacity.
+    /// Returns the starved queue and its demand. Freed capacity is set aside for that queue.
+    ///
+    /// The queue that has waited longest is starved once it has waited more than [`STARVED_AFTER`],
+    /// provided that its demand fits the total capacity.
     #[must_use]
     pub fn starved(&self, now: Timestamp) -> Option<(&QueueName, Demand)> {
         // A demand can exceed the capacity only if the capacity was lowered. Skip such queues.
@@ -382,9 +383,9 @@ impl Ledger {
             .find(|(_, demand)| self.could_ever(*demand).is_ok())
     }
 
-    /// Returns the queues waiting for resources that running tasks will release, longest wait
-    /// first. Evaluate them when capacity is freed. While any queue waits, a task ends once its
-    /// quantum is used up.
+    /// Returns the queues that are waiting for resources, longest wait first. Evaluate their
+    /// triggers when capacity is freed. While any queue waits, running tasks end after their time
+    /// slice.
     pub fn waiting(&self) -> impl Iterator<Item = &QueueName> {
         self.longest
             .iter()
@@ -404,7 +405,7 @@ impl Ledger {
         !self.waiting.is_empty()
     }
 
-    /// Checks that the demand fits the total capacity. A plugin whose demand does not is refused
+    /// Checks that a task's demand fits the total capacity. A plugin that needs more is refused
     /// when it is loaded.
     ///
     /// # Errors

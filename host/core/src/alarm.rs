@@ -52,8 +52,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// Returns the change from an alarm's previous state (`was` raised or not) to its new state
-    /// (`raised` with a description, or not).
+    /// Returns how an alarm has changed. `was` says whether the alarm was raised before. `raised`
+    /// is its description if it is raised now.
     #[must_use]
     pub fn between(alarm: Alarm, was: bool, raised: Option<String>) -> Option<Self> {
         let news = match (raised, was) {
@@ -80,16 +80,17 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     raised: u16,
-    /// Whether messages were already waiting when the host started, and their waiting time has not
-    /// yet been added to `carried`.
+    /// Whether the queue had waiting messages at host startup whose age has not yet been added to
+    /// `carried`.
     inherited: bool,
     /// Seconds that messages had waited before the host started. Set once the queue is found to be
     /// stuck.
     carried: u32,
-    /// The uptime ([`Now::ran`]) when a message was last taken, or when the queue last had no
-    /// eligible message. Zero before the first check.
+    /// The host's uptime ([`Now::ran`]) when a message was last taken or the queue was last seen
+    /// without eligible messages. Zero before the first alarm check.
     got: Millis,
-    /// The caller's count of commits that removed messages, as of the last update.
+    /// The number of commits that had removed messages from the queue when this state was last
+    /// updated.
     removals: u64,
 }
 
@@ -155,8 +156,8 @@ impl Watch {
         all.filter(|alarm| raised & alarm.bit() != 0).collect()
     }
 
-    /// Raises an alarm with a description, or clears it with `None`, and returns the change. Rules
-    /// in other modules use it too.
+    /// Raises an alarm with the given description, or clears the alarm if `raised` is `None`.
+    /// Returns the resulting change.
     pub fn turn(&mut self, alarm: Alarm, raised: Option<String>) -> Option<Change> {
         let was = self.raised & alarm.bit() != 0;
         if was != raised.is_some() {
@@ -330,7 +331,7 @@ fn nothing_serves(facts: &Facts<'_>, now: Timestamp) -> bool {
         && open_for_input(facts, now).is_none()
 }
 
-/// Returns whether a depth trigger waits for more messages, as it was configured to.
+/// Returns whether a depth trigger is waiting for the queue to reach its trigger depth.
 fn is_gathering(facts: &Facts<'_>) -> bool {
     facts.attributes.trigger == TriggerType::Depth
         && facts.control == Control::On
@@ -398,7 +399,7 @@ fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String>
     })
 }
 
-/// Returns whether a hold reason persists until an operator acts.
+/// Returns whether this reason for not starting tasks is an error that an operator must fix.
 fn is_error(reason: &HoldReason) -> bool {
     matches!(
         reason,

@@ -43,7 +43,8 @@ pub enum Trouble {
     /// The host crashed while the message was in flight. [`charged_by_interruption`] decides
     /// whether this counts as a failed attempt.
     Interrupted {
-        /// Whether this was the only in-flight message that an earlier crash had also interrupted.
+        /// Whether the crash counts as a failed attempt. It does if this was the only in-flight
+        /// message that had also been in flight during an earlier crash.
         charged: bool,
     },
     /// The message is not at fault, because the host or another message in its unit of work failed.
@@ -229,8 +230,8 @@ pub fn uncharged(
     }
 }
 
-/// Returns the move of a parked message to a backout or dead-letter queue, or `None` if neither has
-/// room yet. The failed attempt was already counted.
+/// Returns the disposition that moves a parked message to a backout or dead-letter queue, or `None`
+/// if neither has room yet. No further failed attempt is counted.
 #[must_use]
 pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     let reason = DeadLetterReason::Backout(Outcome::BackedOut);
@@ -241,11 +242,12 @@ pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     }
 }
 
-/// Returns the move that keeps a dead letter of `queue` past its expiry and marks it as expired.
+/// Returns the disposition that marks a dead letter on `queue` as expired instead of deleting it.
 ///
-/// Any other queue may get a handler or a consumer, which must not process an expired message, so
-/// the message moves to the dead-letter queue. On a transmission queue it stays, because only the
-/// receiver can open its envelope. The receiver then puts it on its own dead-letter queue.
+/// The message moves to the dead-letter queue, because other queues may get a handler or consumer,
+/// which must not process an expired message. A message on a transmission queue stays there,
+/// because only the receiver can open its envelope. The receiver then puts it on its own
+/// dead-letter queue.
 #[must_use]
 pub fn keep_expired(
     queue: &QueueName,
@@ -396,15 +398,15 @@ fn leave(
     })
 }
 
-/// The messages against which a failed unit of work counts as a failed attempt.
+/// Selects which messages of a failed unit of work have a failed attempt counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// Only the message passed to the handler. The others are released without a failed attempt.
     Delivered,
     /// Every message in the unit. All get the same retry delay and the same destination.
     Whole,
-    /// No message, because the cause is unknown. Later units are limited to one message each until
-    /// all of these messages are settled.
+    /// No message is blamed, because the cause is unknown. The failed unit's messages are isolated
+    /// by limiting later units to one message until all of them are settled.
     Nobody,
 }
 
@@ -458,8 +460,10 @@ pub fn after_failed_unit(
 }
 
 /// Returns, for each message in flight at a host crash, whether the crash counts as a failed
-/// attempt. A message that an earlier crash interrupted is a suspect, and is blamed only if it is
-/// the sole suspect.
+/// attempt.
+///
+/// A message is a suspect if it was also in flight during an earlier crash. The crash counts
+/// against a suspect only if there is no other suspect.
 #[must_use]
 pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
     let is_suspect = |attempts: &Attempts| attempts.interrupted_count > 0;
@@ -474,18 +478,19 @@ pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
         .collect()
 }
 
-/// Limits a trigger-style handler to one message per unit of work while the cause of a failed unit
-/// is unknown. The state is not persisted; after a restart, the same messages at worst fail
-/// together again.
+/// Finds the bad message of a failed unit of work by limiting the handler to one message per unit.
+/// It applies to handlers that get messages themselves (the trigger style).
+///
+/// The state is not persisted. After a restart, the same messages may fail together once more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitLimit {
-    /// Unsettled messages from failed units in which no message was blamed. At most `max-unit`
-    /// times `max-tasks`.
+    /// The unsettled messages of units of work that failed for an unknown cause. There are at most
+    /// `max-unit` times `max-tasks` of them.
     unsettled: BTreeSet<Sequence>,
 }
 
 impl UnitLimit {
-    /// Records the messages of a failed unit in which no message was blamed.
+    /// Records the messages of a unit of work that failed for an unknown cause.
     pub fn failed(&mut self, members: impl IntoIterator<Item = Sequence>) {
         self.unsettled.extend(members);
     }

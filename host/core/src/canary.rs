@@ -6,19 +6,20 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
 }
 
-/// Turns on the named canary for this thread, or turns it off with `None`.
+/// Enables the named canary (a deliberate bug that tests must detect) on this thread. `None`
+/// disables it.
 #[cfg(feature = "canaries")]
 pub fn plant(name: Option<&'static str>) {
     PLANTED.set(name);
 }
 
-/// Returns whether the named canary is turned on for this thread.
+/// Returns whether the named canary (a deliberate bug for tests) is enabled on this thread.
 #[cfg(feature = "canaries")]
 pub fn canary(name: &str) -> bool {
     PLANTED.get() == Some(name)
 }
 
-/// Returns `false`, because this build has no canaries.
+/// Returns `false`, because this build contains no canaries (deliberate bugs for tests).
 #[cfg(not(feature = "canaries"))]
 #[inline(always)]
 pub const fn canary(_name: &str) -> bool {

@@ -11,7 +11,8 @@ const MAX_SUMMARY: usize = 240;
 /// The marker that precedes the tail of a guest's standard error in a failure detail.
 pub const LAST_WORDS: &str = "; its last words: ";
 
-/// The marker between a denied memory allocation and the trap that followed it.
+/// The text in a failure description that separates a denied memory allocation from the resulting
+/// trap.
 pub const THEN: &str = "; then it ";
 
 /// The prefix of a failure detail that describes a panic.

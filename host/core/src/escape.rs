@@ -10,7 +10,8 @@ use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode, utf
 /// The characters that are escaped in a header value.
 const VALUE: &AsciiSet = &CONTROLS.add(b'%');
 
-/// All but letters, digits and the punctuation that is safe in URLs and header names alike.
+/// The characters to escape: everything except letters, digits and the punctuation that is safe in
+/// both URLs and header names.
 const PUNCTUATION: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// The characters that are escaped in a path segment or query value: all but the unreserved
@@ -28,7 +29,8 @@ const NAME: &AsciiSet = &{
     set
 };
 
-/// Writes a text as a header value: visible ASCII and inner spaces.
+/// Percent-encodes text for an HTTP header value. The result has only visible ASCII and inner
+/// spaces.
 #[must_use]
 pub fn encode(text: &str) -> String {
     let mut value = escape(text, VALUE);
@@ -42,8 +44,8 @@ pub fn encode(text: &str) -> String {
     value
 }
 
-/// Writes a property's name as the end of a header name. Header names are lower-case, so capitals
-/// are escaped too.
+/// Percent-encodes a property name for use in an HTTP header name. Header names are lower-case, so
+/// capitals are escaped too.
 #[must_use]
 pub fn encode_name(text: &str) -> String {
     escape(text, NAME)

@@ -10,8 +10,8 @@ const SLOTS: usize = 12;
 /// How long a failure counts as recent.
 pub const WINDOW: Millis = SLOT * SLOTS as u64;
 
-/// After this many removals without a failure, a queue has recovered, however many attempts failed
-/// before.
+/// The number of message removals without a failure after which a queue counts as recovered,
+/// regardless of its earlier failures.
 const RECOVERED_AFTER: u64 = 100;
 
 /// A sliding count of failed attempts in the last hour, with a resolution of five minutes.
@@ -54,8 +54,8 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Returns whether the queue is still failing. Moving a dead letter also counts as a removal,
-    /// so recovery needs more removals than failures.
+    /// Returns whether the queue is still failing. To recover, a queue needs more message removals
+    /// than failures, because dead-lettering a message also counts as a removal.
     #[must_use]
     pub fn is_failing(self) -> bool {
         (self.attempts > 0 || self.is_retrying)

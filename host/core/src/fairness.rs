@@ -16,14 +16,15 @@ pub const ROUND_PAY: i64 = 500_000_000;
 struct Account {
     /// The fuel balance, at most [`ROUND_PAY`]. Zero or less means that the queue is in debt.
     balance: i64,
-    /// The last round credited to the balance.
+    /// The last scheduling round whose fuel credit has been added to the balance.
     round: u64,
 }
 
 /// The position of a ready queue in the scheduling order.
 #[derive(Clone, Copy, Debug)]
 struct LinePosition {
-    /// The round in which the queue's debt is paid off, or 0 if it has none.
+    /// The scheduling round in which the queue's fuel debt will be paid off, or 0 if it has no
+    /// debt.
     due: u64,
     /// The order in which the queue became ready.
     arrival: u64,
@@ -33,9 +34,10 @@ struct LinePosition {
 #[derive(Debug, Default)]
 pub struct Fairness {
     ready: BTreeMap<QueueName, LinePosition>,
-    /// Ready queues that are not in debt, in arrival order.
+    /// Ready queues with a positive fuel balance, in the order in which they became ready.
     solvent: BTreeSet<(u64, QueueName)>,
-    /// Ready queues that are in debt, ordered by the round in which the debt is paid off.
+    /// Ready queues that have overspent their fuel, ordered by the round in which their balance
+    /// recovers.
     debtors: BTreeSet<(u64, u64, QueueName)>,
     /// The balance of each queue. A queue without an entry has a full balance.
     accounts: BTreeMap<QueueName, Account>,
@@ -113,7 +115,8 @@ impl Fairness {
         self.ready.is_empty()
     }
 
-    /// Returns the round in which the queue's debt is paid off, or 0 if it has none.
+    /// Returns the scheduling round in which the queue's fuel debt will be paid off, or 0 if it has
+    /// no debt.
     fn due(&self, queue: &QueueName) -> u64 {
         let balance = self.balance(queue);
         if balance > 0 {

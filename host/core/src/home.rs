@@ -12,7 +12,7 @@ use crate::definition::{ProcessAttributes, QueueAttributes};
 use crate::names::{ManagerName, QueueName};
 use crate::quantity::{format_bytes, number_of};
 
-/// The number of messages shipped in one part of a move.
+/// The number of messages transferred in one request while a queue moves to another queue manager.
 pub const PART_MESSAGES: usize = 500;
 
 impl QueueAttributes {
@@ -24,13 +24,14 @@ impl QueueAttributes {
     }
 }
 
-/// The phase of a queue move. The first five occur at the old home, the last two at the new home.
+/// The phase of a queue's move between queue managers. The first five phases occur at the source
+/// (the old home), the last two at the destination (the new home).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MovePhase {
     /// Gets are blocked while the backlog is shipped.
     Copying,
-    /// Both sides wait for handlers that may put to the queue to finish.
+    /// Both queue managers wait until no running handler could put to the queue.
     Pausing,
     /// Puts are blocked while the last messages and the idempotency keys are shipped.
     Switching,
@@ -56,8 +57,8 @@ impl MovePhase {
         matches!(self, Self::Switching | Self::Opening | Self::Flushing)
     }
 
-    /// Returns whether tasks of this process must wait in this phase. Otherwise a refused put or
-    /// get would count as a failed attempt.
+    /// Returns whether tasks of this process must not start during this phase of a queue move. If
+    /// they ran, their refused puts or gets would count as failed attempts.
     #[must_use]
     pub fn holds_process(self, process: &ProcessAttributes, queue: &QueueName) -> bool {
         let puts = || process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
@@ -71,8 +72,8 @@ pub struct Move {
     /// A random id chosen by the old home.
     pub id: u64,
     pub other: ManagerName,
-    /// The number of earlier moves of this queue that ended at the new home. It fences late
-    /// requests.
+    /// The number of times that this queue has already moved to the new home. It is used to reject
+    /// late requests from earlier moves.
     pub turn: u64,
     pub phase: MovePhase,
     /// The number of parts that this side has committed. `messages` counts the messages in them.
@@ -106,8 +107,8 @@ impl Rounds {
     }
 }
 
-/// A setting, such as a pause or a schedule, that a queue move does not copy and that the new home
-/// must therefore already have. The serialized names are permanent.
+/// A setting that must already exist at the destination before a queue moves there, because moving
+/// does not copy it. Examples are a pause and a schedule. The serialized names are permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Safeguard {
@@ -160,7 +161,8 @@ pub struct Precautions {
     /// The digest of the active plugin version at the old home, if a rollout or rollback is holding
     /// back a newer one.
     pub version: Option<String>,
-    /// Whether the operator allows the plugin to reuse state that it left at the new home earlier.
+    /// Whether the operator allows the plugin to reuse old state that still exists at the
+    /// destination queue manager.
     pub reuses_state: bool,
 }
 
@@ -172,7 +174,7 @@ impl Precautions {
     }
 }
 
-/// The requirements that a moving queue has of its new home.
+/// The requirements that the destination queue manager must meet before a queue can move there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Needs {
     pub depth: u64,
@@ -230,7 +232,8 @@ pub struct HomeChange<'a> {
     pub depth: u64,
     /// Whether there is a channel to the previous home.
     pub is_connected: bool,
-    /// Whether the queue named this manager as its home, and there is a channel to the new home.
+    /// Whether the queue could be moved instead: its home is this queue manager, and a channel to
+    /// the new home exists.
     pub could_move: bool,
     /// Whether puts to the queue may be waiting on the channel to the previous home, or in a
     /// running task.

@@ -13,9 +13,9 @@ pub const MAX_MESSAGES: usize = 200;
 /// The kinds of event that can happen to a message after its put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// A handler committed it.
+    /// A handler processed the message and committed.
     Handled,
-    /// A consumer acknowledged it.
+    /// An external consumer acknowledged the message.
     Acknowledged,
     /// An attempt failed, and the message will be retried.
     Failed,
@@ -25,7 +25,7 @@ pub enum EventKind {
     Redriven,
     /// An operator resent a copy of the message.
     Resent,
-    /// An operator removed it.
+    /// An operator removed the message.
     Removed,
     Expired,
 }
@@ -125,8 +125,9 @@ pub struct Tree {
     pub truncated: bool,
 }
 
-/// Builds the lineage tree of `id` from the messages that `shown` accepts. If the tree is too
-/// large, it keeps ancestors first, then descendants, then the nearest other branches.
+/// Builds the lineage tree of message `id`, including only messages for which `shown` returns true.
+/// If the tree is too large, it keeps ancestors first, then descendants, then the nearest other
+/// branches.
 pub fn tree(
     id: MessageId,
     parents: &BTreeMap<MessageId, MessageId>,

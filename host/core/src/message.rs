@@ -32,7 +32,7 @@ pub struct Sequence(pub u64);
 pub struct MessageId {
     /// The store's random identifier, chosen when its data directory was created.
     pub origin: u32,
-    /// Sequence within that store.
+    /// The message's sequence number in the store that first accepted it.
     pub sequence: Sequence,
 }
 
@@ -122,7 +122,8 @@ pub struct Header {
     pub put_time: Timestamp,
     /// The time after which the message is no longer delivered and is removed.
     pub expires: Option<Timestamp>,
-    /// The number of handlers that the message's ancestors passed through since an external put.
+    /// The number of handlers in the chain that produced this message, counted from the original
+    /// external put.
     pub hop_count: u8,
     /// The sender: `process/NAME` for a handler, or the application's identity if it has one.
     pub put_by: Option<String>,
@@ -168,8 +169,8 @@ pub struct DeadLetter {
     pub task: Option<String>,
     /// When the message became a dead letter.
     pub time: Timestamp,
-    /// The message expired while it was a dead letter and was kept. A move with such a record
-    /// removes the expiry from the message's header.
+    /// Whether the message expired while it was a dead letter. It is kept anyway: moving a message
+    /// with this flag set removes the expiry time from its header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
     /// An operator has resent a copy, so a redrive would deliver the message twice.
@@ -211,8 +212,8 @@ pub enum DeadLetterReason {
     Backout(Outcome),
     /// A handler rejected the message.
     Rejected,
-    /// External consumers nacked the message, or let its lease expire, until the backout threshold
-    /// was reached.
+    /// The message reached the backout threshold because external consumers nacked it or let its
+    /// lease expire.
     Consumer,
     /// The message was deferred for longer than the queue's `defer-max-age`.
     Deferred,
@@ -222,7 +223,8 @@ pub enum DeadLetterReason {
     Undeliverable,
     /// A channel reset set the message aside, because it may already have been delivered.
     InDoubt,
-    /// The message arrived over a channel whose token has no right to the destination queue.
+    /// The message arrived over a channel whose token does not permit puts to the destination
+    /// queue.
     NotPermitted,
 }
 

@@ -3,7 +3,8 @@
 
 use crate::message::{Body, DeadLetter, Message};
 
-/// A list of messages ends once their properties and dead-letter records total this many bytes.
+/// The maximum total size of the properties and dead-letter records in a list of messages, in
+/// bytes.
 pub const MAX_LIST_METADATA: u64 = 4 << 20;
 
 /// A browse page ends once the bodies loaded for it total this many bytes.

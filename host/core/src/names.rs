@@ -302,14 +302,15 @@ impl QueueName {
 }
 
 impl From<&PluginName> for ProcessName {
-    /// A plugin's process has the plugin's name. Both follow the same rules, so this cannot fail.
+    /// Converts a plugin name to the name of its process, which is the same string. Both kinds of
+    /// name follow the same rules, so this cannot fail.
     fn from(plugin: &PluginName) -> Self {
         Self(plugin.0.clone())
     }
 }
 
 impl From<&PluginName> for QueueName {
-    /// A plugin without a manifest serves the queue of its name.
+    /// Converts a plugin name to the queue name that the plugin serves if it has no manifest.
     fn from(plugin: &PluginName) -> Self {
         Self(plugin.0.clone())
     }

@@ -9,7 +9,7 @@ use crate::time::Millis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// The unit of work is durable.
+    /// The unit of work was committed durably.
     Committed,
     /// The handler rolled back its unit of work.
     BackedOut,
@@ -21,7 +21,8 @@ pub enum Outcome {
     Rejected,
     /// The handler deferred the message. This does not count as a failed attempt.
     Deferred,
-    /// The message was returned to its queue without a failed attempt, because it was not at fault.
+    /// The message was returned to its queue, and no failed attempt was counted because the message
+    /// was not at fault.
     Released,
     /// The guest trapped: panic, unreachable, out of bounds, exit.
     Trapped,
@@ -43,8 +44,8 @@ pub enum Outcome {
     Interrupted,
     /// The task could not be started.
     StartFailed,
-    /// The task was cancelled because the host is stopping, or to free a waiting requester's
-    /// resources.
+    /// The task was cancelled, either because the host is stopping or to free its resources while
+    /// it waited for a reply.
     Cancelled,
 }
 

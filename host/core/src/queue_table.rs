@@ -28,7 +28,7 @@ pub struct QueueEntry {
     pub gate: Gate,
     /// The number of messages in each state.
     pub counts: SparseCounts,
-    /// The number of external gets without a selector that are waiting for a message.
+    /// The number of external get requests that are waiting for any message, without a filter.
     pub waiting_inputs: u32,
     /// When the last external consumer became inactive.
     pub last_input_closed: Option<Timestamp>,
@@ -39,8 +39,8 @@ pub struct QueueEntry {
     pub oldest_counted: Option<Timestamp>,
     /// When the next delayed message is due or the next lease ends. The caller updates it.
     pub next_due: Option<Timestamp>,
-    /// The hold reason from the last trigger evaluation, or `None` if the trigger fired. The caller
-    /// updates it.
+    /// The reason why the last trigger evaluation started no task, or `None` if the trigger fired.
+    /// The caller updates it.
     pub reason: Option<&'static str>,
     /// The queue's alarm state. The caller updates it.
     pub watch: Watch,
@@ -102,15 +102,15 @@ impl QueueEntry {
         }
     }
 
-    /// Cancels a depth trigger's outstanding task start if the queue is empty.
+    /// If the queue is empty, cancels the task start that its depth trigger has requested.
     pub fn lapse_if_empty(&mut self) {
         if self.counts.depth() <= 0 {
             self.gate.lapse(self.attributes.rearm);
         }
     }
 
-    /// Returns whether the queue has no messages, tasks or outstanding starts. Its trigger cannot
-    /// fire until the queue itself changes.
+    /// Returns whether the queue has no messages, running tasks or pending task starts. Its trigger
+    /// cannot fire until the queue itself changes.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.counts.is_zero() && self.gate.is_idle()

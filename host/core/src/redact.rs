@@ -7,10 +7,10 @@
 
 use crate::names::QueueName;
 
-/// Replaces the name of a queue that the reader may not see.
+/// The placeholder for a queue name that the reader is not allowed to see.
 pub const HIDDEN: &str = "(hidden)";
 
-/// Precedes the quoted name of a queue.
+/// The text that precedes a quoted queue name in a message.
 const LABEL: &str = "queue ";
 
 /// Replaces the name in each `queue "NAME"` unless `is_visible` accepts it.

@@ -15,8 +15,8 @@ use crate::quantity::{format_millis, number_of};
 use crate::time::Millis;
 use crate::trigger::TaskId;
 
-/// The maximum number of groups tracked as moved back to the current version. At this limit, all
-/// groups stay on the current version.
+/// The maximum number of message groups that a rollout tracks as pinned to the current plugin
+/// version. Once the limit is reached, all groups use the current version.
 const MAX_RETURNED_GROUPS: usize = 1024;
 
 /// The number of standard deviations by which the two failure rates must differ. The test is
@@ -116,8 +116,8 @@ impl Calls {
     }
 }
 
-/// A failure of the next version on a message that the current version then handled. It omits the
-/// handler's error text, because not everyone who may see plugins may read that.
+/// A message on which the new plugin version failed but the current version then succeeded. The
+/// handler's error text is omitted, because the right to view plugins does not include reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regression {
     pub task: TaskId,
@@ -149,8 +149,8 @@ pub enum Verdict {
 }
 
 impl Tally {
-    /// Returns the version that gets a message first. Raising `share` only ever moves messages to
-    /// the next version.
+    /// Returns the plugin version that makes the first attempt at a message. Raising `share` moves
+    /// messages only from the current version to the next, never back.
     #[must_use]
     pub fn side(&self, share: u8, ticket: Ticket) -> Side {
         let returned = &self.returned_groups;
@@ -163,8 +163,8 @@ impl Tally {
         }
     }
 
-    /// Keeps a message's group on the current version from now on, after that version took over one
-    /// of its messages.
+    /// Pins a message group to the current plugin version, after that version had to handle one of
+    /// the group's messages.
     pub fn return_group(&mut self, ticket: Ticket) {
         if ticket.is_group && self.returned_groups.len() < MAX_RETURNED_GROUPS {
             self.returned_groups.insert(ticket.hash);

@@ -34,12 +34,12 @@ const MAX_FIELDS: usize = 6;
 /// The number of trailing cron fields that specify the date.
 const DATE_FIELDS: usize = 3;
 
-/// The years searched to check that an expression matches some day. They include every possible
-/// calendar.
+/// The range of years searched to check that a cron expression matches at least one day. It covers
+/// every combination of date and weekday.
 const YEARS: &str = "2000-2099";
 
-/// Successively shorter windows in which to find the latest due run, when too many runs were missed
-/// to count.
+/// The time windows, longest first, that are searched for the latest due run when there are too
+/// many missed runs to enumerate.
 const LOOK_BACK: [Millis; 3] = [86_400_000, 3_600_000, 600_000];
 
 /// The policy for runs that were missed while the host was down or paused.

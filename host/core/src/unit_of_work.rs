@@ -44,15 +44,18 @@ pub struct Unit {
     pub task: Option<TaskRow>,
     /// The retention limits to apply to task records after this unit.
     pub keep_tasks: Option<KeepTasks>,
-    /// Whether an already used idempotency key fails the unit. An application simply gets the first
-    /// put's id, but a handler has already been given a different id.
+    /// Whether the unit fails if one of its idempotency keys is already used. This is set for
+    /// handlers, which are given the new message's id before the commit. An application instead
+    /// receives the id of the original put.
     pub key_taken_is_conflict: bool,
-    /// Whether to refuse the unit if the store's write queue is full. Applications can retry later;
-    /// other callers would keep the data in memory anyway.
+    /// Whether to refuse the unit if the store's write queue is full. This is set for applications,
+    /// which can retry later. Refusing other callers would save no memory, because they keep the
+    /// data.
     pub refuse_when_busy: bool,
     /// The chain of earlier, pipelined units. This unit is applied only if all of them were.
     pub chain: Option<Chain>,
-    /// Extra message state and keys of a queue that is being moved from another store.
+    /// The delivery state and idempotency keys to import, if the unit belongs to a queue that is
+    /// moving here from another store.
     pub adopted: Option<Box<Adopted>>,
 }
 
@@ -193,7 +196,8 @@ pub struct UsedKey {
     pub id: MessageId,
 }
 
-/// The state of a queue moved from another store that ordinary puts cannot express.
+/// The data of a queue moving from another store that a plain put cannot carry: delivery state and
+/// idempotency keys.
 #[derive(Clone, Debug, Default)]
 pub struct Adopted {
     /// The delivery state of each of the unit's puts, in the same order. It overrides the put's
@@ -232,14 +236,15 @@ pub struct StateWrite {
     pub value: Option<Bytes>,
 }
 
-/// Kinds of definition rows. The store gives them no meaning, except that a queue exists while it
-/// has a row.
+/// The kinds of definition record. The store treats all records as opaque, except that a queue
+/// exists for as long as it has a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecordKind {
     /// A queue's definition. Deleting the row deletes the queue; it must be empty.
     Queue,
-    /// A queue's trigger control: on, off by operator, off by depth, start owed.
+    /// A queue's trigger state: whether it is on or who turned it off, and whether a depth trigger
+    /// still needs a task.
     Control,
     /// A process definition.
     Process,
@@ -266,7 +271,7 @@ pub struct RecordChange {
 pub struct KeepTasks {
     /// The maximum total size in bytes. The newest record is always kept.
     pub bytes: u64,
-    /// Records with lower ids are dropped.
+    /// The lowest task id to keep. Records with lower ids are deleted.
     pub from: u64,
 }
 

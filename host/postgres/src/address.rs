@@ -64,8 +64,8 @@ const UNSUPPORTED: [(&str, &str); 13] = [
     ("sslpassword", "name an unencrypted key in sslkey"),
 ];
 
-/// The libpq parameters for which only some values are supported. Those values describe what the
-/// client does anyway.
+/// The libpq parameters that are accepted only with certain values, namely those that match this
+/// client's fixed behaviour.
 const RESTRICTED: [(&str, &[&str]); 4] = [
     ("gssencmode", &["disable", "prefer"]),
     ("min_protocol_version", &["3.0"]),

@@ -53,8 +53,9 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
     }
 }
 
-/// Returns whether a warning may mean that a commit has not reached the synchronous standby. That
-/// warning has no SQLSTATE of its own and its text is translated, so its source file identifies it.
+/// Returns whether a server warning may mean that a commit has not reached the synchronous standby.
+/// The warning is recognised by the PostgreSQL source file that raised it, because it has no
+/// SQLSTATE of its own and its text is translated.
 pub(crate) fn puts_commit_in_doubt(warning: &DbError) -> bool {
     warning.file().is_none_or(|file| file.contains("syncrep"))
 }

@@ -24,8 +24,8 @@ pub struct Document<'a> {
     pub needs: &'a [&'a str],
     /// The revision that the stored document must currently have.
     pub replaces: &'a str,
-    /// The digests of files that must have been uploaded so recently that no concurrent pruning can
-    /// delete them.
+    /// The digests of files whose upload must be recent for the write to succeed. A recent upload
+    /// cannot be deleted by concurrent pruning.
     pub uploaded: &'a [&'a str],
     /// If set, the id of the process that must hold the store's lease.
     pub owner: Option<u64>,

@@ -34,10 +34,11 @@ pub struct Survey {
     pub leases: Vec<Lease>,
 }
 
-/// Records which database servers were superseded at the last survey. All sessions share it.
+/// Records which database servers were found to be old primaries, replaced by a newer one. All
+/// sessions share this record.
 pub(crate) struct Ranking {
     superseded: Vec<AtomicBool>,
-    /// A counter that is incremented to make open connections leave superseded servers.
+    /// A counter that is incremented to make open connections disconnect from old primaries.
     generation: AtomicU64,
 }
 

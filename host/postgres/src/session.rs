@@ -134,9 +134,11 @@ impl Session {
         )
     }
 
-    /// Runs a large query that does not lock the lease. After a slow one, the next gets a longer
-    /// timeout. Otherwise a stored batch might never be readable, because the server's timeout
-    /// includes sending results but not receiving parameters.
+    /// Runs a large query that does not lock the lease. If it is slow, the next such query gets a
+    /// longer timeout.
+    ///
+    /// The server's timeout covers sending results but not receiving parameters. With a fixed
+    /// timeout, a batch could therefore be written but be too slow to read back.
     pub fn bulk(
         &mut self,
         bytes: usize,
@@ -295,8 +297,10 @@ impl Session {
     }
 
     /// Returns the SQL that configures a new session, overriding the server's and the user's
-    /// defaults. Sequential scans are disabled, because plans that are made while the log is short
-    /// must still use its index when it is long.
+    /// defaults.
+    ///
+    /// It disables sequential scans. Otherwise a query plan cached while the log table is small
+    /// would ignore the index after the table has grown.
     fn settings(&self) -> String {
         let (schema, timeout) = (&self.address.schema, self.timeout.as_millis().max(1));
         format!(

@@ -15,8 +15,8 @@ use tokio_postgres::Row;
 use crate::roster;
 use crate::session::Session;
 
-/// The transfer size that the timeout for reading log entries or a snapshot part allows for, in
-/// bytes. One batch can be this large.
+/// The number of bytes assumed when computing the timeout for reading log entries or a snapshot
+/// part. A single batch can be this large.
 const READ_BYTES: usize = 16 * 1024 * 1024;
 
 const LOOK: &str = "
@@ -45,8 +45,8 @@ const CLAIM: &str = "
             AND epoch <= (SELECT epoch FROM takeovers ORDER BY epoch DESC OFFSET 99 LIMIT 1)
     ) SELECT carried FROM claimed";
 
-/// The statement that appends a log entry. Like the heartbeat, it checks the end of the log,
-/// because a dump can be restored while a connection stays open.
+/// The statement that appends a log entry. It first checks that the log ends where expected,
+/// because an operator could restore a database dump while the connection is open.
 const APPEND: &str = "
     INSERT INTO log (number, checksum, previous, epoch, start, batch)
     SELECT $1, $2, $3, $4, $5, $6 FROM lease
@@ -90,8 +90,8 @@ const PRUNE: &str = "
         ) RETURNING true
     ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
 
-/// The statement that records lost commits. It also revokes the lease, which stops an owner that
-/// never saw those commits and any claim in progress.
+/// The statement that records that commits were lost. It also revokes the lease, to stop an owner
+/// that is unaware of the loss and any takeover in progress.
 const RECORD_LOSS: &str = "
     WITH marked AS (
         INSERT INTO documents (name, body) SELECT 'loss', $1::bytea WHERE NOT EXISTS (

@@ -31,8 +31,8 @@ pub enum StoreError {
          oncue repair --accept-loss [store-corrupt]"
     )]
     Corrupt(String),
-    /// A take has skipped many expired messages and must be repeated. The embedded store does that
-    /// internally, so callers never see this error.
+    /// The request to take messages was interrupted after skipping many expired ones, and must be
+    /// repeated. The embedded store repeats it internally, so callers never see this error.
     #[doc(hidden)]
     #[error("the take is unfinished; repeat it [store-busy]")]
     Unfinished,

@@ -32,7 +32,7 @@ struct Faults {
     reads: Option<StoreError>,
     full: bool,
     pipelines: bool,
-    /// A callback to run right after the next take that finds no message.
+    /// A callback to run right after the next call to `take` that finds no message.
     after_empty: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -110,8 +110,8 @@ impl Faulty {
         self.faults.lock().reads = error;
     }
 
-    /// Calls `then` once, right after the next take that finds no message and before that take
-    /// returns. Tests use this to provoke races.
+    /// Registers `then` to run once, inside the next call to `take` that finds no message, just
+    /// before that call returns. Tests use this to provoke races.
     pub fn after_empty_take(&self, then: impl FnOnce() + Send + 'static) {
         self.faults.lock().after_empty = Some(Box::new(then));
     }

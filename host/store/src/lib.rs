@@ -74,8 +74,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the definitions and queue counts that the store contained when it was opened.
     fn recovered(&self) -> Recovered;
 
-    /// Moves out the definitions and queue counts that the store contained when it was opened. The
-    /// store may then free them, which matters if there are very many queues.
+    /// Like [`Store::recovered`], but transfers ownership of the definitions and queue counts. The
+    /// store can then free its copy, which is large if there are many queues.
     fn take_recovered(&self) -> Recovered;
 
     /// Allocates a message id. No id is ever returned twice, even across restarts.
@@ -94,10 +94,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Takes messages like [`Store::take`], followed by messages whose puts are not yet durable.
     ///
-    /// The caller must commit its work as units of `chain`, which become durable only after those
-    /// puts or together with them. If one of the puts is refused, so are the chain's units. A
-    /// message with an idempotency key, group, delay or expiry is never taken early, and neither is
-    /// any message after it.
+    /// The caller must commit its work as units of `chain`. Those units never become durable before
+    /// the puts, and are refused if one of the puts is refused.
+    ///
+    /// A message with an idempotency key, group, delay or expiry is not taken until it is durable.
+    /// The messages behind it wait too.
     ///
     /// # Errors
     /// Returns [`StoreError::UnknownQueue`] or a read error.
@@ -107,8 +108,8 @@ pub trait Store: Send + Sync + 'static {
     /// the owner can commit an empty unit in its chain, which succeeds only once they are durable.
     fn has_uncommitted(&self, owner: OwnerId) -> bool;
 
-    /// Returns whether a suspect (a message that was in flight during a crash) is in flight again.
-    /// While one is, a take stops before any other suspect.
+    /// Returns whether a suspect is being processed. A suspect is a message that was in flight
+    /// during a crash. While one is being processed, [`Store::take`] stops at the next suspect.
     fn has_suspect_in_flight(&self) -> bool;
 
     /// Lets one more suspect (a message that was in flight during a crash) be taken, without
@@ -130,9 +131,11 @@ pub trait Store: Send + Sync + 'static {
     /// the previous one completes. Commits complete in order.
     fn pipelines(&self) -> bool;
 
-    /// Takes for `owner` up to `max` messages whose delay, retry wait, deferral, lease or lifetime
-    /// has ended at `now`. Messages that are already in flight are skipped. The caller must then
-    /// commit their new states.
+    /// Takes up to `max` messages that are due at `now`, and assigns them to `owner`.
+    ///
+    /// A message is due when it expires, or when its delay, retry wait, deferral or lease ends.
+    /// Messages that are already in flight are skipped. The caller must then commit the messages'
+    /// new states.
     ///
     /// # Errors
     /// Fails if the store cannot be read.

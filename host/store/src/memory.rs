@@ -111,8 +111,9 @@ impl MemoryStore {
     }
 
     /// Runs `call` on the locked state, and reports the changed queue counts after unlocking.
-    /// Unlocking first matters because a notified thread immediately tries to take the lock, and
-    /// deltas may be reported in any order.
+    ///
+    /// A notified thread immediately tries to take the lock, so the lock is released first. This is
+    /// safe because count changes may be reported in any order.
     fn run_open<T>(&self, call: impl FnOnce(&mut Inner) -> T) -> T {
         let mut changes = Vec::with_capacity(QUEUES_PER_CALL);
         let mut inner = self.inner.lock();
@@ -214,8 +215,8 @@ impl Store for MemoryStore {
         }
     }
 
-    /// Returns `true`. Commits complete immediately, but prefetching still takes several messages
-    /// under one lock.
+    /// Returns `true`. Commits complete immediately in this store, but prefetching still helps
+    /// because it takes several messages with one lock acquisition.
     fn pipelines(&self) -> bool {
         true
     }

@@ -20,7 +20,8 @@ thread_local! {
     static IS_FATAL: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// A guard that restores the previous panic rule when it is dropped, including during unwinding.
+/// A guard that restores whether panics are fatal on this thread when it is dropped, including
+/// during unwinding.
 struct Scope(Option<bool>);
 
 impl Scope {

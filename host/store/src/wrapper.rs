@@ -26,7 +26,7 @@ pub trait Wrapper: Send + Sync + 'static {
         sink
     }
 
-    /// Runs before each read or take that can fail.
+    /// Runs before each fallible call that reads or takes messages or other data.
     ///
     /// # Errors
     /// An error returned here becomes the result of that call.

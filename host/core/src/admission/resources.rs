@@ -63,7 +63,7 @@ impl Resources {
     }
 }
 
-/// The resource that was short when a reservation was refused (trigger step 52).
+/// The resource whose shortage caused a reservation to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Shortage {
     /// Every slot is taken.

@@ -57,14 +57,15 @@ alarms! {
     /// Dead letters from this queue wait in the dead-letter queue or in a backout queue.
     QueueDeadLetters = "queue-dead-letters",
         "see why they failed (oncue dlq list --from {name}), then redrive or discard them";
-    /// Attempts fail, and none succeeds.
+    /// Attempts to process the queue's messages keep failing, and no attempt succeeds.
     QueueFailing = "queue-failing",
         "see the errors (oncue browse {name}) and fix their cause; to retry at once, run oncue \
          queue retry {name}";
-    /// Messages wait or are in flight, none is completed, and no other alarm says why.
+    /// The queue has waiting or in-flight messages but completes none, and no other alarm explains
+    /// why.
     NoProgress = "no-progress",
         "check its tasks (oncue tasks --queue {name}) or its consumers; alarm-oldest sets the time";
-    /// Alarms cannot be put to a queue that receives them.
+    /// Alarm notifications cannot be put to a queue that is configured to receive them.
     AlarmsUndelivered = "alarms-undelivered",
         "enable put, make room or raise max-message-length (oncue queue show {name})";
     /// A scheduled put was refused.
@@ -73,7 +74,8 @@ alarms! {
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and deploy a corrected version";
-    /// A plugin was built with a toolchain version for which the host cannot detect lost work.
+    /// A plugin was built with a toolchain version whose silent loss of work the host cannot
+    /// detect.
     UnguardedToolchain = "unguarded-toolchain",
         "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
     /// The store has stopped accepting writes.
@@ -115,7 +117,7 @@ alarms! {
     /// A channel has been failing to deliver for a minute.
     ChannelRetrying = "channel-retrying",
         "oncue explain {name} says why; its messages are kept, and delivery resumes automatically";
-    /// A channel's receiver has reported dead letters within the last hour.
+    /// The receiving end of a channel has dead-lettered messages within the last hour.
     ChannelDeadLetters = "channel-dead-letters",
         "at the receiving queue manager, inspect them (oncue dlq list), fix the cause and redrive \
          them; until then, later messages of their groups become dead letters too";
@@ -153,7 +155,8 @@ alarms! {
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
         "fix the file or the disk on that host; its log lists the causes";
-    /// A host would not serve properly as the owner of the shared store.
+    /// A host has a problem that would keep it from serving properly if it took over the shared
+    /// store.
     HostUnfit = "host-unfit",
         "fix the cause on that host; until then it takes over last, and hands over when it can";
     /// The database of a shared store rejects commits.

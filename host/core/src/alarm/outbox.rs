@@ -9,8 +9,8 @@ use crate::time::{Millis, Timestamp};
 /// The maximum number of buffered notices. When the buffer is full, the oldest is dropped.
 pub const MAX_WAITING: usize = 1_000;
 
-/// The maximum number of notices per alarm in one [`PERIOD`]. Of any further notices, only the last
-/// is sent, when the period ends.
+/// The maximum number of notices sent per alarm in one [`PERIOD`]. Further notices are suppressed,
+/// and the latest of them is sent when the period ends.
 pub const MAX_IN_PERIOD: usize = 6;
 
 /// The length of the rate-limiting period, in milliseconds.

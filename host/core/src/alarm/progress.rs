@@ -11,11 +11,12 @@ use crate::quantity::number_of;
 use crate::time::Millis;
 use crate::trigger::rule::{Facts, unsigned};
 
-/// How long attempts may fail without a success, unless `alarm-oldest` is shorter. With the default
-/// retry delays, a single bad message is a dead letter before this time is over.
+/// How long a queue's attempts may keep failing before `queue-failing` is raised, unless
+/// `alarm-oldest` is shorter. With the default retry delays, a single bad message becomes a dead
+/// letter sooner, so it does not raise this alarm.
 const FAILING_GRACE: Millis = 30_000;
 
-/// How long a failed message that expired keeps `queue-failing` raised on an empty queue.
+/// How long `queue-failing` stays raised on an empty queue after a failing message has expired.
 const EXPIRY_MEMORY: Millis = 3_600_000;
 
 /// The state of a queue at one alarm check.
@@ -25,20 +26,21 @@ pub struct Observation<'a> {
     pub facts: Facts<'a>,
     /// An attempt has failed since the last check.
     pub has_failed: bool,
-    /// Whether applications get messages from the queue, and so are expected to continue.
+    /// Whether external consumers have been getting messages from the queue.
     pub has_consumers: bool,
     /// Whether another alarm already reports why the queue's messages are waiting.
     pub is_explained: bool,
-    /// `no-progress` was raised when the host last ran.
+    /// Whether the `no-progress` alarm was raised before the host restarted.
     pub was_stalled: bool,
 }
 
-/// What has happened on a queue since its last success. Times are [`Now::ran`](super::Now::ran).
+/// Tracks how long a queue has gone without completing a message. Times are host uptimes
+/// ([`Now::ran`](super::Now::ran)).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stall {
     /// The time since which the queue has had work to complete.
     pending_since: Option<Millis>,
-    /// The time since which no other alarm has explained the pending work.
+    /// The time since which the queue has been stalled without another alarm reporting the cause.
     unexplained_since: Option<Millis>,
     first_failure: Option<Millis>,
     /// When a message last expired after failed attempts.
@@ -67,14 +69,16 @@ impl Stall {
         self.last_expiry = Some(ran);
     }
 
-    /// Clears the alarms, because a message has succeeded or the queue was deleted.
+    /// Clears the `queue-failing` and `no-progress` alarms after a message has succeeded or the
+    /// queue was deleted.
     pub fn end(self) -> impl Iterator<Item = Change> {
         let failing = Change::between(Alarm::QueueFailing, self.is_failing, None);
         let stalled = Change::between(Alarm::NoProgress, self.is_stalled, None);
         failing.into_iter().chain(stalled)
     }
 
-    /// Evaluates both rules for a queue that has had no success since the last check.
+    /// Evaluates the `queue-failing` and `no-progress` rules for a queue that has completed no
+    /// message since the last check.
     pub fn check(&mut self, seen: &Observation<'_>, ran: Millis) -> [Option<Change>; 2] {
         let was = *self;
         let is_pending = has_pending_work(seen, was.is_stalled || seen.was_stalled);
@@ -147,8 +151,9 @@ impl Stall {
     }
 }
 
-/// Returns whether the queue holds messages that do not wait by design. A raised alarm proves that
-/// the queue had consumers, which the host otherwise forgets when it restarts.
+/// Returns whether the queue holds messages that should be getting processed. After a restart the
+/// host no longer knows whether the queue had consumers, so a raised alarm is taken as proof that
+/// it had.
 fn has_pending_work(seen: &Observation<'_>, is_raised: bool) -> bool {
     let (facts, counts) = (&seen.facts, seen.facts.counts);
     let is_served = match facts.attributes.trigger {

@@ -6,8 +6,8 @@ use crate::names::QueueName;
 use crate::time::Timestamp;
 use crate::unit_of_work::Put;
 
-/// The property that names the destination queue and starts the envelope. Clients may not set it,
-/// so they cannot forge an envelope.
+/// The name of the message property that holds the destination queue. It is the envelope's first
+/// property. Clients may not set it, so they cannot forge an envelope.
 pub const TARGET: &str = "oncue-transmit-to";
 const GROUP: &str = "oncue-transmit-group";
 /// The property that holds the delay, in milliseconds from the put time.
@@ -23,7 +23,8 @@ pub struct Envelope {
     pub due: Option<Timestamp>,
     /// The idempotency key, if the destination should check it too.
     pub key: Option<String>,
-    /// Whether the message was already on its queue at a manager that is not the queue's home.
+    /// Whether the message is being forwarded from a queue manager that held it without being the
+    /// queue's home.
     pub is_stray: bool,
 }
 
@@ -94,8 +95,8 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
     Some(envelope)
 }
 
-/// Copies a request's id to its correlation id before the message gets a new id, so that the reply
-/// still names the id that the client received.
+/// Copies a request's message id to its correlation id. Call it before assigning a new message id,
+/// so that the reply refers to the id that the client knows.
 pub fn keep_correlation(header: &mut Header) {
     if header.reply_to.is_some() && header.correlation_id.is_none() {
         header.correlation_id = Some(header.id.to_string());

@@ -31,8 +31,8 @@ pub struct ReceiverPosition {
     pub origin: u32,
     /// The last batch that the receiver committed.
     pub last: Position,
-    /// The first message of the last batch that the receiver did not accept, because its
-    /// destination was full or it was not sent. Later messages were not accepted either.
+    /// The id of the message at which the receiver cut the last batch short. That message and all
+    /// later ones were not accepted, because a destination was full or they were not sent.
     pub cut_at: Option<MessageId>,
     /// The number of messages in the last batch that became dead letters. Older receivers do not
     /// report it.
@@ -61,7 +61,7 @@ pub enum StopCause {
     SenderRestored,
     /// The receiving store was restored, repaired or recreated.
     ReceiverRestored,
-    /// The receiver has batches from a different store that uses this sender's name.
+    /// The receiver has received batches from another store that uses the same sender name.
     OtherSender,
     /// The receiver has batches that the sending store has no record of.
     SenderBehind,
@@ -93,7 +93,8 @@ pub struct Stop {
     /// A description of the cause, the risk and the fix, phrased to follow the word "stopped".
     pub detail: String,
     pub since: Timestamp,
-    /// The receiver's position that caused the stop. A reset accepts only this position.
+    /// The receiver's batch position that caused the channel to stop. A channel reset accepts only
+    /// this position.
     pub seen: Option<ReceiverPosition>,
     /// Waiting messages with a lower sequence number may already have been delivered.
     pub doubtful_below: Sequence,
@@ -134,8 +135,8 @@ pub struct Progress {
     pub dead_letters: u64,
     /// When the receiver last reported a dead letter.
     pub last_dead_letter: Option<Timestamp>,
-    /// Whether a refused message has ever become a dead letter at the sender. Only then can a group
-    /// be blocked there.
+    /// Whether the sender has ever dead-lettered a message that the receiver refused. If not, no
+    /// message group can be blocked at the sender.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_set_aside: bool,
 }
@@ -174,8 +175,8 @@ impl Progress {
         Finding::Mismatch(cause)
     }
 
-    /// Returns whether waiting messages may already have been sent before this store lost part of
-    /// its history. This can be true even if the receiver was restored too.
+    /// Returns whether the waiting messages may be duplicates, because this store has lost the
+    /// record of sending them. This can be true even if the receiver was restored too.
     #[must_use]
     pub fn doubts_backlog(&self, cause: StopCause, theirs: &ReceiverPosition) -> bool {
         let last = theirs.last;
@@ -189,8 +190,8 @@ impl Progress {
             .is_some_and(|batch| batch.position == position)
     }
 
-    /// Continues from the receiver's position. A batch in doubt that is consistent with that
-    /// position is kept, so that it arrives exactly once.
+    /// Adopts the receiver's batch position. An unconfirmed batch is kept if it is consistent with
+    /// that position, so that the batch arrives exactly once.
     pub fn accept(&mut self, origin: u32, theirs: &ReceiverPosition) {
         self.origins = Some(Origins {
             sender: origin,

@@ -21,9 +21,11 @@ impl BatchSize {
         self.fitting.unwrap_or(usize::MAX).min(most as usize)
     }
 
-    /// Records that a batch got no response, and halves the limit if the same batch has failed
-    /// before. A status query succeeds between two attempts, so a repeated failure points to the
-    /// batch and not the connection.
+    /// Records that a batch got no response, and halves the batch size limit if the same batch has
+    /// failed before.
+    ///
+    /// A status query must succeed between two attempts. A repeated failure therefore suggests that
+    /// the batch is too large, not that the connection is down.
     pub fn failed(&mut self, batch: Position, messages: usize) {
         if self.failed.replace(batch) == Some(batch) || self.fitting.is_some() {
             self.fitting = Some((messages / 2).max(1));
@@ -38,9 +40,11 @@ impl BatchSize {
     }
 }
 
-/// Counts how often each destination queue was found full. Once a destination's retries are used
-/// up, that holds for the rest of the batch. Otherwise two full destinations would take turns, and
-/// only one message would pass per round of retries.
+/// Counts how often each destination queue was found full.
+///
+/// A destination that has used up its retries gets no more for the rest of the batch. Otherwise two
+/// full destinations would alternately reset each other's count, and each round of retries would
+/// deliver only one message.
 #[derive(Clone, Debug, Default)]
 pub struct FullTargets {
     /// The count per destination, with at most one entry per message of the batch.
@@ -70,8 +74,8 @@ impl FullTargets {
         used_up.map(|(target, _)| target.clone()).collect()
     }
 
-    /// Records that a batch was delivered up to a message for the queue `cut_at`, and resets that
-    /// destination's retries.
+    /// Records that a batch was delivered, either completely or up to a message for the full queue
+    /// `cut_at`. Resets the retry counts, except for other destinations that have no retries left.
     pub fn delivered(&mut self, cut_at: Option<&QueueName>, retries: u32) {
         match cut_at {
             Some(cut_at) => self

@@ -23,7 +23,7 @@ pub struct AttributeInfo {
     pub default: &'static str,
     /// A description of one or two sentences.
     pub meaning: &'static str,
-    /// Returns a description of the accepted values, phrased to follow the word "use".
+    /// Returns a description of the accepted values, for error messages of the form "use ...".
     pub accepts: fn() -> String,
 }
 

@@ -264,7 +264,8 @@ impl ValueKind<BTreeMap<String, String>> for TextTable {
         Raw::Table(entries.collect())
     }
 
-    /// `KEY=VALUE` pairs between commas. A value with a comma needs the manifest or JSON.
+    /// Parses comma-separated `KEY=VALUE` pairs. A value that contains a comma can only be set in a
+    /// manifest or in JSON.
     fn read_flag(&self, text: &str) -> Raw {
         let parts = text
             .split(',')

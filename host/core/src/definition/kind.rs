@@ -16,13 +16,13 @@ use crate::quantity::{
 
 /// How values of one kind are read and written.
 pub(super) trait ValueKind<T> {
-    /// Describes the accepted values, phrased to follow the word "use".
+    /// Describes the accepted values, for error messages of the form "use ...".
     fn accepts(&self) -> String;
 
     /// Parses a value. If it returns `None`, it has reported at least one error to `reader`.
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<T>;
 
-    /// Writes a value so that [`read`](ValueKind::read) gives it back.
+    /// Converts a value to the raw form that [`read`](ValueKind::read) parses.
     fn write(&self, value: &T) -> Raw;
 
     /// Converts a command-line string to the type of value that this kind expects.

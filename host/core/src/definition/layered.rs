@@ -23,7 +23,7 @@ pub enum Origin {
     Default,
     /// The plugin's manifest.
     Manifest,
-    /// An operator, over HTTP or by the command line.
+    /// An operator set the value, through the HTTP API or the command line.
     Operator,
 }
 
@@ -82,7 +82,7 @@ impl<P: Patch> Layered<P> {
         }
     }
 
-    /// Creates a definition from an operator's values. Resets have no effect.
+    /// Creates a definition from an operator's values. Requests to reset an attribute are ignored.
     #[must_use]
     pub fn from_operator(changes: &P) -> Self {
         let mut definition = Self {

@@ -20,9 +20,9 @@ pub const MAX_CIRCUIT_FAILURES: u64 = 100;
 pub const MAX_BACKOUT_THRESHOLD: u64 = 1_000_000;
 /// The maximum `hop-limit`. A message stores its hop count in one byte.
 pub const MAX_HOP_LIMIT: u64 = 255;
-/// Highest jitter of the retry delay, percent.
+/// The maximum jitter of the retry delay, in percent.
 pub const MAX_JITTER: u64 = 100;
-/// Longest refire-interval, back-off and input-linger, milliseconds (one hour).
+/// The maximum `refire-interval`, backoff delay and `input-linger`, in milliseconds (one hour).
 pub const MAX_INTERVAL: u64 = 3_600_000;
 /// Longest retry delay and idempotency-window, milliseconds (seven days).
 pub const MAX_WINDOW: u64 = 7 * 86_400_000;

@@ -15,7 +15,7 @@ const TABLES: [&str; 3] = [SCHEDULE, "config", "grants.environment"];
 /// The name of the nested table of message properties in a schedule.
 const PROPERTIES: &str = "properties";
 
-/// How many dropped parts a warning names.
+/// The maximum number of dropped entries that a warning lists.
 const MAX_NAMED: usize = 20;
 
 /// Splits a name such as `schedule.cron` into the attribute and the part.
@@ -26,7 +26,8 @@ pub fn split_part(name: &str) -> Option<(&'static str, &str)> {
         .find_map(|table| Some((table, name.strip_prefix(table)?.strip_prefix('.')?)))
 }
 
-/// Returns the named parts of a value. A schedule may be written as a text.
+/// Returns an attribute value's entries as name-value pairs. A schedule may be a string instead of
+/// a table.
 fn entries(attribute: &str, value: &Raw) -> Vec<(String, Raw)> {
     match value {
         Raw::Table(entries) => entries.clone(),
@@ -44,10 +45,11 @@ fn entries(attribute: &str, value: &Raw) -> Vec<(String, Raw)> {
     }
 }
 
-/// Returns the attribute's value with one part set, or removed if `text` is `None`.
+/// Returns the attribute's value with one part set, or removed if `text` is `None`. The result is
+/// validated later, when it is parsed.
 ///
 /// # Errors
-/// The part to remove is not there. Whether the result is valid is checked when it is parsed.
+/// Fails if the part to remove does not exist.
 pub fn with_part(
     attribute: &str,
     value: &Raw,
@@ -77,8 +79,9 @@ pub fn with_part(
     Ok(Raw::Table(parts))
 }
 
-/// Returns the identity of each part, and how a warning names it. The values of `config`,
-/// `grants.environment` and properties are left out, because they may be confidential.
+/// Returns each part of an attribute value as a pair: a key for comparison, and a label for
+/// warnings. The values of `config`, `grants.environment` and properties are left out, because they
+/// may be confidential.
 fn named_parts(attribute: &str, value: &Raw) -> Vec<(String, String)> {
     if let Raw::List(items) = value {
         let named = |item: &Raw| (item.to_string(), item.shown());
@@ -100,8 +103,9 @@ fn named_parts(attribute: &str, value: &Raw) -> Vec<(String, String)> {
     parts
 }
 
-/// Returns a warning for each attribute that `is_set` and that has lost parts. `before` and `after`
-/// are the `entries` of the resolved attributes.
+/// Returns a warning for each attribute that lost entries when it was replaced. Only attributes for
+/// which `is_set` returns true are checked. `before` and `after` are the `entries` of the resolved
+/// attributes.
 #[must_use]
 pub fn dropped_parts(
     before: &[(&'static str, Raw)],

@@ -75,7 +75,8 @@ pub struct ProcessAttributes {
     pub description: String,
     /// How the component is called.
     pub style: Style,
-    /// The fuel limit per message (message style) or per unit of work (trigger style).
+    /// The fuel limit for one message, or for one unit of work if the handler gets its own
+    /// messages.
     pub fuel: u64,
     /// Linear memory of one instance, bytes.
     pub memory: u64,
@@ -85,15 +86,15 @@ pub struct ProcessAttributes {
     pub deadline: u64,
     /// The time limit per task, in milliseconds.
     pub task_deadline: u64,
-    /// The tail of the guest's log kept for one task, bytes.
+    /// The number of bytes kept from the end of a task's log.
     pub log_limit: u64,
-    /// Where recordings of failures are kept.
+    /// Where the recorded inputs of failed handler calls are kept for replay.
     pub recordings: Recordings,
     /// The maximum number of puts in one unit of work.
     pub max_puts: u32,
     /// The maximum number of open resource handles.
     pub max_handles: u32,
-    /// The maximum number of messages taken in one unit of work (trigger style).
+    /// The maximum number of messages that a trigger-style handler may get in one unit of work.
     pub max_unit: u32,
     /// The number of messages that one instance handles before it is replaced.
     pub reuse: u32,
@@ -101,8 +102,8 @@ pub struct ProcessAttributes {
     pub batch: u32,
     /// The maximum number of messages sent at once to a task on a worker.
     pub prefetch: u32,
-    /// The queue that receives stdout (command style) or the response (wasi-http style). If `None`,
-    /// the output goes to the message's reply queue, or else to the log.
+    /// The queue that receives a command handler's stdout or a wasi-http handler's response. If
+    /// `None`, the output goes to the message's reply queue, or else to the log.
     pub output: Option<QueueName>,
     /// Free text passed to the handler in the trigger message.
     pub environment_data: String,

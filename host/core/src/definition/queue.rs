@@ -97,7 +97,7 @@ pub struct QueueAttributes {
     pub alarm_depth_high: Option<u8>,
     /// The percentage of `max-depth` at which the `depth-high` alarm clears.
     pub alarm_depth_low: Option<u8>,
-    /// Whether the host puts a message for each alarm that is raised or cleared.
+    /// Whether the host puts a notification on this queue whenever an alarm is raised or cleared.
     pub receives_alarms: bool,
     /// The external service that the queue's handler calls, with its limits and circuit breaker.
     pub target: TargetAttributes,

@@ -27,8 +27,8 @@ pub struct TargetAttributes {
     pub pause: Millis,
     /// Longest time between probes.
     pub max_pause: Millis,
-    /// How long a failing message keeps its last attempt while it is unclear whether the message or
-    /// the target is at fault.
+    /// How long a failing message's final attempt goes uncounted while the failures could be caused
+    /// by the target rather than the message.
     pub grace: Millis,
 }
 
@@ -61,8 +61,8 @@ impl TargetAttributes {
             .then(|| self.name.clone().unwrap_or_else(|| queue.into()))
     }
 
-    /// Merges `other` by keeping the stricter of each limit. Breaker settings count only where the
-    /// breaker is on.
+    /// Merges `other` by keeping the stricter of each limit. Circuit breaker settings are taken
+    /// only from a side that enables the breaker.
     pub(crate) fn tighten(&mut self, other: &Self) {
         let max_tasks = self.max_tasks.into_iter().chain(other.max_tasks).min();
         let rates = self.rate.into_iter().chain(other.rate);

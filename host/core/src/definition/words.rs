@@ -66,9 +66,9 @@ words! {
 words! {
     /// Where the recording of a failed call is kept.
     Recordings {
-        /// In memory, and with the task's record in the store.
+        /// The recording is kept in memory and also stored with the task's record.
         Stored = "stored",
-        /// In memory only.
+        /// The recording is kept in memory only.
         Memory = "memory",
         /// Nothing is recorded.
         Off = "off",
@@ -78,9 +78,9 @@ words! {
 words! {
     /// How a depth trigger is turned on again after it fires.
     Rearm {
-        /// The manager turns it on after a task that made progress.
+        /// The queue manager re-enables the trigger after a task has made progress.
         Auto = "auto",
-        /// An operator turns it on.
+        /// An operator must re-enable the trigger.
         Manual = "manual",
     }
 }

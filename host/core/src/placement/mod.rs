@@ -80,7 +80,8 @@ impl<'a> Machine<'a> {
             .find(|label| !is_built_in(label) && !self.labels.contains(*label))
     }
 
-    /// Returns the queue or secret of the task that the worker's token does not allow, if any.
+    /// Checks the task's queue and secrets against the worker's token, and returns the first one
+    /// that is not permitted.
     #[must_use]
     pub fn forbidden(&self, queue: &QueueName, secrets: &'a [String]) -> Option<Unfit<'a>> {
         let (_, rights) = self.worker?;
@@ -178,8 +179,8 @@ impl Load {
         weight(self, other).cmp(&weight(other, self))
     }
 
-    /// Returns whether moving one task to `other` would improve the balance. After such a move the
-    /// reverse is never true, so tasks do not oscillate.
+    /// Returns whether moving one task from this machine to `other` would balance their loads
+    /// better. Moving the task back never does, so tasks do not oscillate.
     #[must_use]
     pub fn gives_to(self, other: Self) -> bool {
         let tasks = self.tasks.saturating_sub(1);
@@ -187,8 +188,8 @@ impl Load {
     }
 }
 
-/// The backoff after a process failed to start on one machine. Until it ends, that machine is
-/// chosen only if no other fits.
+/// The backoff after a process failed to start on one machine. During the backoff, that machine is
+/// chosen only if no other machine can run the task.
 #[derive(Clone, Debug, Default)]
 pub struct Penalty {
     failures: u32,
@@ -197,7 +198,7 @@ pub struct Penalty {
 }
 
 impl Penalty {
-    /// Records a failed start. Starts that fail during the same penalty count once.
+    /// Records a failed task start. Several failures during one backoff period count as one.
     pub fn add(&mut self, why: &str, now: Timestamp) {
         self.failures = self.failures.saturating_add(u32::from(now >= self.until));
         let doublings = self.failures.saturating_sub(1);
@@ -213,8 +214,8 @@ impl ProcessAttributes {
         self.runs_on.iter().any(|label| label.as_str() == HOST)
     }
 
-    /// Returns whether the process's limits must fit the host's capacity. This cannot depend on
-    /// which workers are connected, because none is at startup.
+    /// Returns whether the process's limits must fit the host's own capacity. The result ignores
+    /// connected workers, because no worker is connected yet when the host starts.
     #[must_use]
     pub fn must_fit_host(&self) -> bool {
         self.runs_on.is_empty() || self.is_host_only()

@@ -19,7 +19,7 @@ pub type KnownKey = (MessageId, Option<[u8; 32]>);
 /// The reason why a unit of work was refused. No part of a refused unit takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RefusedUnit {
-    /// The unit settles a message that its owner does not hold.
+    /// The unit of work settles a message that its task or consumer no longer holds.
     Fenced,
     /// A state key has changed since it was read, or an idempotency key is already used.
     Conflict(String),
@@ -42,11 +42,11 @@ pub enum RefusedUnit {
     },
     /// The message bodies would exceed the store's memory limit.
     Full,
-    /// An earlier unit in the same chain was refused.
+    /// The unit of work depends on an earlier unit that was refused.
     Undone,
 }
 
-/// The queries that the checks make of a store. Results must reflect all earlier units.
+/// The store lookups needed to validate a unit of work. Results must reflect all earlier units.
 pub trait Lookup {
     /// The error type, which covers both refusals and failed reads.
     type Error: From<RefusedUnit>;

@@ -23,23 +23,23 @@ use crate::message::PRIORITIES;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Counts {
-    /// Messages that are available for delivery, by priority. This includes all members of a group
-    /// that is not blocked.
+    /// The number of messages available for delivery, by priority. It includes all messages of a
+    /// group that is not blocked.
     pub ready: [i64; PRIORITIES],
     /// Messages held by a task's open unit of work, or by the manager itself.
     pub in_unit: i64,
     /// Messages leased to external consumers.
     pub leased: i64,
-    /// The leased messages that were taken without a selector. While there are any, the queue
-    /// counts as having an active consumer.
+    /// The number of leased messages that were requested without a filter on id or correlation id.
+    /// While it is not zero, the queue counts as having an active consumer.
     pub leased_open: i64,
     /// Messages whose delivery delay has not passed.
     pub delayed: i64,
     /// Failed messages that are waiting for a retry.
     pub retrying: i64,
-    /// Deferred by a handler.
+    /// Messages that a handler has deferred to a later time.
     pub deferred: i64,
-    /// Messages blocked by another member of their group that is in flight, waiting or parked.
+    /// Messages blocked by another message of their group that is in flight, waiting or parked.
     pub group_held: i64,
     /// Failed messages that no backout queue could accept. They wait for an operator.
     pub parked: i64,

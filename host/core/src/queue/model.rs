@@ -81,12 +81,12 @@ pub use self::browsing::{BrowseCursor, ModelPage};
 pub use self::laid_out::LaidOut;
 pub use super::checks::{KnownKey, RefusedUnit};
 
-/// The hard limit on the total bytes of task records, which applies even if no unit sets a
-/// retention.
+/// The hard limit on the total size of task records, in bytes. It applies even if no retention
+/// limit is configured.
 pub const TASK_ROWS_MAX_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// The maximum number of expired idempotency keys that one claim removes. It bounds the call's
-/// duration.
+/// The maximum number of expired idempotency keys removed per call to `claim_due`. It bounds the
+/// call's duration.
 const KEYS_FORGOTTEN_PER_CLAIM: usize = 1024;
 
 /// The complete contents of a store, in memory.
@@ -106,14 +106,14 @@ pub struct Model {
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
     suspects_in_flight: usize,
-    /// The number of in-flight suspects that have run so long that they no longer block other
-    /// suspects.
+    /// The number of long-running suspects (messages redelivered after a crash) that no longer
+    /// delay the delivery of other suspects.
     suspects_overdue: usize,
     /// Queues whose counts may have changed since the last report.
     touched: Vec<QueueName>,
 }
 
-/// Selects the messages that a take returns.
+/// Selects which messages to take from a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selection<'a> {
     /// The next messages in delivery order.
@@ -151,7 +151,7 @@ pub enum State {
     Leased(Timestamp),
     /// Delayed, deferred or awaiting a retry until this time.
     Waiting(Wait, Timestamp),
-    /// Blocked by another member of its group.
+    /// The message is blocked by another message of its group.
     GroupHeld,
     /// Parked, because no backout queue could accept it.
     Parked,
@@ -204,8 +204,8 @@ impl Model {
         }
     }
 
-    /// Returns whether the token belongs to a leased message, even one that an owner has since
-    /// taken.
+    /// Returns whether the lease token belongs to a message. The result is true even if a unit of
+    /// work currently holds that message.
     #[must_use]
     pub fn has_lease(&self, token: LeaseToken) -> bool {
         self.leases.contains_key(&token)
@@ -232,8 +232,8 @@ impl Model {
         }
     }
 
-    /// Returns the put time of the oldest ready message with at least this priority. Only the first
-    /// arrival of each priority is considered.
+    /// Returns the put time of the oldest ready message with at least this priority. It compares
+    /// only the earliest-arrived message of each priority.
     #[must_use]
     pub fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
         self.queues.get(queue)?.oldest(priority)

@@ -4,7 +4,7 @@ use std::ops::{AddAssign, Deref, DerefMut};
 
 use super::Counts;
 
-/// The counts of a queue that has no allocation.
+/// The all-zero counts used for a queue whose counts are not allocated.
 static NOTHING: Counts = Counts::NOTHING;
 
 /// [`Counts`] that are allocated on the first change.

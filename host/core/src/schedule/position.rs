@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::Timetable;
 use crate::time::{Millis, Timestamp};
 
-/// The longest forward clock step, in milliseconds, whose skipped runs count as missed. A machine
-/// that boots with its shutdown time steps forward by its downtime. A longer step implies a wrong
-/// date, so no run is made up.
+/// The longest forward clock step, in milliseconds, after which skipped runs count as missed.
+///
+/// A machine without a real-time clock boots with its shutdown time, and then steps forward by its
+/// downtime. A step above this limit suggests that the date was wrong, so the skipped runs are
+/// dropped.
 const MAX_MADE_UP: i64 = 180 * 86_400_000;
 
 /// After a backward clock step of up to this many milliseconds, fixed times of day do not run
@@ -76,9 +78,11 @@ impl Position {
             .filter(|first| begins_anew && *first <= now)
     }
 
-    /// Returns the latest remembered position that the clock has reached again. A position without
-    /// a run counts only if this step jumped over it, because the runs before it are otherwise
-    /// still due.
+    /// Returns the latest position saved before a backward clock step that the clock has now
+    /// reached again.
+    ///
+    /// A saved position that is not a run time counts only if this clock step jumped over it.
+    /// Otherwise the runs before it are still due.
     fn regained(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let before = Timestamp(now.0.saturating_add_signed(by.saturating_neg()));
         let places = self.setbacks.into_iter().flatten();
@@ -94,9 +98,10 @@ fn was_put(timetable: &Timetable, at: Timestamp) -> bool {
     timetable.next(Timestamp(at.0.saturating_sub(1_000))) == Some(at)
 }
 
-/// Returns whether the schedule can keep `last` as its position. If `last` is a run in the future,
-/// keeping it avoids a duplicate. That is allowed if it is at most one interval ahead, or is a
-/// fixed time of day within a few hours.
+/// Returns whether the schedule can keep `last` as its position.
+///
+/// If `last` is a run in the future, keeping it prevents that run from repeating. It is kept if it
+/// is at most one interval ahead, or if it is a fixed time of day at most a few hours ahead.
 fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     if last <= now {
         return true;

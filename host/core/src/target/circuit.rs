@@ -54,8 +54,9 @@ pub struct Outage {
     pub probe: Option<TaskId>,
     /// The latest failure.
     pub last: FailedCall,
-    /// Whether `target.failures` different messages have failed. Until then the pause between
-    /// probes does not grow and the grace applies, so a few bad messages cannot block the target.
+    /// Whether at least `target.failures` different messages have failed, which confirms the
+    /// outage. Until then, the pause between probes does not grow and the grace period applies.
+    /// This keeps a few bad messages from blocking the target.
     pub is_confirmed: bool,
 }
 
@@ -63,7 +64,8 @@ pub struct Outage {
 #[derive(Debug, Default)]
 struct Streak {
     attempts: usize,
-    /// The different messages, up to `target.failures`. Each failure without one counts as another.
+    /// The distinct messages that failed, up to `target.failures`. A failure that has no message is
+    /// recorded as a separate `None` entry.
     messages: Vec<Option<Sequence>>,
 }
 
@@ -144,10 +146,11 @@ impl Circuit {
         self.streak = Streak::default();
     }
 
-    /// Returns whether the task should skip to a message that has not failed yet.
+    /// Returns whether the task should skip ahead to a message that has not failed yet.
     ///
-    /// This applies to a probe, and while a few messages fail in turn. If a call takes longer than
-    /// the retry delay, those messages are always first in the queue, and no other would be tried.
+    /// This applies to a probe, and to any task while the same few messages keep failing. If a call
+    /// takes longer than the retry delay, those messages are always at the head of the queue and
+    /// would starve all others.
     #[must_use]
     pub fn chooses_message(&self, task: TaskId) -> bool {
         match self.outage {
@@ -164,7 +167,8 @@ impl Circuit {
         });
     }
 
-    /// Returns how many messages to consider for a probe, so that at least one has not failed yet.
+    /// Returns how many messages to consider for a probe, so that they include one that has not
+    /// failed yet.
     #[must_use]
     pub fn candidates(&self) -> usize {
         (self.failing.len() + 1).min(MAX_CANDIDATES)
@@ -257,8 +261,9 @@ impl Circuit {
         true
     }
 
-    /// Records a message's failure. Returns how long it has been failing while no other message
-    /// succeeded, and whether another succeeded since its previous failure.
+    /// Records a message's failure, and returns two values: how long the message has been failing
+    /// with no success on the target, and whether another message has succeeded since this message
+    /// last failed.
     fn remember(&mut self, message: Sequence, now: Timestamp) -> (Millis, bool) {
         let before = self.failing.remove(&message);
         if self.failing.len() >= MAX_REMEMBERED {

@@ -35,8 +35,8 @@ pub enum Wanted {
     NewUnit(usize),
     /// One more message for the open unit of work.
     OneMore,
-    /// One more message for a unit that must not be split. This is never refused; the next unit
-    /// waits longer instead.
+    /// One more message for a unit of work that must not be split. The request is always allowed,
+    /// and the rate limit delays the next unit instead.
     RestOfUnit,
 }
 
@@ -44,11 +44,11 @@ pub enum Wanted {
 struct Running {
     queue: QueueName,
     started: Timestamp,
-    /// Whether the task has yet to take its first message, which the rate limit counted when the
-    /// task started.
+    /// Whether the task has not taken a message yet. Its first message was already counted against
+    /// the rate limit when the task started.
     is_new: bool,
     was_refused: bool,
-    /// Whether a failure before its first get was counted.
+    /// Whether the circuit breaker has counted a failure of this task before its first get.
     failed_early: bool,
 }
 
@@ -106,8 +106,9 @@ impl Target {
         }
     }
 
-    /// Checks the target's limits before [`crate::trigger::run`]. If they block a task that the
-    /// queue would start, adds the queue to the waiting list and returns the report to use instead.
+    /// Checks whether the target's limits allow the queue to start a task. Call it before
+    /// [`crate::trigger::run`]. If a limit blocks the task, the queue joins the waiting list, and
+    /// the returned report replaces that of `run`.
     pub fn admit(
         &mut self,
         entry: &mut QueueEntry,
@@ -135,8 +136,8 @@ impl Target {
         })
     }
 
-    /// Removes a queue from the waiting list because something else blocks it, so that it does not
-    /// delay other queues.
+    /// Removes a queue from the waiting list when it is blocked for a reason other than the target,
+    /// so that it does not delay other queues.
     pub fn leave_line(&mut self, queue: &QueueName) {
         self.line.leave(queue);
     }

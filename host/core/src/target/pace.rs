@@ -5,8 +5,8 @@ use crate::time::Timestamp;
 
 const NANOS_A_MILLI: u128 = 1_000_000;
 
-/// The lateness in nanoseconds that may be caught up. Without it, timer and task start delays would
-/// lower high rates.
+/// How far the rate limiter may fall behind schedule and still catch up, in nanoseconds. Without
+/// this slack, timer and task start delays would keep high rates from being reached.
 const SLACK: u128 = 20 * NANOS_A_MILLI;
 
 #[derive(Debug, Default)]

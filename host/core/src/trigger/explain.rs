@@ -12,7 +12,8 @@ use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
 use crate::trigger::rule::{Facts, Verdict, evaluate, open_for_input, ripe_at, unsigned};
 
-/// The name of the condition for step 54, which is listed only when it fails.
+/// The name of the condition that no other host is starting a task for the queue. It is listed only
+/// when it fails.
 const ELSEWHERE: &str = "not-in-process-elsewhere";
 
 /// Where the value of a condition comes from.
@@ -20,7 +21,7 @@ const ELSEWHERE: &str = "not-in-process-elsewhere";
 pub enum ConditionSource {
     /// An attribute of the queue, by its permanent name.
     Attribute(&'static str),
-    /// What operators and the depth trigger did.
+    /// The trigger's on/off state, as set by an operator or by a depth trigger firing.
     Operator,
     /// The messages on the queue.
     Messages,
@@ -28,7 +29,7 @@ pub enum ConditionSource {
     Consumers,
     /// The queue's running tasks.
     Tasks,
-    /// The process table and the last start.
+    /// The process table and the result of the last task start.
     Process,
     /// The resource ledger, as of the last attempted start.
     Ledger,

@@ -32,7 +32,7 @@ pub struct Gate {
     owed: bool,
     control_changed: bool,
     backoff: Option<BackOffState>,
-    /// The last blocked start. It is boxed because most queues never have one.
+    /// The last task start that was blocked. It is boxed because most queues never have one.
     held: Option<Box<HeldStart>>,
     sequence: u64,
     last_fired: Option<Timestamp>,
@@ -73,8 +73,8 @@ impl Gate {
     /// itself off and records that a task start is outstanding.
     ///
     /// # Errors
-    /// Returns `trigger-pending` if a trigger is already pending, or the verdict's reason if it is
-    /// a hold. Nothing changes in either case.
+    /// Returns `trigger-pending` if a trigger is already pending, or the verdict's reason if the
+    /// verdict is not to fire. Nothing changes in either case.
     pub fn fire(
         &mut self,
         verdict: &Verdict,
@@ -135,8 +135,9 @@ impl Gate {
         self.starting += 1;
     }
 
-    /// Records that a task's first get has returned, which completes its start. Returns `true` the
-    /// first time, and the caller must then evaluate the rule again.
+    /// Records that a task's first get has returned, so the task no longer counts as starting.
+    /// Returns `true` on the first call for the task. The caller must then evaluate the trigger
+    /// rule again.
     pub fn first_get_answered(&mut self, task: TaskId) -> bool {
         match self.indicator.get_mut(&task) {
             Some(entry) if entry.starting => {
@@ -179,8 +180,8 @@ impl Gate {
         true
     }
 
-    /// Keeps a depth trigger's start outstanding, because its task is being stopped with messages
-    /// left.
+    /// Makes a depth trigger start another task later, because this task is being stopped while
+    /// messages remain.
     pub fn keep_owed(&mut self, task: TaskId) {
         if let Some(entry) = self.indicator.get_mut(&task) {
             entry.serves_owed = false;
@@ -194,8 +195,8 @@ impl Gate {
         Some(entry)
     }
 
-    /// Records a blocked start. The rule reports `reason` until the hold is cleared or `refire` has
-    /// passed.
+    /// Records that a task start was blocked. The trigger rule reports `reason` until the hold is
+    /// cleared or `refire` milliseconds have passed.
     pub fn hold(&mut self, step: Step, reason: HoldReason, refire: Millis, now: Timestamp) {
         let since = self.held_since(&reason, now);
         self.held = Some(Box::new(HeldStart {
@@ -233,7 +234,7 @@ impl Gate {
         self.held = None;
     }
 
-    /// Clears a hold for lack of resources, because the queue no longer needs another task.
+    /// Stops waiting for resources, because the queue no longer needs another task.
     pub fn stop_waiting(&mut self) {
         if self
             .held
@@ -278,8 +279,8 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Undoes [`Self::set_control`] after its record could not be persisted. If a task was serving
-    /// an outstanding start, that start is outstanding again.
+    /// Undoes [`Self::set_control`] after the change could not be persisted. If a task was serving
+    /// a fired depth trigger, the trigger requests a task start again.
     pub fn put_control_back(&mut self, record: ControlRecord, attributes: &QueueAttributes) {
         self.write_control(record.control, record.start_owed);
         self.control_changed = false;
@@ -295,8 +296,8 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Turns the trigger back on if it is off by depth but would never be re-armed: the type is no
-    /// longer `depth`, or automatic re-arm has no task to wait for.
+    /// Turns a fired depth trigger back on if nothing else would re-arm it. That happens if the
+    /// trigger type is no longer `depth`, or if automatic re-arming has no task to wait for.
     fn fit_control(&mut self, attributes: &QueueAttributes) {
         if self.control != Control::OffByDepth {
             return;
@@ -307,7 +308,8 @@ impl Gate {
         }
     }
 
-    /// Cancels an outstanding start that no task is serving, because the queue is empty.
+    /// Cancels the task start that a depth trigger requested, because the queue is now empty. Does
+    /// nothing if a task is already serving the trigger.
     pub fn lapse(&mut self, rearm: Rearm) {
         if self.start_owed() {
             self.rearm(rearm);
@@ -323,7 +325,8 @@ impl Gate {
         self.write_control(control, false);
     }
 
-    /// Marks all running tasks as not serving the next outstanding start.
+    /// Records that a depth trigger needs a new task. Tasks that are already running do not satisfy
+    /// it.
     fn owe_start(&mut self) {
         self.indicator
             .values_mut()
@@ -356,7 +359,7 @@ impl Gate {
         }
     }
 
-    /// Returns whether there is no pending trigger, running task, outstanding start or unsaved
+    /// Returns whether there is no pending trigger, running task, requested task start or unsaved
     /// change.
     #[must_use]
     pub fn is_idle(&self) -> bool {
@@ -407,7 +410,7 @@ impl Gate {
         self.backoff.as_ref()
     }
 
-    /// Returns the last blocked start, if the hold is still in place.
+    /// Returns the last blocked task start, if it is still blocked.
     #[must_use]
     pub fn held(&self) -> Option<&HeldStart> {
         self.held.as_deref()
@@ -432,8 +435,8 @@ pub(crate) fn doubled(initial: Millis, times: u32, max: Millis) -> Millis {
     initial.saturating_mul(factor).min(max)
 }
 
-/// A guard for a pending trigger, from step 10 to step 66. It dereferences to the gate, and clears
-/// the pending flag when it is dropped.
+/// A guard that exists while a fired trigger is being processed (steps 10 to 66). It dereferences
+/// to the [`Gate`], and clears the gate's pending flag when dropped.
 #[must_use = "the trigger is settled as soon as this is dropped"]
 #[derive(Debug)]
 pub struct Pending<'a> {

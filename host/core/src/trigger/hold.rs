@@ -50,7 +50,7 @@ pub enum HoldReason {
     Leased(u64),
     /// The messages are in open units of work.
     InOpenUnit(u64),
-    /// A trigger of this queue is between steps 10 and 66.
+    /// The queue's trigger has already fired and is still being processed.
     TriggerPending,
     /// An operator turned the trigger off.
     TriggerOffByOperator,
@@ -64,9 +64,9 @@ pub enum HoldReason {
     GetDisabled,
     /// An external consumer is reading from the queue.
     ConsumerOpen {
-        /// The number of gets that are waiting for a message.
+        /// The number of get requests that are waiting for a message.
         waiting: u32,
-        /// The number of unsettled leases from gets without a selector.
+        /// The number of unsettled leases from get requests that had no filter.
         leases: u64,
     },
     /// The queue already runs its maximum number of tasks.
@@ -78,22 +78,22 @@ pub enum HoldReason {
     },
     /// Enough tasks are already starting for the eligible messages, here or on another host.
     AlreadyInProcess,
-    /// Too little memory is left in the ledger.
+    /// The host's memory budget has too little unreserved memory for another task.
     InsufficientMemory {
         /// Bytes a task needs.
         wanted: u64,
         /// Bytes left for this queue.
         free: u64,
     },
-    /// The machine has too little physical memory. It is reported under the same name as a shortage
-    /// in the ledger, because the fix is the same.
+    /// The machine has too little physical memory for another task. It has the same reason name as
+    /// an exhausted memory budget, because the fix is the same.
     InsufficientHostMemory {
         /// Bytes a task needs.
         wanted: u64,
         /// Bytes of physical memory available.
         free: u64,
     },
-    /// Too little fuel is left in the ledger.
+    /// The host's fuel budget has too little unreserved fuel for another task.
     InsufficientFuel {
         /// Fuel a task needs.
         wanted: u64,
@@ -117,9 +117,9 @@ pub enum HoldReason {
     ComponentQuarantined(String),
     /// The task could not be started; the text says why.
     StartFailed(String),
-    /// The queue is backing off after failed starts or tasks that made no progress.
+    /// The queue is backing off, because its tasks failed to start or made no progress.
     BackingOff {
-        /// The number of such failures since the last progress.
+        /// The number of consecutive tasks that failed to start or made no progress.
         failures: u32,
     },
     /// The number of eligible messages is below the trigger depth.
@@ -129,7 +129,7 @@ pub enum HoldReason {
         /// The trigger depth.
         depth: u64,
     },
-    /// This many messages are blocked because a task or consumer holds another member of their
+    /// This many messages are blocked because a task or consumer holds another message of their
     /// group.
     GroupBusy(u64),
     /// Failed messages wait to be tried again.
@@ -222,9 +222,11 @@ names! {
 }
 
 impl HoldReason {
-    /// Returns whether newly ready messages could end this hold. Other holds end only through
-    /// events such as a task ending. `starting` is true if a `first` trigger is waiting for a
-    /// starting task, however many messages arrive.
+    /// Returns whether the arrival of messages could end this hold. Other holds end only through
+    /// events such as a task ending.
+    ///
+    /// Set `starting` if a `first` trigger is waiting for a task to finish starting. New messages
+    /// cannot end that wait.
     #[must_use]
     pub const fn wakes_on_messages(&self, starting: bool) -> bool {
         match self {

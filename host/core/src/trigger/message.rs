@@ -11,7 +11,7 @@ use crate::trigger::rule::Cause;
 /// The record of why and when a trigger fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerRecord {
-    /// Why the rule fired.
+    /// The reason why the trigger fired.
     pub cause: Cause,
     /// The number of eligible messages when the trigger fired.
     pub depth: u64,
@@ -49,7 +49,7 @@ pub struct TriggerMessage {
     pub fired_at: Timestamp,
 }
 
-/// The process's part of a trigger message.
+/// The fields of a trigger message that describe the process to start.
 #[derive(Clone, Copy, Debug)]
 pub struct Application<'a> {
     /// Name of the process definition.

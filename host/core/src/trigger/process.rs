@@ -56,7 +56,7 @@ pub struct Start<'a> {
     pub message: TriggerMessage,
     /// The process definition.
     pub process: &'a ProcessEntry,
-    /// The component version to run. The task keeps it to its end.
+    /// The component version to run. The task uses this version until it ends.
     pub version: &'a ComponentVersion,
 }
 
@@ -66,14 +66,14 @@ pub enum End {
     /// No task needs to start (step 16).
     NextQueue {
         reason: HoldReason,
-        /// The time at which the hold ends by itself, if it does.
+        /// The time at which the hold expires, or `None` if only an event can end it.
         until: Option<Timestamp>,
     },
     /// A task should start, but resources are short (step 52).
     InsufficientResources(Shortage),
-    /// Another task start already serves the queue (step 56).
+    /// No task was started, because a task is already being started for the queue (step 56).
     AlreadyInProcess,
-    /// The start was blocked by a missing machine, process or component, or it failed.
+    /// The task failed to start, or no machine, process or component was available for it.
     Held {
         step: Step,
         reason: HoldReason,
@@ -252,8 +252,8 @@ impl Process<'_> {
         }
     }
 
-    /// Looks up the process and component, and starts the task (steps 60 to 64). Returns the grant
-    /// on every path.
+    /// Looks up the process and component, and starts the task (steps 60 to 64). The resource grant
+    /// is returned to the caller on both success and failure.
     fn look_up_and_start<S>(
         &mut self,
         grant: Grant,
@@ -311,7 +311,8 @@ impl Process<'_> {
         }
     }
 
-    /// Abandons a start after step 58, performing steps 66 and 68 immediately.
+    /// Abandons a task start that is already recorded. It clears the pending trigger and releases
+    /// the task's resources (steps 66 and 68).
     fn stop(&mut self, mut pending: Pending<'_>, grant: Grant, stop: Stop) -> End {
         let Ask { now, task, .. } = *self.ask;
         let refire = self.attributes.refire_interval;

@@ -37,13 +37,13 @@ pub struct Facts<'a> {
     pub draining: bool,
     /// Whether the store has stopped accepting writes.
     pub store_stopped: bool,
-    /// The number of external gets without a selector that are waiting for a message.
+    /// The number of external get requests that are waiting for any message, without a filter.
     pub waiting_inputs: u32,
     /// When the last external consumer became inactive.
     pub last_input_closed: Option<Timestamp>,
-    /// The backoff after a failed start or a task without progress, if any.
+    /// The backoff that applies after a task failed to start or made no progress, if any.
     pub backoff: Option<&'a BackOffState>,
-    /// The last blocked start, if any.
+    /// The last task start that was blocked, if any.
     pub held: Option<&'a HeldStart>,
     /// The put time of the oldest eligible message. Used only by depth triggers with a maximum
     /// wait.
@@ -52,7 +52,7 @@ pub struct Facts<'a> {
     pub next_due: Option<Timestamp>,
 }
 
-/// Why the rule fires.
+/// The reason why a trigger fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
     /// A message is eligible, and no task is starting.
@@ -95,7 +95,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Creates a hold that only an event can end.
+    /// Creates a verdict not to start a task, with no expiry time.
     #[must_use]
     pub fn hold(reason: HoldReason) -> Self {
         Self::Hold {
@@ -182,8 +182,8 @@ pub(super) fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     None
 }
 
-/// Explains why no message is eligible. It reports first what needs an operator, then what time
-/// resolves, then what a task or consumer resolves.
+/// Returns the reason why no message is eligible. If several apply, it prefers a reason that needs
+/// an operator, then one that ends with time, then one that a task or consumer resolves.
 fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     if facts.counted() > 0 {
         return None;
@@ -220,8 +220,8 @@ fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     Some(Verdict::until(reason, until))
 }
 
-/// Returns a hold if the queue must wait after a blocked start, a failed start or tasks without
-/// progress.
+/// Returns a verdict to wait if the queue is backing off, because a task was blocked, failed to
+/// start or made no progress.
 fn paced(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     if let Some(held) = facts.held
         // Resources are checked again each time, because they may have been released.

@@ -155,7 +155,7 @@ fn any_time() -> impl Strategy<Value = Timestamp> {
     (0_u64..6_000).prop_map(|millis| Timestamp(NOW.0 - 3_000 + millis))
 }
 
-/// Generates operator settings, most of which allow a start.
+/// Generates arbitrary operator settings, most of which allow a task to start.
 fn any_decisions(trigger: TriggerType, counts: Counts) -> impl Strategy<Value = Scene> {
     let seldom = || prop::bool::weighted(0.1);
     let control = prop_oneof![
@@ -196,7 +196,7 @@ fn any_decisions(trigger: TriggerType, counts: Counts) -> impl Strategy<Value = 
         )
 }
 
-/// Adds arbitrary tasks, consumers and earlier starts to a scene.
+/// Adds arbitrary running tasks, consumers and task start history to a test scenario.
 fn any_past(scene: Scene) -> impl Strategy<Value = Scene> {
     let reason = prop::sample::select(crate::trigger::hold::tests::start_reasons());
     let held = (reason, any_time()).prop_map(|(reason, at)| held(Step::FindVersion, reason, at));

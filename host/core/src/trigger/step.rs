@@ -7,7 +7,7 @@ use std::fmt;
 /// The maximum number of steps in a trace. The longest actual path has ten.
 pub const MAX_TRACE: usize = 16;
 
-/// One numbered step of triggering.
+/// A numbered step in the procedure that evaluates a trigger and starts a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
     /// Step 10. Check that no trigger is pending, and evaluate the trigger rule.
@@ -20,11 +20,11 @@ pub enum Step {
     NextQueue,
     /// Step 50. Reserve a slot, memory and fuel for the new task.
     CheckResources,
-    /// Step 52. Insufficient resources.
+    /// Step 52. Stop, because there are not enough resources for a new task.
     NoResources,
-    /// Step 54. Check whether another task start already serves the queue.
+    /// Step 54. Check whether a task is already being started for the queue.
     CheckIndicator,
-    /// Step 56. Stop, because another task start already serves the queue.
+    /// Step 56. Stop, because a task is already being started for the queue.
     AlreadyInProcess,
     /// Step 58. Record that a task is starting for the queue.
     SetIndicator,

@@ -11,7 +11,8 @@ use tokio_postgres::config::Host;
 
 use super::{Address, Parameters};
 
-/// The variables that become a parameter whenever the connection string lacks it.
+/// The environment variables that supply defaults for parameters missing from the connection
+/// string.
 const DEFAULTS: [(&str, &str); 8] = [
     ("PGSSLMODE", "sslmode"),
     ("PGSSLCERTMODE", "sslcertmode"),
@@ -57,7 +58,8 @@ pub(super) fn apply(
     applied
 }
 
-/// Returns whether libpq would refuse a server that these root certificates do not vouch for.
+/// Returns whether libpq would verify the server's certificate against these root certificates in
+/// this `sslmode`.
 fn is_enforced(roots: &str, mode: &str) -> bool {
     match mode {
         _ if roots == "system" => true,
@@ -72,7 +74,8 @@ fn is_missing(file: &str) -> bool {
     matches!(Path::new(file).try_exists(), Ok(false))
 }
 
-/// Adds the applied variables to an error, whose cause may not be in the connection string.
+/// Adds the names of the environment variables that were used to an error, because they may have
+/// caused it.
 pub(super) fn name_in(error: io::Error, applied: &[&str]) -> io::Error {
     if applied.is_empty() {
         return error;
@@ -81,7 +84,8 @@ pub(super) fn name_in(error: io::Error, applied: &[&str]) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Refuses a variable that asks for a check which libpq would make here and this client cannot.
+/// Fails if an environment variable requests a security check that libpq would perform but this
+/// client does not support.
 pub(super) fn refuse_unsupported(
     address: &Address,
     variable: &impl Fn(&str) -> Option<String>,

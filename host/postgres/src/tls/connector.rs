@@ -26,8 +26,8 @@ type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(super) tls: MakeRustlsConnect,
-    /// The TLS mode to negotiate with the server, or `None` if no negotiation is left to this
-    /// connector.
+    /// The TLS mode to negotiate with the server, or `None` if this connector does not have to
+    /// negotiate.
     pub(super) negotiate: Option<Mode>,
     pub(super) required_auth: Option<RequiredAuth>,
 }

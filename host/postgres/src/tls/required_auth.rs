@@ -6,7 +6,7 @@ use std::io;
 use crate::address::invalid;
 
 /// libpq's names of the authentication methods, with their request codes in the protocol. `oauth`
-/// has no code, because it shares SASL's with SCRAM and the client only supports SCRAM.
+/// has no code here: it uses the same SASL code as SCRAM, and this client supports only SCRAM.
 const METHODS: [(&str, Option<u32>); 7] = [
     ("none", Some(0)),
     ("password", Some(3)),

@@ -17,7 +17,7 @@ const MAX_FIRST_LINE: u64 = 32;
 /// The maximum size of a record together with its data, in bytes.
 const MAX_FRAME: u64 = 256 << 20;
 
-/// The maximum number of bytes allocated for a record before they have been read.
+/// The maximum buffer size that is preallocated for a backup record before its bytes are read.
 const MAX_RESERVED: u64 = 1 << 20;
 
 /// The reason why a file is not a complete backup. Each message is meant to follow the file's name.

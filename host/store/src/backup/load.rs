@@ -94,8 +94,8 @@ pub(crate) fn load<R: BufRead>(
 }
 
 impl Batch {
-    /// Records a sequence number and returns whether it is unused. A second message with the same
-    /// number would overwrite the first.
+    /// Records a sequence number and returns whether it was unused. Duplicates must be detected,
+    /// because the second message would overwrite the first.
     fn is_new(&mut self, store: &dyn Store, sequence: Sequence) -> bool {
         let stored = Body::Stored { sequence, size: 1 };
         self.sequences.insert(sequence) && store.read_body(&stored, 0, 0).is_err()

@@ -14,7 +14,7 @@ use crate::random::Random;
 /// the record that reaches this size.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// The number of recent pieces that a client can request again.
+/// The number of recently generated chunks of a backup that a client can download again.
 const MAX_PIECES: usize = 4096;
 
 /// The encoder's state at the start of a piece, from which the piece can be regenerated.

@@ -18,11 +18,12 @@ pub(crate) struct Candidate {
     seen: (u64, u64),
     /// The time of the last poll, or `None` if that poll failed.
     last_poll: Option<Duration>,
-    /// How long the lease has been seen without a heartbeat. A failed poll resets this, because the
-    /// owner may have been cut off too, and because a database failover can repeat heartbeat
-    /// numbers.
+    /// How long this host has observed the lease without a new heartbeat.
+    ///
+    /// A failed poll resets the time. The owner may have lost its connection too, and a database
+    /// failover can repeat heartbeat numbers.
     unchanged_for: Duration,
-    /// The reason why the claim check postponed a claim, and the time at which to run the check
+    /// The reason why this host has postponed claiming the lease, and the time at which to check
     /// again.
     objection: Option<(String, Duration)>,
 }

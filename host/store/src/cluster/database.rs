@@ -29,14 +29,14 @@ pub trait Connection: Send {
 
     /// Claims the lease if its epoch and heartbeat counter are still those in `claim.seen`. It
     /// waits for a running append, increments both numbers and records the change of owner. Returns
-    /// the data that the previous owner left, or `None` if the claim failed.
+    /// the handover data of the previous owner, or `None` if the claim failed.
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>>;
 
     /// Renews the lease by incrementing its heartbeat counter. Returns `false` if the lease has a
     /// newer epoch, or if the database has lost the acknowledged entry.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
-    /// Writes the lease row, whoever holds it, which waits for any running append. If the process
+    /// Waits for any running append to finish, by writing the lease row. If the process with id
     /// `nonce` holds the lease, this also increments the epoch and returns the new value.
     fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>>;
 
@@ -49,7 +49,8 @@ pub trait Connection: Send {
     /// number is an error.
     fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool>;
 
-    /// Tests whether the log would take an entry of about this size, and leaves the log unchanged.
+    /// Tests whether the database would accept a log entry of about this size, without changing the
+    /// log.
     fn probe(&mut self, bytes: usize) -> io::Result<()>;
 
     /// Reads about `bytes` of consecutive log entries, with numbers above `after` and up to `last`.
@@ -71,9 +72,10 @@ pub trait Connection: Send {
     /// parts of obsolete snapshots. Returns `false` if there was nothing to delete.
     fn prune(&mut self, offset: u64) -> io::Result<bool>;
 
-    /// Marks the store as having lost acknowledged commits, and revokes the lease. Does nothing if
-    /// it is already marked, or if a loss was accepted after `last_accepted`, because the caller
-    /// has then only rediscovered that loss.
+    /// Marks the store as having lost acknowledged commits, and revokes the lease.
+    ///
+    /// Does nothing if the store is already marked. It also does nothing if an operator accepted a
+    /// loss after `last_accepted`, because the caller has then found that same loss.
     fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()>;
 
     /// Clears the record of lost commits, and stores the time at which the loss was accepted.

@@ -25,8 +25,8 @@ const TRAILER_BYTES: usize = 12;
 pub(crate) struct Mark {
     pub(crate) origin: u32,
     pub(crate) position: Position,
-    /// The time of the store's last accepted loss, as seen when the copy last agreed with the
-    /// database.
+    /// The time at which an operator last accepted lost commits, as read when the local copy last
+    /// matched the database.
     pub(crate) loss_accepted: Timestamp,
 }
 

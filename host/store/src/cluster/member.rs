@@ -45,8 +45,8 @@ pub struct Identity {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The host knows of no owner, for the given reason. If it has the store open, it must close
-    /// it.
+    /// The host knows of no owner of the store, for the given reason. If the host has the store
+    /// open, it must close the store.
     Waiting(String),
     /// Another host held the lease at the last poll. That host may have died since.
     Following {
@@ -70,8 +70,8 @@ pub(crate) struct HostState {
     pub(crate) has_replaced_copy: bool,
     /// Whether the local copy must be rebuilt before it is used again.
     pub(crate) distrusts_copy: bool,
-    /// Whether the local copy has caught up with the database since startup. From then on,
-    /// `--accept-loss` does not cover newly found losses.
+    /// Whether the local copy has caught up with the database since startup. Once it has,
+    /// `--accept-loss` no longer applies to newly detected lost commits.
     pub(crate) has_joined: bool,
     /// Whether this host was started to accept the loss recorded in the database, and may therefore
     /// claim the lease.
@@ -321,9 +321,10 @@ impl Member {
         Ok(Presence(Some((stop, thread))))
     }
 
-    /// Updates the estimate of the database's clock with a reading taken between `sent` and now.
-    /// The estimate is corrected only as far as the reading proves it wrong, because the response
-    /// may have been delayed while this process was frozen.
+    /// Updates the estimate of the database's clock from a reading taken between `sent` and now.
+    ///
+    /// The response may have been delayed, for example while this process was frozen. The estimate
+    /// therefore changes only by the minimum needed to agree with the reading.
     pub(super) fn read_time(&self, state: &State, sent: Duration) {
         let mut estimate = self.database_now();
         if canary("late-answer-sets-clock") {

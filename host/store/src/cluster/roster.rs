@@ -9,8 +9,8 @@ use oncue_core::time::Timestamp;
 use super::database::State;
 use super::member::Identity;
 
-/// The prefix of [`HostReport::trouble`] for a host whose copy is ready but that could not serve
-/// properly.
+/// The prefix of [`HostReport::trouble`] for a host that is up to date but would not work properly
+/// as the store's owner.
 pub const UNFIT: &str = "unfit: ";
 
 /// The status that a host publishes about itself.

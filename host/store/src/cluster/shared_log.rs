@@ -80,8 +80,8 @@ impl SharedLog {
         self.mark.lock().take();
     }
 
-    /// Records in the database that it has lost commits, so that hosts that never saw them do not
-    /// start serving.
+    /// Records in the database that commits were lost, so that hosts that cannot detect the loss
+    /// themselves do not start serving.
     pub(crate) fn record_loss(&self, what: &str) -> io::Result<()> {
         let name = &self.member.identity().name;
         let what = format!("host \"{name}\" found that {what}");
@@ -89,9 +89,11 @@ impl SharedLog {
         self.connection.lock().record_loss(&what, last_accepted)
     }
 
-    /// Clears the database's record of lost commits, if this host was started to accept the loss.
-    /// The caller must first have advanced the startup count past all lost startups, or the next
-    /// owner would reuse their message ids.
+    /// Clears the database's record of lost commits, if this host was started with `--accept-loss`.
+    ///
+    /// Message ids are derived from the store's startup count, and the lost commits may include
+    /// startups. The caller must first advance that count, or the next owner would reuse message
+    /// ids.
     pub(crate) fn accept_loss(&self) -> io::Result<()> {
         if !self.member.host_state.lock().accepts_loss {
             return Ok(());
@@ -107,8 +109,8 @@ impl SharedLog {
         Ok(())
     }
 
-    /// Records that the copy agrees with the database, so that any later contradiction counts as a
-    /// new loss.
+    /// Records that the local copy matches the database, so that any later mismatch counts as a new
+    /// loss of commits.
     pub(crate) fn agree_with(&self, state: &State) {
         if let Some(mark) = &mut *self.mark.lock() {
             mark.loss_accepted = state.loss_accepted;
@@ -299,9 +301,11 @@ impl Log for SharedLog {
         })
     }
 
-    /// Returns the next startup count. The lease's epoch cannot serve as one, because it rises with
-    /// every broken connection and would exhaust the message ids. `seen` is reliable, because the
-    /// log records every earlier startup and has been read to its end.
+    /// Returns the store's next startup count, from which message ids are derived.
+    ///
+    /// `seen` is reliable, because the log records every startup and has been read to its end. The
+    /// lease's epoch is not used, because it rises with every broken connection and would exhaust
+    /// the message ids.
     fn claim(&self, seen: u32) -> io::Result<u32> {
         self.renew().then_some(seen + 1).ok_or_else(not_held)
     }
@@ -319,7 +323,8 @@ impl Log for SharedLog {
             .unwrap_or_else(|| Appended::Unknown(not_held()))
     }
 
-    /// Does nothing, because other hosts need the entries until a base snapshot replaces them.
+    /// Does nothing. The shared log is not truncated here, because other hosts need its entries
+    /// until a base snapshot replaces them.
     fn cut(&self, _position: Position) -> io::Result<()> {
         Ok(())
     }

@@ -29,8 +29,8 @@ pub(super) struct Stepped {
 }
 
 impl Drivers {
-    /// Starts the store's background work. `compaction` may still be running from the host's time
-    /// as a follower.
+    /// Starts the store's background work. `compaction` is a compaction that may still be running
+    /// from when this host was a follower.
     pub(super) fn start(
         shared: &Arc<StoreState>,
         progress: Progress,

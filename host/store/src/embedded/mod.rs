@@ -305,8 +305,8 @@ impl EmbeddedStore {
         Ok(messages)
     }
 
-    /// Takes messages whose puts are not yet durable. The caller has the index locked, so none of
-    /// them can become durable meanwhile and delivery order is preserved.
+    /// Takes messages whose puts are not yet durable. The caller must hold the index lock. That
+    /// preserves delivery order, because no put can be applied during the call.
     fn take_from_uncommitted(
         &self,
         index: &Index,

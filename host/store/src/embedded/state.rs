@@ -25,8 +25,9 @@ use crate::cluster::SharedLog;
 use crate::histogram::Histogram;
 use crate::{CommitError, StopReason};
 
-/// The disk space that removing a message uses until its tables are rewritten, in bytes. A plain
-/// message needs about 40, and a group, an expiry time or a correlation id each add more.
+/// The temporary disk space needed to record the removal of one message, in bytes. Compaction frees
+/// it again. A plain message needs about 40 bytes, and one with a group, expiry time or correlation
+/// id needs more.
 const REMOVAL_BYTES: u64 = 128;
 
 /// The state that all threads of an embedded store share.
@@ -53,12 +54,12 @@ pub(super) struct StoreState {
     stop: Mutex<Option<StopReason>>,
     /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
-    /// Held from a change of `stop` until it has been reported, so that changes are reported in
-    /// order.
+    /// A lock held while `stop` is changed and the change is reported, so that changes are reported
+    /// in order.
     announcing: Mutex<()>,
     pub(super) origin: u32,
     pub(super) next_sequence: AtomicU64,
-    /// The first sequence number of this run of the store.
+    /// The first sequence number allocated since the store was opened.
     pub(super) first_fresh: u64,
     pub(super) durable_commit: AtomicU64,
     /// A lower bound for the ids of stored task records. Scans stop there, because the engine would

@@ -47,7 +47,8 @@ struct Writer {
 struct Checkpoints {
     file: Box<dyn DiskFile>,
     written: HighWater,
-    /// The file offsets that checkpoints write to in turn. The first one is written next.
+    /// The offsets of the two records in the `high-water` file, which checkpoints overwrite
+    /// alternately. The first offset is written next.
     slots: [u64; 2],
 }
 
@@ -93,8 +94,10 @@ impl FileLog {
         })
     }
 
-    /// Reopens the newest log file for appending, and rewrites its last frame. If that frame's sync
-    /// had failed, the kernel would treat its pages as clean although they are not on disk.
+    /// Reopens the newest log file for appending, and rewrites its last frame.
+    ///
+    /// The frame's sync may have failed before the restart. The kernel then treats its pages as
+    /// clean although they are not on disk, so only a new write makes them durable.
     fn resume(&self, first: u64, mut last: Range<usize>) -> io::Result<Segment> {
         let mut segment = Segment::new(self.disk.open(&segment::name(first))?, last.end as u64);
         segment.truncate()?;
@@ -129,8 +132,8 @@ impl FileLog {
         Ok(())
     }
 
-    /// Returns the file for the next batch. If a new file cannot be created for lack of descriptors
-    /// or inodes, the current one keeps growing, because gets must still be logged.
+    /// Returns the log file for the next batch. If a new file cannot be created for lack of
+    /// descriptors or inodes, it returns the current file, so that gets can still be committed.
     fn next_segment<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
         let is_full = |segment: &Segment| segment.end >= self.file_bytes;
         if writer.segment.as_ref().is_none_or(is_full)

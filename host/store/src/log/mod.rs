@@ -69,15 +69,15 @@ pub trait Log: Send + Sync {
     /// A file log passes all of them, and a shared log passes some with each call.
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings>;
 
-    /// Makes the caller the log's only writer. Afterwards, everything that it has read is durable
-    /// and no other batch can appear. Returns an epoch that is higher than `seen` and than that of
-    /// every earlier claim.
+    /// Makes the caller the log's only writer. Afterwards, all batches that the caller has read are
+    /// durable, and no other writer can append. Returns an epoch that is higher than both `seen`
+    /// and every earlier epoch.
     fn claim(&self, seen: u32) -> io::Result<u32>;
 
     fn append(&self, frame: &mut Frame) -> Appended;
 
-    /// Tries to resolve an append whose outcome is unknown. It does so with a write, because the
-    /// result of a read might not be durable.
+    /// Tries to determine whether an append with an unknown outcome is in the log. It writes to
+    /// find out, because a read could show data that is not durable.
     fn settle(&self) -> Appended;
 
     /// Truncates the log by discarding batches up to `position`, which are no longer needed.

@@ -141,7 +141,8 @@ impl Reader {
         }
     }
 
-    /// Reports as lost any unread batches up to `number`, which is known to have been durable.
+    /// Reports a loss if any batch up to `number` has not been read. Those batches are known to
+    /// have been durable.
     fn expect_up_to(&mut self, number: u64) {
         if canary("ignore-gap-in-log") {
             return;

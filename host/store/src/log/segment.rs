@@ -12,8 +12,8 @@ const DIGITS: usize = 16;
 /// The highest batch number that fits into a file name.
 pub(super) const NUMBER_MAX: u64 = 10_u64.pow(DIGITS as u32) - 1;
 
-/// Zeros for preallocating a log file ahead of small frames. Writing those frames then changes no
-/// file metadata, so their syncs avoid a commit of the file system's journal.
+/// Zero bytes used to preallocate space in a log file. Writing small frames into that space changes
+/// no file metadata, so syncing them needs no commit of the file system's journal.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
 /// A log file is only preallocated if the space would hold at least this many frames of the current

@@ -38,8 +38,8 @@ pub(crate) fn inspect(
     }
 }
 
-/// Returns a table of another keyspace, if the closed tree holds one. Opening the tree would delete
-/// that table. At most `blocks_max` blocks of each file are read.
+/// Searches a closed LSM tree for a table file that belongs to another keyspace. Opening the tree
+/// would delete such a file. At most `blocks_max` blocks of each file are read.
 pub(crate) fn find_misplaced(
     folder: &Path,
     space: Space,

@@ -44,10 +44,11 @@ struct Trees {
 struct Tree {
     rows: AnyTree,
     folder: PathBuf,
-    /// Held shared while files are written, and exclusively while cleaning up after a failed write.
+    /// A lock that is held in shared mode while files are written, and exclusively while cleaning
+    /// up after a failed write.
     writing: RwLock<()>,
-    /// Held while rows are ingested, and between finding a key range empty and dropping it. It must
-    /// be locked before `writing`.
+    /// A lock that is held while rows are ingested, and while an empty key range is checked and
+    /// dropped. It must be acquired before `writing`.
     ingesting: Mutex<()>,
 }
 
@@ -161,8 +162,8 @@ impl Trees {
             .unwrap_or_else(|| self.shared.visible.get())
     }
 
-    /// Returns whether rewriting a keyspace would drop half of its rows. Ordinary compaction waits
-    /// for more tables, which an idle store never writes.
+    /// Returns whether at least half of a keyspace's stored rows are deleted. Such a keyspace needs
+    /// an explicit rewrite, because normal compaction starts only when new tables are written.
     fn is_mostly_removed(&self, space: Space) -> bool {
         // The store reclaims these two itself, because it must weigh their size against free space.
         if matches!(space, Space::Body | Space::Ready) || !self.pinned.lock().is_empty() {

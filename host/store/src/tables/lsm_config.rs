@@ -24,8 +24,8 @@ const SEPARATION_BYTES: u32 = 16 * 1024;
 /// The maximum number of table files that are kept open.
 const DESCRIPTORS_MAX: usize = 256;
 
-/// Returns how many table files to keep open. It is at most a quarter of the process's descriptor
-/// limit, because they are not closed when descriptors run short.
+/// Returns how many table files to keep open. The limit is at most a quarter of the process's file
+/// descriptors, because cached files stay open even when descriptors run out.
 fn descriptors_kept() -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(limit / 4).map_or(DESCRIPTORS_MAX, |share| share.min(DESCRIPTORS_MAX))
@@ -88,8 +88,8 @@ impl Interruption {
     }
 }
 
-/// Hooks that interrupt a compaction and sync its blob folder. They are a compaction filter,
-/// because that is the only callback that the trees offer.
+/// Hooks that interrupt a compaction and sync its blob folder. They are implemented as a compaction
+/// filter, because `lsm-tree` offers no other callback.
 #[derive(Clone)]
 struct CompactionHooks {
     interruption: Interruption,
@@ -127,9 +127,9 @@ impl CompactionFilter for CompactionHooks {
 
 struct FailedSync(io::Error);
 
-/// Runs a write to a tree, and converts a failed sync in a compaction hook into an error. That
-/// error never counts as a lack of space, because the tree cannot be compacted again until it is
-/// reopened.
+/// Runs a write to an LSM tree, and returns an error if a compaction hook failed to sync. The error
+/// is never treated as a temporary lack of space, because the tree must be reopened before it can
+/// be compacted again.
 pub(super) fn catch_failed_sync(write: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
     match catch_unwind(AssertUnwindSafe(write)).map_err(|panic| panic.downcast::<FailedSync>()) {
         Ok(written) => written.map_err(to_io),

@@ -23,8 +23,8 @@ const BLOB_MAGIC: &[u8] = b"BLOB";
 /// The size of the header that precedes each key in a blob file, in bytes.
 const BLOB_HEADER_BYTES: u64 = 38;
 
-/// Writes the readable rows of the tree `from` to a new tree `to`, and returns their number.
-/// `others` are the other damaged trees, which may hold files of this one.
+/// Copies the readable rows of the LSM tree `from` to a new tree `to`, and returns the number of
+/// rows. `others` lists the other damaged trees, which are searched for misplaced files of `from`.
 pub(crate) fn salvage(
     (from, others): (&Path, &[PathBuf]),
     to: &Path,

@@ -21,8 +21,8 @@ pub(super) struct Remembered {
     pub(super) until: Timestamp,
 }
 
-/// The available messages that have one correlation id. There is usually just one, which is stored
-/// without a set to save memory.
+/// The available messages that share one correlation id. The common case of a single message is
+/// stored inline to save memory.
 #[derive(Debug)]
 enum Bearers {
     One(Key),
@@ -61,16 +61,16 @@ pub(super) struct Contents {
     /// An ordered index of all messages, for browsing. Few queues are browsed, so it is built on
     /// first use and dropped when the queue is empty.
     everything: Option<BTreeSet<Key>>,
-    /// The messages that any owner may take: free messages without a group, and the first member of
-    /// each unblocked group.
+    /// The messages that any task or consumer may take: available ungrouped messages, and the first
+    /// message of each unblocked group.
     open: PriorityOrder,
     /// The messages in `open`, indexed by correlation id. Few queues need it, and resizing it is
     /// slow, so it is built on first use and dropped when the queue is empty.
     correlated: Option<HashMap<String, Bearers>>,
-    /// For each owner, the next member of each group that the owner has in flight. Only that owner
-    /// may take them.
+    /// For each owner, the next message of each group that the owner is already processing. Only
+    /// that owner may take these messages.
     own: QuickMap<OwnerId, BTreeSet<Key>>,
-    /// The first ready member of each group at each priority.
+    /// The first ready message of each group at each priority.
     firsts: BTreeSet<Key>,
     groups: HashMap<String, ModelGroup>,
     pub(super) keys: HashMap<String, Remembered>,
@@ -252,8 +252,8 @@ impl Contents {
         (before, after)
     }
 
-    /// Adds a message to the counts (`sign` 1) or subtracts it (-1). Free group members are counted
-    /// through their group instead.
+    /// Adds a message to the counts (`sign` 1) or subtracts it (-1). Available messages that belong
+    /// to a group are skipped, because the group counts them.
     fn count(&mut self, entry: &MessageEntry, sign: i64) {
         let is_counted =
             entry.message.header.group.is_none() || entry.member_state() != MemberState::Free;
@@ -265,7 +265,7 @@ impl Contents {
         }
     }
 
-    /// Updates the indexes and counts after a group's members changed.
+    /// Updates the indexes and counts after the messages of a group have changed.
     fn relist(&mut self, name: &str) {
         let group = self
             .groups

@@ -52,8 +52,8 @@ impl MessageEntry {
         self.message.header.expires.is_some_and(|time| time <= now)
     }
 
-    /// Returns the time at which the message must be claimed, because its wait, lease or lifetime
-    /// ends.
+    /// Returns the time at which the message next needs attention, because its delay or lease ends
+    /// or it expires.
     pub(super) fn due(&self) -> Option<Timestamp> {
         let expires = self.message.header.expires;
         match (self.holder, self.location) {
@@ -124,7 +124,8 @@ impl MessageEntry {
     }
 }
 
-/// The properties of a message that store-wide indexes track, as opposed to its queue's indexes.
+/// The properties of a message that the store-wide indexes track. Per-queue indexes do not use this
+/// type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) due: Option<Timestamp>,

@@ -7,21 +7,22 @@ use super::order::{Key, key, priority};
 use crate::message::{PRIORITIES, Sequence};
 use crate::unit_of_work::OwnerId;
 
-/// The state of a message as it affects the other members of its group.
+/// The state of a message as it affects the other messages of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberState {
     /// The message is not in flight, waiting or parked.
     Free,
-    /// Taken, claimed or leased.
+    /// The message is held by a task or the queue manager, or is leased to a consumer.
     InFlight(Holder),
-    /// The message is waiting or parked, and blocks later members.
+    /// The message is waiting or parked, and blocks later messages of its group.
     SetBack,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Holder {
     Owner(OwnerId),
-    /// An external consumer. No further member may be taken while it has the lease.
+    /// An external consumer holds the message. No other message of the group may be taken during
+    /// the lease.
     Lease,
 }
 
@@ -39,11 +40,11 @@ pub(super) struct ModelGroup {
 pub(super) struct Listing {
     pub(super) ready: [i64; PRIORITIES],
     pub(super) held: i64,
-    /// The member that any owner may take.
+    /// The group's next message, if any task or consumer may take it.
     pub(super) open: Option<Key>,
-    /// The member that only the given owner may take.
+    /// The group's next message, if only the given owner may take it.
     pub(super) own: Option<(OwnerId, Key)>,
-    /// The first ready member at each priority.
+    /// The group's first ready message at each priority.
     pub(super) firsts: Vec<Key>,
 }
 
@@ -79,12 +80,13 @@ impl ModelGroup {
             && self.free.iter().all(BTreeSet::is_empty)
     }
 
-    /// Returns whether a free member is ready, as opposed to blocked by its group.
+    /// Returns whether an otherwise available message is ready, as opposed to blocked by its group.
     pub(super) fn is_ready(&self, sequence: Sequence) -> bool {
         self.in_flight.is_empty() && sequence < self.barrier()
     }
 
-    /// Returns the sequence number of the first waiting or parked member, which blocks later ones.
+    /// Returns the sequence number of the group's first waiting or parked message, which blocks
+    /// later messages.
     fn barrier(&self) -> Sequence {
         self.set_back.first().copied().unwrap_or(Sequence(u64::MAX))
     }
@@ -133,7 +135,8 @@ fn length(count: usize) -> i64 {
     i64::try_from(count).expect("memory ends before an i64 does")
 }
 
-/// Counts the members before `barrier`. It scans only the shorter side, which is usually empty.
+/// Counts the sequence numbers in `set` below `barrier`. It scans only the shorter side of the
+/// barrier, which is usually empty.
 fn count_before(set: &BTreeSet<Sequence>, barrier: Sequence) -> usize {
     let (mut before, mut behind) = (set.range(..barrier), set.range(barrier..));
     let mut walked = 0;

@@ -9,7 +9,8 @@ use crate::queue::checks::PutView;
 use crate::time::Timestamp;
 use crate::unit_of_work::{IdempotencyKey, Put, PutAnswer, Unit, Wait};
 
-/// A unit of work prepared for commit. After the commit it holds the memory that is to be freed.
+/// A unit of work with the allocations for its commit already made. After the commit it holds the
+/// removed messages, so that the caller can free them outside the lock.
 #[derive(Debug)]
 pub struct LaidOut {
     /// The unit, with its puts moved to `puts`.
@@ -101,7 +102,7 @@ impl From<Put> for LaidPut {
     }
 }
 
-/// Returns whether a delay ends after the put time. Otherwise it is ignored.
+/// Returns whether a message's delay ends after its put time. A delay that ends earlier is ignored.
 fn is_ahead(until: Timestamp, put_time: Timestamp) -> bool {
     until > put_time
 }

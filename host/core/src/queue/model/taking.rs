@@ -23,7 +23,7 @@ impl Model {
         true
     }
 
-    /// Selects the messages that a take should return.
+    /// Selects the messages to take for this request, and returns their sequence numbers.
     fn choose(&mut self, want: &Want<'_>) -> Option<Vec<Sequence>> {
         if let Selection::Correlation(_) = want.selection {
             self.queues.get_mut(want.queue)?.correlate();
@@ -61,7 +61,8 @@ impl Model {
         self.suspects_in_flight > self.suspects_overdue
     }
 
-    /// Stops the suspects now in flight from blocking others, so that one more can be taken.
+    /// Marks the in-flight suspects (messages redelivered after a crash) as overdue, so that
+    /// another suspect can be delivered.
     pub fn mark_suspects_overdue(&mut self) {
         self.suspects_overdue = self.suspects_in_flight;
     }

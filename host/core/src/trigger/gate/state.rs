@@ -44,7 +44,7 @@ pub struct ControlRecord {
 /// The backoff state of a queue whose tasks make no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackOffState {
-    /// The number of failed starts and tasks without progress since the last progress.
+    /// The number of consecutive tasks that failed to start or made no progress.
     pub failures: u32,
     /// The earliest time at which the next task may start.
     pub until: Timestamp,
@@ -55,7 +55,8 @@ pub struct BackOffState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldStart {
     pub reason: HoldReason,
-    /// The trigger step at which the start was blocked: 52, 60, 62 or 64.
+    /// The step of the trigger process that blocked the task start: the resource check (52),
+    /// process lookup (60), component lookup (62) or launch (64).
     pub step: Step,
     /// The time since which starts have been blocked for this kind of reason.
     pub since: Timestamp,
@@ -76,8 +77,8 @@ pub struct InProcess {
 /// The facts about an ended task that affect its queue's trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEnd {
-    /// Whether the task committed, rejected, moved, deferred or scheduled a retry for at least one
-    /// message.
+    /// Whether the task made progress: it committed, rejected, moved or deferred a message, or
+    /// scheduled a message's retry.
     pub progress: bool,
     /// Whether the handler returned successfully.
     pub ended_ok: bool,

@@ -13,10 +13,11 @@ use crate::embedded::index::message::{HeldMessage, MessageInfo, Placement, own_c
 use crate::embedded::index::{Index, IndexKind, NonPersistentMessage, Queue};
 
 impl Index {
-    /// Applies a batch to the in-memory index, draining the batch, and reports the changed queue
-    /// counts. The batch's rows, if it has any, must already be in the log.
+    /// Applies a batch to the in-memory index and reports the changed queue counts. The batch is
+    /// left empty. Its rows, if any, must already be in the log.
     ///
-    /// `held` maps the new messages that tasks took before they were durable to those tasks.
+    /// `held` gives the owning task of each new message that was taken before its put became
+    /// durable.
     pub(crate) fn apply(
         &mut self,
         engine: &Engine,

@@ -39,7 +39,8 @@ pub(crate) struct Limits {
     pub(crate) disk_full: bool,
     /// The maximum total size of non-persistent message bodies, in bytes.
     pub(crate) non_persistent_bytes_max: u64,
-    /// The first sequence number of this run of the store. Earlier runs used only lower numbers.
+    /// The first sequence number allocated since the store was opened. All older messages have
+    /// lower numbers.
     pub(crate) first_fresh: u64,
 }
 

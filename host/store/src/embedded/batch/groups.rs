@@ -254,8 +254,9 @@ impl GroupWork {
             .min())
     }
 
-    /// Counts, by priority, the available messages that precede the group's first waiting or parked
-    /// message. Stored rows are scanned only if that boundary has moved into their midst.
+    /// Counts, by priority, the available messages before the group's first waiting or parked
+    /// message. Stored rows are scanned only if that message has changed and now lies between
+    /// stored messages.
     fn ahead(&self, engine: &Engine, view: &View) -> Result<[i64; PRIORITIES], StoreError> {
         let Some(barrier) = self.group_counts.barrier else {
             return Ok(self.group_counts.free);

@@ -14,8 +14,9 @@ use crate::embedded::index::lookup::read_body_row;
 use crate::embedded::index::message::{MessageInfo, Placement, own_counts};
 
 impl Batch {
-    /// Plans the rows that move a persistent message to the queue and state in `to`, or delete it
-    /// if `to` is `None`. `dead_record` is `Some` if its dead-letter record changes.
+    /// Adds the row changes that move a persistent message to the queue and state in `to`, or
+    /// delete the message if `to` is `None`. `dead_record` is `Some` if its dead-letter record
+    /// changes.
     pub(crate) fn plan_move(
         &mut self,
         info: &MessageInfo,
@@ -120,7 +121,7 @@ impl Batch {
         self.plan_dead_letter(sequence, Some(None), placement.dead);
     }
 
-    /// Plans the deletion of the index entries for a message's current state.
+    /// Adds to the batch the deletion of the index entries for a message's current state.
     fn plan_leave(&mut self, info: &MessageInfo, placement: &Placement) {
         let MessageInfo {
             queue,
@@ -162,7 +163,7 @@ impl Batch {
         }
     }
 
-    /// Plans the index entries for a message's new state.
+    /// Adds to the batch the index entries for a message's new state.
     pub(crate) fn plan_enter(&mut self, info: &MessageInfo, placement: &Placement) {
         let MessageInfo {
             queue,
@@ -227,8 +228,8 @@ impl Batch {
         }
     }
 
-    /// Plans the rows of a message's body, and returns the first one. That row holds the header,
-    /// and also the body unless it is split into parts.
+    /// Adds the rows of a message's body to the batch, and returns the first row. That row holds
+    /// the header, and also the body unless the body is split into parts.
     pub(crate) fn plan_body(
         &mut self,
         number: QueueNo,

@@ -95,8 +95,8 @@ pub(crate) enum Effect {
     DeleteQueue(QueueName),
 }
 
-/// A put whose message a task has taken before it is durable. Its rows are planned last, because
-/// the same batch may remove the message again.
+/// A put whose message a task has taken before the put is durable. Its rows are added to the batch
+/// last, because they are unnecessary if the same batch removes the message.
 #[derive(Debug)]
 pub(crate) struct Deferred {
     pub(crate) put: Put,
@@ -105,8 +105,8 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    /// Describes the message as if it were stored and in flight, for validating the unit that
-    /// removes it.
+    /// Returns the message in the form of a stored in-flight message, so that the unit of work that
+    /// removes it can be validated.
     pub(crate) fn held(&self) -> HeldMessage {
         let placement = Placement {
             location: Location::Free,
@@ -141,8 +141,8 @@ pub(crate) struct Batch {
     /// The rows that only one unit can touch, because they belong to a message that it puts or
     /// holds. They are written in this order.
     pub(crate) exclusive: Vec<(Space, RowKey, Planned)>,
-    /// The puts whose messages a task has already taken. They are planned last, unless that task
-    /// removes the message in the same batch.
+    /// The puts whose messages a task has already taken. Their rows are added last, and are omitted
+    /// if the task removes the message in the same batch.
     pub(crate) deferred: QuickMap<u64, Deferred>,
     /// The sequence numbers of messages that this batch both puts and removes. No rows are written
     /// for them.
@@ -190,8 +190,8 @@ impl Batch {
     /// Adds a validated unit of work to the batch. `encoded` holds any body rows that were encoded
     /// in advance.
     ///
-    /// Planning cannot be undone, so it must not fail: the rows of a refused unit would be
-    /// committed. Every read that can refuse the unit belongs in [`Self::check`].
+    /// This must not fail, because rows cannot be taken out of the batch again. Every read that
+    /// could refuse the unit belongs in [`Self::check`].
     pub(crate) fn plan(
         &mut self,
         engine: &Engine,
@@ -252,7 +252,7 @@ impl Batch {
         }
     }
 
-    /// Postpones planning a put whose message `owner` has already taken.
+    /// Postpones adding the rows of a put whose message `owner` has already taken.
     fn defer(&mut self, put: Put, queue: QueueNo, owner: OwnerId) {
         let sequence = put.header.id.sequence.0;
         *self.depths.entry(queue).or_default() += 1;
@@ -261,8 +261,8 @@ impl Batch {
         self.deferred.insert(sequence, deferred);
     }
 
-    /// Counts the puts of a postponed unit towards their queues' depths, so that later puts cannot
-    /// use up their room.
+    /// Counts the puts of a postponed unit of work towards their queues' depths, so that later puts
+    /// cannot fill those queues first.
     pub(crate) fn reserve_depth(&mut self, index: &Index, unit: &Unit) {
         for put in &unit.puts {
             if let Some(number) = self.number(index, &put.queue) {
@@ -271,7 +271,8 @@ impl Batch {
         }
     }
 
-    /// Plans the postponed puts whose messages this batch has not removed.
+    /// Adds the rows of the postponed puts, except for messages that this batch has already
+    /// removed.
     pub(crate) fn plan_deferred(&mut self) {
         let mut deferred = std::mem::take(&mut self.deferred);
         for (_, Deferred { put, queue, .. }) in deferred.drain() {

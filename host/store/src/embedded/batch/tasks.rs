@@ -54,11 +54,12 @@ impl Batch {
         self.trim_tasks(engine, index, keep);
     }
 
-    /// Plans the deletion of the oldest task records that exceed the size limit or precede the
-    /// first id to keep. The size limit never deletes the last record.
+    /// Adds deletions of the oldest task records to the batch, to enforce the limits in `keep`. The
+    /// size limit never deletes the newest record.
     ///
-    /// If an old record cannot be read, nothing is deleted and a later unit tries again. Refusing
-    /// the unit instead would let one damaged record stop every task that fails.
+    /// If an old record cannot be read, nothing is deleted and a later unit of work tries again.
+    /// Refusing the unit instead would let one damaged record block the commits of all failing
+    /// tasks.
     pub(crate) fn trim_tasks(&mut self, engine: &Engine, index: &Index, keep: KeepTasks) {
         let progress = &self.progress;
         let mut excess = progress.task_bytes.saturating_sub(keep.bytes);

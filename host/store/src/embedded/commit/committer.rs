@@ -26,8 +26,9 @@ use crate::embedded::index::Index;
 use crate::embedded::state::StoreState;
 use crate::{CommitError, StopReason};
 
-/// The number of message operations, about a microsecond each, that the committer plans before it
-/// lets other threads lock the index. It never unlocks in the middle of a unit.
+/// The number of message operations that the committer adds to a batch before it briefly releases
+/// the index lock. Each takes about a microsecond. The lock is never released in the middle of a
+/// unit of work.
 const PLANNED_TOGETHER: usize = 16;
 
 /// The approximate maximum size of one batch, in bytes. A larger batch would delay all its units.

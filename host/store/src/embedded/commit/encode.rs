@@ -15,8 +15,8 @@ use crate::embedded::format::codec::share_from;
 use crate::embedded::format::layout;
 use crate::embedded::state::StoreState;
 
-/// The size of the largest body that is encoded by the submitting thread, in bytes. Encoding larger
-/// ones early would double the memory that waiting puts use.
+/// The largest body that the submitting thread encodes in advance, in bytes. Encoding larger bodies
+/// early would double the memory used by queued puts.
 const ENCODED_BYTES_MAX: usize = 16 * 1024;
 
 impl StoreState {
@@ -58,8 +58,8 @@ fn is_simple(put: &Put) -> bool {
     put.header.persistent && put.body.len() <= ENCODED_BYTES_MAX
 }
 
-/// Returns the total size of the encoded rows. They count in addition to the original bodies, which
-/// the clients may still hold.
+/// Returns the total size of the encoded rows. This memory is in addition to the original bodies,
+/// which the clients may still hold.
 pub(crate) fn weight(encoded: &[Option<EncodedBody>]) -> u64 {
     let rows = encoded.iter().flatten();
     rows.map(|encoded| encoded.row.len() as u64).sum()

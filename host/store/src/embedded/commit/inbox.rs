@@ -11,9 +11,8 @@ use crate::{Commit, CommitAnswer, CommitError};
 /// The maximum number of units of work in one batch.
 pub(crate) const BATCH_UNITS_MAX: usize = 4096;
 
-/// The number of waiting units of work at which applications' puts are refused. Units from tasks
-/// are never refused, because a task has only a few in flight and their data was already in its
-/// memory.
+/// The number of queued units of work at which applications' puts are refused. Tasks' units are
+/// never refused: each task has only a few in flight, and refusing them would save no memory.
 const INBOX_UNITS_MAX: usize = 64 * 1024;
 
 /// The estimated memory overhead of a unit of work, and of each message operation in it, in bytes.
@@ -77,8 +76,8 @@ pub(crate) struct QueuedUnit {
     pub(crate) tracked: Vec<TrackedPut>,
     /// The body rows of the unit's puts, if the submitting thread has already encoded them.
     pub(crate) encoded: Vec<Option<EncodedBody>>,
-    /// Whether the unit was already postponed by one batch, so that its put and the removal of its
-    /// message could share a sync.
+    /// Whether the unit has already been postponed once. A put is postponed so that it can share a
+    /// disk sync with the removal of its message.
     pub(crate) waited: bool,
 }
 

@@ -26,8 +26,8 @@ use crate::embedded::state::StoreState;
 /// Identifies a put that is not yet durable by its queue and sequence number.
 pub(crate) type TrackedPut = (QueueName, u64);
 
-/// A placeholder sequence number that blocks a queue until its earlier, untracked puts are
-/// committed. Real sequence numbers are always higher.
+/// A placeholder sequence number, lower than all real ones. It stops tasks from taking a queue's
+/// uncommitted messages until the puts submitted before tracking began are committed.
 const NO_MESSAGE: u64 = 0;
 
 /// A message whose put is not yet durable.
@@ -79,9 +79,11 @@ pub(crate) struct Uncommitted {
     owners: QuickMap<OwnerId, usize>,
 }
 
-/// Returns whether a put's message may be taken before it is durable. It must be an application's
-/// single persistent put, without an idempotency key, group, delay or expiry, and with a body that
-/// fits into one row. Gets by correlation id only ever see durable messages.
+/// Returns whether a task may take a put's message before it is durable.
+///
+/// The put must be persistent and the only one in an application's unit of work. It must have no
+/// idempotency key, group, delay or expiry, and its body must fit into one row. Gets by correlation
+/// id only ever see durable messages.
 pub(crate) fn may_be_taken(unit: &Unit, put: &Put) -> bool {
     let Header {
         group,
@@ -109,8 +111,10 @@ impl Uncommitted {
         self.queues.contains_key(queue)
     }
 
-    /// Starts tracking the puts to a queue. If `others` is set, untracked puts are pending, so this
-    /// returns a placeholder that blocks the queue until it is reported as applied or refused.
+    /// Starts tracking the uncommitted puts to a queue.
+    ///
+    /// Set `others` if earlier, untracked puts are still pending. The returned placeholder then
+    /// blocks early takes from the queue until the caller reports it as applied or refused.
     fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
         let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {
@@ -293,12 +297,14 @@ impl StoreState {
         }
     }
 
-    /// Returns for each unit whether to postpone it to the next batch, or an empty list if none
-    /// qualifies.
+    /// Returns for each unit of work whether to postpone it to the next batch. The list is empty if
+    /// no unit is postponed.
     ///
     /// A put is postponed once if a task has taken its message but not yet removed it, unless a
-    /// later put would overtake it. Nothing is postponed while a task waits for its messages to
-    /// become durable, which it signals with a chained unit that settles nothing.
+    /// later put would overtake it.
+    ///
+    /// Nothing is postponed while a task is waiting for its messages to become durable. A task
+    /// signals that by submitting a chained unit that settles no message.
     pub(crate) fn can_wait(&self, units: &[QueuedUnit]) -> Vec<bool> {
         if units.iter().all(|waiting| waiting.tracked.is_empty()) {
             return Vec::new();
@@ -332,7 +338,8 @@ impl StoreState {
         can_wait
     }
 
-    /// Returns the owner that has already taken the message of a unit with a single put, if any.
+    /// Returns the task that has already taken this unit's message, if the unit consists of a
+    /// single put.
     pub(crate) fn uncommitted_holder(&self, tracked: &[TrackedPut]) -> Option<OwnerId> {
         match tracked {
             [(_, sequence)] => self.uncommitted.lock().holder(*sequence),

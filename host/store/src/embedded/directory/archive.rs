@@ -47,7 +47,7 @@ impl Archive {
         Ok(found)
     }
 
-    /// Continues the folder and the report of an interrupted repair, if there is one.
+    /// Resumes an interrupted repair, if there is one, by reusing its folder and report.
     pub(crate) fn resume(&self) -> io::Result<()> {
         let mut folders = self.folders()?.into_iter();
         let Some(folder) = folders.rfind(|folder| folder.join(UNFINISHED_FILE).exists()) else {

@@ -216,8 +216,8 @@ impl DataDir {
         free < self.reserve_bytes
     }
 
-    /// Returns whether `free` bytes are enough to accept puts again and to recreate the ballast
-    /// file.
+    /// Returns whether `free` bytes of disk space are enough to accept puts again and to recreate
+    /// the ballast file (the emergency reserve).
     pub(crate) fn has_room(&self, free: u64) -> bool {
         let ballast = if self.ballast().exists() {
             0
@@ -257,8 +257,9 @@ impl DataDir {
         }
     }
 
-    /// Creates the ballast file if an earlier attempt lacked space. Other failures are not retried,
-    /// so an unsupported file system causes only one warning.
+    /// Creates the ballast file (the emergency disk reserve) if an earlier attempt failed for lack
+    /// of space. Other failures are not retried, so an unsupported file system causes only one
+    /// warning.
     pub(crate) fn make_postponed_ballast(&self) {
         if self.is_ballast_postponed.swap(false, Ordering::Relaxed) {
             self.make_ballast();

@@ -67,7 +67,8 @@ impl Flush<'_> {
         Ok(())
     }
 
-    /// Collects a keyspace's rows to flush, in the chunks in which they will later be evicted.
+    /// Collects a keyspace's rows to flush, in chunks. After the flush, the rows are evicted from
+    /// the memtable one chunk at a time.
     fn take(&self, space: Space) -> Vec<Vec<Item>> {
         let mut taken = Vec::new();
         let Some(last) = self.memtable.read().last_due(space, self.position.number) else {
@@ -97,9 +98,9 @@ impl Flush<'_> {
         }
     }
 
-    /// Returns whether a deletion needs a tombstone because the tables may contain the key. In
-    /// write-once keyspaces they always may, as the memtable has already dropped the other
-    /// deletions.
+    /// Returns whether a deletion needs a tombstone because the tables may contain the key. This is
+    /// always true in write-once keyspaces, where the memtable has already discarded deletions of
+    /// unflushed keys.
     fn must_delete(&self, space: Space, key: &[u8]) -> bool {
         if canary("fold-forgets-deletes") {
             return false;

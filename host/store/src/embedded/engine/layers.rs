@@ -14,14 +14,15 @@ pub(crate) const LAYERS_TO_FLUSH: usize = 2;
 /// flush.
 pub(crate) const LAYERS_TO_WAIT: usize = 4;
 /// The number of full log layers (fixed-size spans of unflushed data) at which all commits are
-/// refused. Below it, gets continue even if a flush lacks disk space, because they free space.
+/// refused. Below this limit, gets may commit even if flushing fails for lack of disk space,
+/// because gets free space.
 pub(crate) const LAYERS_MAX: usize = 16;
 
 /// How much of the memtable a flush writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Extent {
-    /// Flush everything except the newest data, whose messages may be consumed before they need to
-    /// be written.
+    /// Flush all but the newest data. The newest messages may be consumed soon, and then never have
+    /// to be written to the tables.
     Old,
     All,
 }

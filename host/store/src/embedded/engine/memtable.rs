@@ -141,8 +141,9 @@ impl Memtable {
             .map(|(key, _)| key.2.clone())
     }
 
-    /// Scans up to `max` keys after `after` and up to `last`, and copies to `taken` the entries
-    /// with unflushed changes from batch `number` or earlier. Returns the last key scanned.
+    /// Copies to `taken` the entries that have unflushed changes from batch `number` or earlier. It
+    /// scans at most `max` keys, starting after `after` and ending at `last`. Returns the last key
+    /// scanned.
     pub(crate) fn take(
         &mut self,
         space: Space,
@@ -167,8 +168,8 @@ impl Memtable {
     /// Removes entries that a flush has written to the tables, except those that have changed
     /// since. `taken` must come from one call to [`Self::take`].
     ///
-    /// It walks the range once instead of searching for each key, because all reads and commits
-    /// wait meanwhile.
+    /// All reads and commits are blocked during this call, so it walks the key range once instead
+    /// of searching for each key.
     pub(crate) fn evict(&mut self, space: Space, taken: &[Item]) {
         let (Some((first, _)), Some((last, _))) = (taken.first(), taken.last()) else {
             return;

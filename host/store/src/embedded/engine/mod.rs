@@ -31,8 +31,8 @@ use crate::disk::{is_damage, is_shortage};
 use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
 
-/// The prefix of error messages about a damaged block in a table file. Unlike a damaged row, such
-/// damage cannot have come from the log.
+/// The prefix of error messages about a damaged block in a table file. Such damage is local to this
+/// disk, whereas a damaged row may have been copied from the log.
 pub(crate) const BAD_BLOCK: &str = "a block of";
 
 /// The number of rows for which the write buffer keeps its capacity between batches.
@@ -156,8 +156,8 @@ impl Engine {
         self.follow(u64::MAX)
     }
 
-    /// Loads further batches from the log into the memtable. The caller guarantees that the tables
-    /// contain no row of a batch numbered above `maybe_flushed`.
+    /// Loads further batches from the log into the memtable. `maybe_flushed` must be at least the
+    /// number of the newest batch that has rows in the tables.
     pub(crate) fn follow(&self, maybe_flushed: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
         self.log.read_after(self.end(), &mut |position, batch| {

@@ -185,8 +185,8 @@ mod tests {
 
     const SPACE: Space = Space::Body;
 
-    /// A test fixture with a view, a map that the view must always equal, and a flush that advances
-    /// step by step.
+    /// A test fixture that compares a view with a reference map while a flush advances step by
+    /// step.
     struct Trial {
         random: fastrand::Rng,
         tables: Arc<MapTables>,

@@ -35,8 +35,8 @@ const PLAIN_HEADER: u32 = 1 << 31;
 /// The decoded row that stores a message's header and, unless it is split into parts, its body.
 #[derive(Debug)]
 pub(crate) struct BodyRow {
-    /// The queue to which the message was originally put. A repair falls back on this if the
-    /// indexes, which name the current queue, are lost.
+    /// The queue to which the message was originally put. A repair uses this queue if the indexes
+    /// that record the message's current queue are lost.
     pub(crate) queue: u32,
     pub(crate) header: Header,
     /// The number of separate rows that hold the body, or 0 if the body is in this row.

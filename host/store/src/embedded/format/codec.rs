@@ -274,8 +274,8 @@ impl GroupCountsRow {
     }
 }
 
-/// The lowest sequence number that each of a queue's indexes may contain for one priority, or
-/// `None` if the index is empty. Scans start there to skip tombstones.
+/// For one priority of a queue, the lowest sequence number that each index may contain, or `None`
+/// if that index is empty. Scans start there to skip tombstones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursors {
     pub(crate) priority: u8,

@@ -113,8 +113,8 @@ pub(crate) fn ordered(queue: QueueNo, priority: u8, sequence: u64) -> [u8; 13] {
     key
 }
 
-/// Returns the key that lists a group's message by priority. Every available message in a group has
-/// this key, except the next deliverable one.
+/// Returns the index key that orders a grouped message by priority. Each available message of a
+/// group has such a key, except the message that is next to be delivered.
 pub(crate) fn member(queue: QueueNo, priority: u8, sequence: u64) -> Key {
     let mut key = vec![MEMBER];
     key.extend_from_slice(&ordered(queue, priority, sequence));

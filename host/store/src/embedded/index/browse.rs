@@ -64,7 +64,7 @@ type LaneScan = Peekable<Box<dyn Iterator<Item = LaneRow>>>;
 struct Lanes {
     section: Section,
     scans: Vec<(ByLane, LaneScan)>,
-    /// The last result of [`Index::next_stored`], kept because it may not have been consumed yet.
+    /// The last result of [`Index::next_stored`], buffered until the caller consumes it.
     ahead: Option<(Rank, bool)>,
 }
 
@@ -218,8 +218,9 @@ impl Index {
         Ok(Next::End)
     }
 
-    /// Returns the position of the section's next message after `rank`, and `true`. If the scan
-    /// reaches its row limit first, returns the position at which it stopped, and `false`.
+    /// Returns the position of the next message after `rank` in a browse section. The flag is
+    /// `true` if a message was found. It is `false` if the scan reached its row limit, and the
+    /// position is then where the scan stopped.
     fn rank_after(
         &mut self,
         engine: &Engine,
@@ -313,8 +314,9 @@ impl Index {
         }
     }
 
-    /// Returns the position of the section's next persistent message and `true`, or the position at
-    /// which the scan reached its row limit and `false`.
+    /// Returns the position of the next persistent message in a browse section. The flag is `true`
+    /// if a message was found. It is `false` if the scan reached its row limit, and the position is
+    /// then where the scan stopped.
     fn next_stored(
         &mut self,
         engine: &Engine,

@@ -15,8 +15,8 @@ use crate::embedded::format::codec::{Row, share_from};
 /// The approximate capacity of the message cache, in bytes.
 const CACHED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// The size of the largest row that is cached, in bytes. Reading a larger message costs little
-/// compared with handling it.
+/// The largest row that the message cache stores, in bytes. For larger messages, the disk read is
+/// cheap compared with processing them.
 const CACHED_ROW_BYTES_MAX: usize = 64 * 1024;
 
 /// The estimated memory for a cached message's header and bookkeeping, in bytes.

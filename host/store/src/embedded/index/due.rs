@@ -15,8 +15,9 @@ use crate::embedded::format::layout::{QueueNo, Space};
 use crate::{Due, DueWhat, StoreError};
 
 impl Index {
-    /// Takes for `owner` up to `max` messages whose delay, lease or lifetime has ended, earliest
-    /// first. A read error is returned only if no message could be taken.
+    /// Takes up to `max` messages whose delay or lease has ended or that have expired, earliest
+    /// first, and assigns them to `owner`. A read error is returned only if no message could be
+    /// taken.
     pub(crate) fn claim_due(
         &mut self,
         engine: &Engine,

@@ -160,8 +160,8 @@ pub(crate) fn add(counts: &mut [i64; PRIORITIES], priority: u8, change: i64) {
 /// Counts, by priority, a group's stored available messages that precede `barrier`. `all` holds the
 /// group's totals.
 ///
-/// It scans both sides of the barrier in turn and stops when the shorter side ends, because the
-/// barrier is usually before the first message or after the last.
+/// It scans both sides of the barrier alternately and stops when the shorter side ends. This is
+/// fast because one side is usually empty.
 pub(crate) fn count_ahead(
     engine: &Engine,
     view: &View,

@@ -114,9 +114,9 @@ pub(crate) struct HeldMessage {
     pub(crate) placement: Placement,
 }
 
-/// Returns a message's contribution to its queue's counts. A `location` of `None` means that it is
-/// in flight. An available message in a group contributes only its bytes, because its group counts
-/// it.
+/// Returns a message's contribution to its queue's counts. A `location` of `None` means that the
+/// message is in flight. An available message in a group contributes only its bytes, because the
+/// group's own counts include the message.
 pub(crate) fn own_counts(info: &MessageInfo, location: Option<Location>) -> Counts {
     let bytes = i64::try_from(info.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {

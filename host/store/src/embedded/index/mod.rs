@@ -101,7 +101,8 @@ pub(crate) struct Queue {
     pub(crate) name: QueueName,
     /// The queue's current counts, including in-flight and non-persistent messages.
     pub(crate) counts: SparseCounts,
-    /// The counts that a restart would find: persistent messages only, with none in flight.
+    /// The queue's counts as they would be after a restart: persistent messages only, with none in
+    /// flight.
     pub(crate) durable: SparseCounts,
     pub(crate) lanes: [Option<Box<Lane>>; PRIORITIES],
     /// The inverted priority and sequence number of each non-persistent message, in browse order.
@@ -143,8 +144,8 @@ pub(crate) struct Index {
     /// slots as it uses.
     pub(crate) queues: QuickMap<QueueNo, Box<Queue>>,
     pub(crate) numbers: QueueNumbers,
-    /// The queue that was last looked up by name. Trying it first avoids a lock that all producers
-    /// share.
+    /// The queue that was last looked up by name. Checking it first avoids locking the name map,
+    /// which all producers share.
     latest_named: Cell<QueueNo>,
     pub(crate) held: QuickMap<u64, HeldMessage>,
     pub(crate) groups: HashMap<Key, Group>,
@@ -158,8 +159,8 @@ pub(crate) struct Index {
     /// The number and total body size of the stored messages in all queues.
     pub(crate) stored: StoredTotals,
     pub(crate) suspects_in_flight: usize,
-    /// How many in-flight suspects (messages that were in flight during a crash) have run so long
-    /// that they no longer block other suspects.
+    /// The number of long-running suspects (messages redelivered after a crash) that no longer
+    /// delay the delivery of other suspects.
     pub(crate) suspects_overdue: usize,
     /// The highest sequence number that was put since the store was opened.
     pub(crate) highest_put: u64,
@@ -171,11 +172,11 @@ pub(crate) struct Index {
     pub(crate) damaged: QuickSet<u64>,
     /// Idempotency keys that expire at or before this time are no longer valid.
     pub(crate) keys_expired_at: Timestamp,
-    /// Whether a sweep is in progress, during which even an otherwise empty batch deletes expired
-    /// idempotency keys.
+    /// Whether expired idempotency keys are being swept. During a sweep, a batch deletes such keys
+    /// even if it has nothing else to write.
     pub(crate) sweeps_keys: bool,
-    /// The latest expiry time among the expired messages that were dropped from the cached indexes
-    /// before being deleted.
+    /// The latest expiry time of the messages that have been dropped from the cached indexes but
+    /// not yet deleted from disk.
     pub(crate) expired_hidden: Option<Timestamp>,
     /// The number of rows cached per index while the store-wide limit is not reached.
     window_rows: usize,
@@ -185,8 +186,8 @@ pub(crate) struct Index {
     pending_changes: BTreeMap<QueueNo, Counts>,
 }
 
-/// Totals over all queues. They are kept up to date because the disk guard reads them too often to
-/// sum them each time.
+/// Message totals over all queues. They are maintained incrementally, because the disk space check
+/// reads them often.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StoredTotals {
     pub(crate) messages: i64,
@@ -290,8 +291,8 @@ impl Index {
         }
     }
 
-    /// Marks a message as in flight for `owner`, so that it is neither delivered again nor claimed
-    /// by a timer. Fails without any change if the message's group cannot be read.
+    /// Marks a message as in flight for `owner`, so that it is not delivered again and its timers
+    /// do not fire. Fails without any change if the message's group cannot be read.
     pub(crate) fn hold(
         &mut self,
         engine: &Engine,

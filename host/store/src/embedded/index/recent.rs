@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 /// The number of sequence numbers that one word of the bitmap covers.
 const WORD: u64 = 64;
 
-/// The maximum length of the bitmap, which covers 65,536 sequence numbers in 8 KiB. An allocated id
-/// is normally put well within that range.
+/// The maximum length of the bitmap in 64-bit words, which covers 65,536 sequence numbers in 8 KiB.
+/// A message is normally put long before that many later ids are allocated.
 const WORDS_MAX: u64 = 1024;
 
 /// A sliding bitmap of the most recently put sequence numbers.

@@ -17,12 +17,12 @@ use crate::{Select, StoreError, Take};
 /// search time.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 100_000;
 
-/// The number of rows that a take scans before it starts to drop expired ones from the cached
-/// index. A backlog that awaits the expiry sweep is then read only once.
+/// The number of rows that a search for messages scans before it starts dropping expired rows from
+/// the cached index. This keeps later searches from rescanning a backlog of expired messages.
 const HIDE_EXPIRED_AFTER: usize = 256;
 
-/// The number of expired rows that a take drops from the cached index before it yields the lock to
-/// other threads.
+/// The number of expired rows that are dropped from the cached index before the lock is released
+/// for other threads.
 const HIDDEN_TOGETHER: usize = 10_000;
 
 /// The number of messages with the same correlation id that are read and sorted at once.
@@ -43,8 +43,8 @@ struct TakeFilter {
     now: Timestamp,
     skip_suspects: bool,
     suspects: usize,
-    /// Whether the take must stop here, because later messages must not overtake one that cannot be
-    /// delivered yet.
+    /// Whether message selection must stop here, so that later messages do not overtake one that
+    /// cannot be delivered yet.
     blocked: bool,
 }
 
@@ -259,7 +259,8 @@ impl Index {
         }
     }
 
-    /// Records corruption if a queue whose indexes are empty still counts ready messages.
+    /// Records the store as corrupt if a queue's count shows ready messages although its indexes
+    /// are empty.
     fn check_none_ready(&mut self, engine: &Engine, number: QueueNo) {
         let ready = self.queue(number).counts.counted(0);
         if ready != 0 && !self.may_hide_expired(engine) {
@@ -429,8 +430,8 @@ impl Index {
     }
 }
 
-/// Iterates over a queue's messages in delivery order. It merges all priorities with the next
-/// messages of the groups that the owner already holds.
+/// An iterator over a queue's messages in delivery order. It includes the next message of each
+/// group that the requesting owner already holds.
 struct Walk<'a> {
     /// For each priority, whether the queue has ever had a message with it.
     lanes: [bool; PRIORITIES],

@@ -104,9 +104,10 @@ impl JournalReader {
         }
     }
 
-    /// Decides whether unparsable bytes are an interrupted write or corruption. An interrupted
-    /// write lacks its end or whole sectors, and no batch follows it, because each batch is synced
-    /// before the next is written.
+    /// Decides whether unparsable bytes are an interrupted write or corruption.
+    ///
+    /// An interrupted write is missing its end or whole sectors. It is also the last batch in the
+    /// file, because each batch is synced before the next is written.
     fn classify_rest(&self, fault: Fault) -> Next {
         let rest = self.buffer.as_slice();
         if rest.is_empty() {
@@ -193,8 +194,8 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Returns a lower bound for the length of a batch that cannot be parsed. Value lengths are stored
-/// twice and can be trusted, but the length of the last key cannot.
+/// Returns a lower bound for the length of a batch that cannot be parsed. It relies on the value
+/// lengths, which are stored twice, but not on the length of the last key.
 fn own_length(bytes: &[u8]) -> usize {
     let mut input = Input(bytes.get(START_BYTES..).unwrap_or_default());
     let mut length = 1;

@@ -27,9 +27,9 @@ pub(super) struct MetaMarkRow {
 }
 
 impl MetaMarkRow {
-    /// Returns the number of the previous commit, which reveals a missing batch. It is stored in
-    /// the `Meta` entry of `spaces`. Returns `None` if the writer did not know it and stored
-    /// `commit` there.
+    /// Returns the number of the previous commit, which is used to detect a missing batch. It is
+    /// stored in the `Meta` entry of `spaces`. Returns `None` if that entry equals `commit`, which
+    /// means that the number was unknown.
     pub(super) fn previous(&self) -> Option<u64> {
         let slot = self.spaces.get(Space::Meta as usize).copied();
         slot.filter(|previous| *previous != self.commit)

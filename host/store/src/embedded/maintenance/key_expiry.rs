@@ -15,8 +15,8 @@ use crate::embedded::state::StoreState;
 /// The maximum number of expired idempotency keys that an ordinary batch deletes.
 const EXPIRED_PER_BATCH: usize = 512;
 
-/// The maximum number of expired idempotency keys that one batch deletes during an idle sweep. A
-/// sweep writes one batch per step of the disk guard.
+/// The maximum number of expired idempotency keys that one batch deletes while the store is idle.
+/// One such batch is written per periodic disk check.
 const EXPIRED_PER_SWEEP: usize = 4096;
 
 /// The maximum number of expired non-persistent idempotency keys that one call removes from memory.

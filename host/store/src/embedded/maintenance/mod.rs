@@ -18,8 +18,8 @@ use crate::StopReason;
 use crate::disk::is_damage;
 use crate::panics::contain;
 
-/// When free disk space is below this multiple of the reserve, each flush is followed by a search
-/// for tables that can be dropped.
+/// The threshold for low disk space, as a multiple of the reserve. Below it, each flush is followed
+/// by a search for tables that can be dropped.
 const RESERVES_WHEN_SHORT: u64 = 4;
 
 /// The pending requests for the flush and compaction threads.
@@ -32,7 +32,7 @@ pub(crate) struct Maintenance {
 #[derive(Default)]
 struct Requests {
     flush: Option<Extent>,
-    /// Whether the last flush failed. Only the disk guard requests a retry.
+    /// Whether the last flush failed. It is retried only by the periodic disk check.
     flush_failed: bool,
     compact: bool,
     is_compacting: bool,
@@ -43,7 +43,7 @@ struct Requests {
 /// The progress of a request to reclaim the disk space of removed messages.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Reclaiming {
-    /// No rewrite was requested, or the last one could not be done.
+    /// No table rewrite was requested, or the last one could not be run.
     #[default]
     No,
     AfterFlush,

@@ -15,16 +15,16 @@ const MESSAGE_BYTES: i64 = 256;
 /// The smallest amount of data that is worth a flush or a rewrite, in bytes.
 pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 
-/// The number of bytes that a slow disk is assumed to rewrite in one measuring period of the disk
-/// guard.
+/// The number of bytes that a slow disk is assumed to rewrite during one period of write load
+/// measurement.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// The number of log layers that may be flushed during a rewrite. No other compaction runs
-/// meanwhile, and commits would stall at four times this number.
+/// The maximum number of log layers expected to be flushed while tables are being rewritten. Other
+/// compactions are suspended during a rewrite, and commits would stall at four times this number.
 const LAYERS_MEANWHILE_MAX: u64 = 16;
 
-/// A rewrite that shrinks the tables by at least 1/N, where N is this value, may be followed by
-/// another.
+/// The minimum gain for repeating a table rewrite, as a divisor: the last rewrite must have freed
+/// at least 1/64 of the space.
 const WORTH_REPEATING: u64 = 64;
 
 /// The store's write load, as observed by the disk guard.
@@ -44,13 +44,15 @@ pub(crate) struct Reclaim {
     /// The size of the live messages and the size of their tables when a rewrite was last
     /// requested.
     asked_at: Option<(u64, u64)>,
-    /// The size of the live messages when a full disk last caused a flush instead of a rewrite.
+    /// The size of the live messages when a flush was last requested, instead of a table rewrite,
+    /// to free space on a full disk.
     flushed_at: Option<u64>,
 }
 
 impl Reclaim {
-    /// Requests a rewrite of the body tables if it would free half of their space (an eighth on a
-    /// full disk) and there is room to rewrite the live data.
+    /// Requests a rewrite of the message body tables if it is worthwhile. It must free half of
+    /// their space, or an eighth if the disk is full. The disk must also have room for a copy of
+    /// the live data.
     pub(crate) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
         self.flushed_at = self.flushed_at.filter(|_| load == Load::Full);
         match shared.maintenance.reclaiming() {

@@ -22,16 +22,16 @@ use crate::log::{Anchor, FileLog, Findings, is_segment};
 use crate::tables::Tables;
 use crate::{Recovered, fail_point};
 
-/// How far the count of store startups is advanced after a loss. The lost data may have included
-/// some startups, whose message ids must not be reused.
+/// The amount added to the store's startup count after data loss. Message ids are derived from that
+/// count, and the lost data may have included startups whose ids must not be reused.
 pub(crate) const LOST_OPENINGS_MAX: u32 = 256;
 
-/// The minimum number of log files per flushed layer. It matters because the log is truncated by
-/// deleting whole files.
+/// The minimum number of log files for the amount of data in one flush. The log is truncated by
+/// deleting whole files, so each file must be smaller than a flush.
 const FILES_PER_LAYER: u64 = 2;
 
-/// The size at which the log starts a new file, in bytes. Syncs stall while a file is deleted, for
-/// about a millisecond per MiB on a disk that discards freed blocks.
+/// The size at which the log starts a new file, in bytes. It is small because deleting a file
+/// stalls syncs, by about a millisecond per MiB on a disk that discards freed blocks.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A recovered store whose threads have not been started yet.
@@ -125,8 +125,8 @@ pub(crate) fn replay(
     Ok((engine, findings, suspects))
 }
 
-/// Finds the keyspaces that are older than the metadata, or newer than both the metadata and the
-/// log, and adds them to `losses`.
+/// Finds the keyspaces whose tables are out of step with the store, and adds them to `losses`.
+/// These are older than the metadata, or newer than both the metadata and the log.
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,
@@ -168,8 +168,8 @@ fn file_log(dir: &DataDir, salt: u32, options: &EmbeddedOptions) -> FileLog {
     )
 }
 
-/// Creates an empty log and records its salt in the tables. From then on, neither can be opened
-/// without the other.
+/// Creates an empty log and records its checksum salt in the tables. From then on, the log and the
+/// tables can only be opened together.
 fn begin_log(
     dir: &DataDir,
     tables: &dyn Tables,
@@ -305,8 +305,8 @@ fn accept_loss(
     Ok(opening)
 }
 
-/// Returns the number of the store startup during which the newest message was put. It is a lower
-/// bound for the startup count, which may have been lost.
+/// Returns the store's startup count at the time when its newest message was put. This serves as a
+/// lower bound if the stored startup count was lost.
 fn last_opening_with_messages(engine: &Engine) -> u32 {
     let mut bodies = engine.view().scan(Space::Body, &[], PAST_ALL_KEYS);
     let last = bodies.next_back().and_then(Result::ok);

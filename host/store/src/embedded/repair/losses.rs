@@ -60,8 +60,8 @@ pub(crate) struct Losses {
     pub(crate) messages: BTreeMap<u64, Option<QueueNo>>,
     /// The row keys of the idempotency keys that belong to lost messages.
     pub(crate) keys: Vec<Key>,
-    /// A queue number higher than any that an idempotency key refers to, so that a new queue does
-    /// not inherit old keys.
+    /// A queue number above all those that stored idempotency keys refer to. Numbering new queues
+    /// from here keeps them from inheriting old keys.
     pub(crate) next_queue: QueueNo,
 }
 
@@ -142,8 +142,8 @@ impl LossScan<'_> {
         Ok(())
     }
 
-    /// Returns whether a message may have been lost without a trace, leaving only its idempotency
-    /// key.
+    /// Returns whether a message may have been lost with no remaining evidence other than its
+    /// idempotency key.
     fn may_miss_messages(&self, suspects: &SuspectKeyspaces) -> bool {
         let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
         let found = self.intact.len() + self.losses.messages.len();

@@ -18,8 +18,8 @@ use crate::embedded::index::lookup::read_parts;
 /// The keyspaces that index messages. Each stored message has exactly one entry in one of them.
 pub(crate) const INDEXES: [Space; 3] = [Space::Ready, Space::Group, Space::Place];
 
-/// Calls `visit` for each row in a key range, skipping damaged rows. Any other read failure is
-/// returned as an error, because it does not justify dropping the row.
+/// Calls `visit` for each row in a key range, skipping damaged rows. Other read failures are
+/// returned as errors, because the row may still be intact.
 pub(crate) fn scan_rows<T: DeserializeOwned>(
     engine: &Engine,
     view: &View,
@@ -123,9 +123,10 @@ pub(crate) fn scan_bodies(
     Ok(rows)
 }
 
-/// Reconstructs the ids of messages whose bodies are lost. An id is an origin and a sequence
-/// number. The indexes store only the sequence number, but all messages put between two restarts
-/// share one origin.
+/// Reconstructs the ids of messages whose bodies are lost.
+///
+/// An id consists of an origin and a sequence number, but the indexes store only the sequence
+/// number. The origin is taken from another message that was put between the same two restarts.
 #[derive(Default)]
 pub(crate) struct Origins(BTreeMap<u64, u32>);
 

@@ -224,9 +224,11 @@ impl Verdict {
     }
 }
 
-/// Compares the sequence numbers of bodies with those of index entries in constant memory, although
-/// they arrive in different orders. Each bucket adds the hashes of one side and subtracts the
-/// other's, so it is 0 if they agree.
+/// Checks in constant memory that the message bodies and the index entries have the same set of
+/// sequence numbers, in any order.
+///
+/// Each bucket adds the hashes from one set and subtracts those from the other, so it is 0 if the
+/// sets agree.
 struct Balance(Vec<i64>);
 
 impl Balance {

@@ -24,15 +24,16 @@ const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The approximate size of a message in a base snapshot, excluding its body, in bytes.
 const MESSAGE_BYTES: u64 = 96;
 
-/// The number of log layers that pruning keeps. It is more than a host replays after a restart.
+/// The amount of shared log that pruning keeps, in layers (flush-sized spans). It exceeds the
+/// amount that a host replays after a restart.
 const LAYERS_KEPT: u64 = LAYERS_TO_WAIT as u64 + 1;
 
-/// The number of steps that the snapshot writer skips after a failure.
+/// The number of periodic runs that the snapshot writer skips after a failure.
 const STEPS_AFTER_FAILURE: u32 = 10;
 
-/// The key of the roster note with which a follower requests a new base snapshot, because it cannot
-/// read the log or the current snapshot. The note's value is the log entry that the snapshot must
-/// include.
+/// The key of the status note with which a follower requests a new base snapshot. A follower does
+/// so if it cannot read the log or the current snapshot. The note's value is the number of the log
+/// entry that the snapshot must include.
 pub(crate) const WANTED: &str = "wants-base";
 
 pub(crate) struct BaseSnapshotWriter {
@@ -215,7 +216,8 @@ pub(crate) fn digest(engine: &Engine) -> Result<(Position, u32), StoreError> {
 /// Encodes all rows in parts of about `part_bytes` and passes each part to `take`.
 ///
 /// Fails if a row has a wrong checksum or if the number of messages differs from the queues'
-/// counts, because a bad snapshot would replace the log that could repair it.
+/// counts. A bad snapshot must not be published, because the log entries needed to repair it would
+/// then be pruned.
 fn each_part(
     engine: &Engine,
     view: &View,

@@ -47,8 +47,8 @@ pub struct Follower {
     copy: LocalCopy,
     log: Arc<SharedLog>,
     candidate: Candidate,
-    /// The number of the last log entry at the first poll. The tables may already contain rows up
-    /// to that entry.
+    /// The number of the shared log's last entry when this follower first polled. The local tables
+    /// may already contain rows up to that entry.
     first_end: Option<u64>,
     /// The reason given in this follower's most recent attempt to claim the lease.
     reason: Option<Reason>,

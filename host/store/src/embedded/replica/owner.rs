@@ -112,8 +112,8 @@ pub(crate) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitErr
     (bytes > max).then_some(CommitError::TooLarge { bytes, max })
 }
 
-/// Returns whether rebuilding the local copy may fix the damage. A damaged row that survives one
-/// rebuild must come from the shared log, so every other host would have it too.
+/// Returns whether rebuilding the local copy may fix the damage. If a row is still damaged after
+/// one rebuild, the damage is in the shared log, and rebuilding again would not help.
 fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
     damage.starts_with(BAD_BLOCK)
         || !std::mem::replace(&mut log.member.host_state.lock().has_replaced_copy, true)
@@ -128,8 +128,8 @@ fn distrust_copy(dir: &DataDir, log: &SharedLog) {
 }
 
 impl StoreState {
-    /// Renews the lease if a heartbeat is due. Only the committer calls this, so that a stuck
-    /// committer loses the lease.
+    /// Renews the lease if a heartbeat is due. Only the commit thread calls this, so that a host
+    /// whose commits are stuck loses the lease.
     pub(crate) fn renew_lease(&self) {
         let Some(log) = &self.shared_log else { return };
         if self.stop_reason() == Some(StopReason::Moved) || !log.renew() {
@@ -143,8 +143,8 @@ impl StoreState {
         }
     }
 
-    /// Returns whether a flush or the database has run out of space, which the local disk's free
-    /// space may not show.
+    /// Returns whether a flush or a database write has failed for lack of space. This can happen
+    /// even while the local disk reports free space.
     pub(crate) fn lacks_room(&self) -> bool {
         let log = self.shared_log.as_ref();
         self.maintenance.has_flush_failed() || log.is_some_and(|log| log.refusal.is_database_full())
