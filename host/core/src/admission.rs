@@ -23,7 +23,7 @@ pub const STARVED_AFTER: Millis = 1_000;
 
 /// The resources reserved for one task. Return it with [`Ledger::give_back`]; do not drop it.
 #[derive(Debug)]
-#[must_use = "a grant that is not given back is lost to the ledger"]
+#[must_use = "a grant must be returned to the ledger, or its resources stay reserved"]
 pub struct Grant {
     id: u64,
     demand: Demand,
@@ -180,7 +180,11 @@ impl Ledger {
     pub fn give_back(&mut self, mut grant: Grant) {
         grant.returned = true;
         let own = self.grants.remove(&grant.id);
-        debug_assert!(own.is_some(), "grant {} is of another ledger", grant.id);
+        debug_assert!(
+            own.is_some(),
+            "grant {} belongs to another ledger",
+            grant.id
+        );
         self.in_use = self.in_use.less(own.unwrap_or_default());
     }
 

@@ -235,7 +235,7 @@ pub fn uncharged(
 #[must_use]
 pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     let reason = DeadLetterReason::Backout(Outcome::BackedOut);
-    let detail = "it was parked until a backout or dead-letter queue could take it";
+    let detail = "the message was parked until a backout or dead-letter queue could take it";
     match leave(case, case.attempts, reason, (detail, None)) {
         Decision::Settle(moved @ Disposition::Move { .. }) => Some(moved),
         _ => None,

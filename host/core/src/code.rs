@@ -280,7 +280,7 @@ codes! {
 /// The error for a code that this version does not know. A client should fall back on the HTTP
 /// status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the code is not one that this version knows; update oncue")]
+#[error("this version does not know the error code; update oncue")]
 pub struct UnknownCode;
 
 impl FromStr for Code {

@@ -83,7 +83,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     percent_decode(bytes)
         .decode_utf8()
         .map(Cow::into_owned)
-        .map_err(|_bytes| "is not UTF-8; write other bytes as % and two digits".to_owned())
+        .map_err(|_bytes| {
+            "is not UTF-8; percent-encode other bytes as % and two hex digits".to_owned()
+        })
 }
 
 #[cfg(test)]

@@ -246,7 +246,7 @@ impl HomeChange<'_> {
     pub fn refusal(&self, queue: &QueueName, own: &str) -> Option<String> {
         Some(match (self.before, self.after) {
             _ if self.is_moving => {
-                "cannot change while the queue moves; wait for the end".to_owned()
+                "cannot change while the queue moves; wait until it has finished moving".to_owned()
             }
             (None, Some(after)) if self.depth > 0 => format!(
                 "would strand {} here; use \"oncue queue move {queue} --to {after}\"",
@@ -262,7 +262,8 @@ impl HomeChange<'_> {
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "is \"{before}\", and puts that wait for that channel would be overtaken; try \
-                 again when they have left and no handler that may put to the queue is running"
+                 again when they have been delivered and no handler that may put to the queue is \
+                 running"
             ),
             _ => return None,
         })

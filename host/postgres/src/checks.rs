@@ -110,7 +110,10 @@ fn sync(row: &Row) -> Found {
             format!("{name} is off: a power cut can lose acknowledged messages"),
             Some("turn it on in postgresql.conf"),
         ),
-        None => ("commits wait for the disk".to_owned(), None),
+        None => (
+            "commits are synced to disk before they are acknowledged".to_owned(),
+            None,
+        ),
     }
 }
 
@@ -150,7 +153,10 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
             Some("turn it on in postgresql.conf"),
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (
-            format!("a snapshot is held for {age} transactions, and the database grows"),
+            format!(
+                "a snapshot has been open for {age} transactions, so vacuum cannot free space and \
+                 the database grows"
+            ),
             Some(END_SNAPSHOT),
         ),
         (true, _) => ("autovacuum is on".to_owned(), None),
@@ -160,7 +166,7 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
 fn log(row: &Row) -> Found {
     match row.get("logs_values") {
         true => (
-            "statements are logged with their values, which hold whole messages".to_owned(),
+            "statements are logged with their values, which contain whole messages".to_owned(),
             Some("ALTER ROLE user SET log_parameter_max_length = 0"),
         ),
         false => (

@@ -95,9 +95,10 @@ fn of_server(error: &DbError) -> io::Error {
             ErrorKind::Other,
             "turn default_transaction_read_only off, or name the primary in --store",
         ),
-        SqlState::TOO_MANY_CONNECTIONS => {
-            (ErrorKind::Other, "allow eight connections for each host")
-        }
+        SqlState::TOO_MANY_CONNECTIONS => (
+            ErrorKind::Other,
+            "configure the database to allow eight connections for each host",
+        ),
         SqlState::UNDEFINED_TABLE => (
             ErrorKind::Other,
             "the store's tables are missing; restore them",

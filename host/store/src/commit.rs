@@ -9,7 +9,7 @@ use oncue_core::unit_of_work::{Chain, Receipt, Unit};
 use crate::CommitError;
 
 /// A pending commit. Await it, or call [`Commit::wait`] on a thread that may block.
-#[must_use = "a commit that nobody waits for may have been refused"]
+#[must_use = "a commit may be refused, so its result must be checked"]
 #[derive(Debug)]
 pub struct Commit(CommitState);
 

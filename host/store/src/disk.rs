@@ -60,7 +60,7 @@ impl Directory {
     /// the files there belong to another store.
     fn file(&self, name: &str) -> io::Result<PathBuf> {
         if is_displaced(&self.handle, &self.path) {
-            let why = "its directory was deleted, moved or replaced";
+            let why = "the store's directory was deleted, moved or replaced";
             return Err(io::Error::new(io::ErrorKind::NotFound, why));
         }
         Ok(self.path.join(name))

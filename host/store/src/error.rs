@@ -34,7 +34,7 @@ pub enum StoreError {
     /// The request to take messages was interrupted after skipping many expired ones, and must be
     /// repeated. The embedded store repeats it internally, so callers never see this error.
     #[doc(hidden)]
-    #[error("the take is unfinished; repeat it [store-busy]")]
+    #[error("the search for messages was interrupted; repeat the request [store-busy]")]
     Unfinished,
     /// The store is closed, or a read failed for a reason other than corruption.
     #[error("the store cannot be read: {0} [store-stopped]")]

@@ -60,7 +60,10 @@ pub fn contain<T>(work: impl FnOnce() -> T) -> thread::Result<T> {
 /// # Panics
 /// Panics fatally if a panic escapes from the loop.
 pub fn run_jobs(jobs: impl FnOnce()) {
-    assert!(contain(jobs).is_ok(), "a panic has ended the thread's loop");
+    assert!(
+        contain(jobs).is_ok(),
+        "a panic has ended the thread's main loop"
+    );
 }
 
 /// Makes a panic fatal in a background task that the process cannot do without.

@@ -35,16 +35,18 @@ alarms! {
         "run oncue explain {name} to see why; alarm-oldest sets the age limit";
     /// Messages are waiting, and none was taken within the service interval.
     ServiceInterval = "service-interval",
-        "check its tasks (oncue tasks --queue {name}) and whether its consumers are running";
+        "check the queue's tasks (oncue tasks --queue {name}) and whether its consumers are \
+         running";
     /// The queue is nearly full.
     DepthHigh = "depth-high",
-        "drain it faster (max-tasks), or raise max-depth; alarm-depth-high sets the level";
+        "drain the queue faster (raise max-tasks), or raise max-depth; alarm-depth-high sets the \
+         level";
     /// The queue has drained after being nearly full. This is only a notification.
     DepthLow = "depth-low",
         "no action is needed; the queue has room again";
     /// A put was refused because the queue is full.
     QueueFull = "queue-full",
-        "drain it or raise max-depth; puts are being refused";
+        "drain the queue or raise max-depth; puts are being refused";
     /// An error that needs an operator prevents tasks from starting.
     HeldByError = "held-by-error",
         "run oncue explain {name}; bind a process to the queue, or fix its plugin";
@@ -53,10 +55,10 @@ alarms! {
         "make room in the dead-letter queue, or name a backout queue";
     /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
-        "inspect them (oncue dlq list, oncue dlq show), then redrive or discard them";
+        "inspect the dead letters (oncue dlq list, oncue dlq show), then redrive or discard them";
     /// Dead letters from this queue wait in the dead-letter queue or in a backout queue.
     QueueDeadLetters = "queue-dead-letters",
-        "see why they failed (oncue dlq list --from {name}), then redrive or discard them";
+        "see why the messages failed (oncue dlq list --from {name}), then redrive or discard them";
     /// Attempts to process the queue's messages keep failing, and no attempt succeeds.
     QueueFailing = "queue-failing",
         "see the errors (oncue browse {name}) and fix their cause; to retry at once, run oncue \
@@ -64,7 +66,8 @@ alarms! {
     /// The queue has waiting or in-flight messages but completes none, and no other alarm explains
     /// why.
     NoProgress = "no-progress",
-        "check its tasks (oncue tasks --queue {name}) or its consumers; alarm-oldest sets the time";
+        "check the queue's tasks (oncue tasks --queue {name}) or its consumers; alarm-oldest sets \
+         the time limit";
     /// Alarm notifications cannot be put to a queue that is configured to receive them.
     AlarmsUndelivered = "alarms-undelivered",
         "enable put, make room or raise max-message-length (oncue queue show {name})";
@@ -80,9 +83,9 @@ alarms! {
         "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
-        "free disk space or inodes, for a shared store also the database's; after a disk error \
-         check the disk and restart the host; if the store is missing, put it back or restore a \
-         backup";
+        "free disk space or inodes (for a shared store, also on the database server); after a disk \
+         error, check the disk and restart the host; if the store is missing, put it back or \
+         restore a backup";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
@@ -100,27 +103,28 @@ alarms! {
          its messages";
     /// A target's circuit breaker is open because most calls fail, so its queues wait.
     CircuitOpen = "circuit-open",
-        "see why (oncue tasks --failed); the circuit closes when a probe succeeds; to probe now, \
-         run oncue target probe {name}";
+        "see why calls fail (oncue tasks --failed); the circuit closes when a probe succeeds; to \
+         probe now, run oncue target probe {name}";
     /// Messages are waiting, and no machine meets the requirements of their process.
     NoWorker = "no-worker",
         "start a worker that fits, undo a drain, or change runs-on; oncue explain {name} says what \
          each machine lacks";
     /// A worker disappeared without a clean shutdown.
     WorkerLost = "worker-lost",
-        "start it again, or fix its connection to the host; this clears after an hour, or when \
-         the worker is drained";
+        "restart the worker, or fix its connection to the host; this alarm clears after an hour, \
+         or when the worker is drained";
     /// A channel stopped because of an error.
     ChannelStopped = "channel-stopped",
         "oncue explain {name} says what is at risk; fix the cause and start the channel, or \
          reset it";
     /// A channel has been failing to deliver for a minute.
     ChannelRetrying = "channel-retrying",
-        "oncue explain {name} says why; its messages are kept, and delivery resumes automatically";
+        "oncue explain {name} says why the channel is failing; its messages are kept, and delivery \
+         resumes automatically";
     /// The receiving end of a channel has dead-lettered messages within the last hour.
     ChannelDeadLetters = "channel-dead-letters",
-        "at the receiving queue manager, inspect them (oncue dlq list), fix the cause and redrive \
-         them; until then, later messages of their groups become dead letters too";
+        "at the receiving queue manager, inspect the dead letters (oncue dlq list), fix the cause \
+         and redrive them; until then, later messages of their groups become dead letters too";
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
         "run oncue queue home {name} at the old home and fix the cause it reports, or cancel the \
@@ -141,14 +145,15 @@ alarms! {
         "read that host's log; check its disk, its load and its connection to the database";
     /// A host disappeared without a clean shutdown.
     HostSilent = "host-silent",
-        "start it again, or fix its connection to the database; it is removed from the list after \
-         an hour";
+        "restart that host, or fix its connection to the database; it is removed from the list of \
+         hosts after an hour";
     /// A running host could not forward requests to another.
     HostUnreachable = "host-unreachable",
-        "check advertise, the certificate, ca-file and auth of both hosts, and the network";
+        "check the network, and the certificate and the advertise, ca-file and auth settings of \
+         both hosts";
     /// Running hosts share a name.
     DuplicateHostName = "duplicate-host-name",
-        "restart one of them with another host-name";
+        "restart one of the hosts with a different host-name";
     /// An unplanned failover happened within the last hour.
     UnplannedTakeover = "unplanned-takeover",
         "find the cause in the logs of the last owner and the database; this clears after an hour";
@@ -158,10 +163,12 @@ alarms! {
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
-        "fix the cause on that host; until then it takes over last, and hands over when it can";
+        "fix the cause on that host; until then it is the last choice for a failover, and hands \
+         the store over as soon as another host is ready";
     /// The database of a shared store rejects commits.
     DatabaseRefusing = "database-refusing",
-        "fix the cause in the database; the owner tests it every second and resumes by itself";
+        "fix the cause in the database; the host that owns the store retries every second and \
+         resumes automatically";
     /// More than one of the listed database servers accepts writes.
     DatabaseSplit = "database-split",
         "stop the old primary, or make it a standby";

@@ -213,13 +213,15 @@ impl Progress {
     ) -> String {
         let (here, there) = (self.confirmed.number, theirs.last.number);
         let fact = match cause {
-            StopCause::SenderRestored => "this store has a new origin: it was restored or repaired",
+            StopCause::SenderRestored => {
+                "this store's identity has changed: it was restored or repaired"
+            }
             StopCause::ReceiverRestored => {
-                "the receiving store has a new origin: it was restored, recreated or repaired, \
-                 which may have dropped any batch"
+                "the receiving store's identity has changed: it was restored, recreated or \
+                 repaired, which may have dropped any batch"
             }
             StopCause::OtherSender => {
-                "a store of another origin has sent under this name: this one is new, or two \
+                "a different store has sent messages under this name: this store is new, or two \
                  queue managers share a name"
             }
             StopCause::Gap => {
@@ -240,7 +242,7 @@ impl Progress {
             false => String::new(),
         };
         let doubled = match self.doubts_backlog(cause, theirs) {
-            true => "messages from before this host's start",
+            true => "messages put before this host started",
             false => "a batch in doubt",
         };
         format!(

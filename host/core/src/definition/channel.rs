@@ -158,7 +158,8 @@ attributes! {
     token_secret = token_secret: String, "token-secret", Text { max: MAX_NAME_LENGTH }, "",
         "The name of the secret that holds a token of the other queue manager.";
     ca_file = ca_file: String, "ca-file", TEXT, "",
-        "A PEM file with the CA certificates to trust. If empty, the host's are used.";
+        "A PEM file with the CA certificates to trust. If empty, the host's CA certificates are \
+         used.";
     insecure = insecure: bool, "insecure", Switch { yes: "on", no: "off" }, "off",
         "Whether plain HTTP is allowed to another machine.";
     transmission_queue = transmission_queue: Option<QueueName>, "transmission-queue",

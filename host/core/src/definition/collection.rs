@@ -198,7 +198,7 @@ impl TextTable {
             ));
         }
         if self.environment && key.contains('=') {
-            reader.fault("has = in its name; an environment cannot hold that, rename it");
+            reader.fault("has = in its name, which an environment variable cannot have; rename it");
         }
         match value {
             Raw::Text(text) if text.len() > MAX_VALUE => {
@@ -206,7 +206,9 @@ impl TextTable {
                 None
             }
             Raw::Text(text) if self.environment && text.contains('\0') => {
-                reader.fault("holds a NUL; an environment cannot hold that, remove it");
+                reader.fault(
+                    "holds a NUL byte, which an environment variable cannot contain; remove it",
+                );
                 None
             }
             Raw::Text(text) => Some(text.clone()),

@@ -165,8 +165,8 @@ impl ProcessAttributes {
             faults.push(Fault::new("deadline", message));
         }
         if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
-            let message =
-                "has both host and worker, and no machine is both; leave it empty for any";
+            let message = "has both host and worker, and no machine is both; leave it empty to run \
+                on any machine";
             faults.push(Fault::new("runs-on", message));
         }
         faults
@@ -233,7 +233,7 @@ attributes! {
         Integer { min: 1, max: MAX_TABLE_ELEMENTS }, "20000",
         "The limit on the total table elements of one instance.";
     deadline = deadline: u64, "deadline", Millis { min: 1, max: MAX_DEADLINE }, "30s",
-        "How long one message may take, waits included.";
+        "The time limit for handling one message, including time spent waiting.";
     task_deadline = task_deadline: u64, "task-deadline", Millis { min: 1, max: MAX_TASK_DEADLINE },
         "5m", "How long one task may take, over all its messages.";
     log_limit = log_limit: u64, "log-limit",
@@ -247,16 +247,16 @@ attributes! {
     max_handles = max_handles: u32, "max-handles", UNIT_COUNT, "10000",
         "How many resource handles a handler may hold at a time.";
     max_unit = max_unit: u32, "max-unit", UNIT_COUNT, "10000",
-        "In the trigger style, how many messages one unit of work may get.";
+        "How many messages a trigger-style handler may get in one unit of work.";
     reuse = reuse: u32, "reuse", Integer { min: 1, max: MAX_REUSE }, "1",
         "How many messages one instance handles. A higher value is faster, but state may leak \
          from one \
          message to the next.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "1",
-        "In the message style, how many messages share one commit.";
+        "How many messages of a message-style handler share one commit.";
     prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
         "The maximum number of messages sent at once to a task on a worker. A slow handler gets \
-         fewer, and one with grants.http gets one.";
+         fewer. A handler with grants.http gets one message at a time.";
     output = output: Option<QueueName>, "output", OptionalName, "",
         "In the command and wasi-http styles, the queue that receives stdout or the response as a \
          message. If empty, the output goes to the message's reply queue, or else to the log.";

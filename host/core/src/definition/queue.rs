@@ -82,7 +82,7 @@ pub struct QueueAttributes {
     pub hop_limit: u8,
     /// How long an idempotency key is remembered, in milliseconds. Zero disables deduplication.
     pub idempotency_window: u64,
-    /// How long after its put a message may still be deferred, milliseconds.
+    /// How long a message may keep being deferred after its first deferral, in milliseconds.
     pub defer_max_age: u64,
     /// How long an external consumer counts as active after its last get, in milliseconds.
     pub input_linger: u64,
@@ -301,18 +301,17 @@ attributes! {
         "The order of gets: by priority and then arrival, or by arrival alone.";
     hop_limit = hop_limit: u8, "hop-limit", Integer { min: 1, max: MAX_HOP_LIMIT }, "16",
         "How many handlers a message may pass through. A put beyond the limit becomes a dead \
-         letter, which ends a loop. It applies only at a queue with a process or towards another \
-         queue manager; 255 \
-         turns it off for handlers.";
+         letter, which ends a loop. The limit applies only to queues with a process and to puts to \
+         another queue manager. 255 turns it off for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
         "How long an idempotency key is remembered. 0s turns it off.";
     defer_max_age = defer_max_age: u64, "defer-max-age", Millis { min: 1, max: MAX_AGE }, "1d",
-        "How long after its put a message may still be deferred by its handler without an attempt \
-         being counted.";
+        "How long a handler may keep deferring a message, from its first deferral. If it defers \
+         the message after that, the message moves to the backout queue.";
     input_linger = input_linger: u64, "input-linger", Millis { min: 0, max: MAX_INTERVAL }, "2s",
         "How long an external consumer counts as active after its last get. During that time, a \
-         first trigger starts no task.";
+         trigger of type first starts no task.";
     schedule = schedule: Option<Box<Schedule>>, "schedule", OptionalSchedule, "",
         "Times at which the queue manager itself puts a message: a cron expression with a time \
          zone (UTC if none is named), or a table of cron, zone, missed, overlap, body, \
@@ -354,8 +353,8 @@ attributes! {
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
         "The longest time between probes.";
     target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
-        "With the breaker on, how long a failing message keeps its last attempt while no other \
-         message shows whether the target works.";
+        "With the circuit breaker on, how long a failing message's final attempt goes uncounted \
+         while it is unclear whether the target is down.";
     get = get: bool, "get", ENABLED, "enabled",
         "Whether gets are allowed. While they are disabled, no task starts.";
     put = put: bool, "put", ENABLED, "enabled",

@@ -97,8 +97,8 @@ fn wrong_types_and_ranges_are_refused() {
             "\"grants.put.2\" is 7; use a string",
             "\"grants.get\" is \"orders\"; use a list of queue names, in which * matches any \
              characters",
-            "\"grants.environment.A=B\" has = in its name; an environment cannot hold that, rename \
-             it",
+            "\"grants.environment.A=B\" has = in its name, which an environment variable cannot \
+             have; rename it",
             "\"grants.http.1\" is \"https://a.b/c\", which has a path or query; end it after the \
              host or port, because a grant covers all paths",
         ],

@@ -144,7 +144,9 @@ impl fmt::Display for Unfit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::LacksLabel(label) => write!(f, "lacks the label \"{label}\""),
-            Self::QueueWithheld => f.write_str("has a token without the right work on this queue"),
+            Self::QueueWithheld => {
+                f.write_str("has a token without the work permission for this queue")
+            }
             Self::SecretWithheld(name) => write!(f, "has a token without the secret \"{name}\""),
             Self::TooSmall(Shortage::Slots { .. }) => f.write_str("has no task slots"),
             Self::TooSmall(Shortage::Fuel { wanted, free }) => {

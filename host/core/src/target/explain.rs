@@ -80,7 +80,7 @@ impl Target {
         };
         let next = match outage.probe {
             Some(task) => format!("task {task} probes now"),
-            None if outage.next_probe <= now => "the next message will probe".to_owned(),
+            None if outage.next_probe <= now => "the next message will probe the target".to_owned(),
             None => format!("next probe in {}", coarse(outage.next_probe.since(now))),
         };
         format!(

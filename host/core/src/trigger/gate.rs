@@ -131,7 +131,10 @@ impl Gate {
             serves_owed,
         };
         let before = self.indicator.insert(task, entry);
-        assert!(before.is_none(), "task {task} sets the indicator twice");
+        assert!(
+            before.is_none(),
+            "task {task} is recorded as starting twice"
+        );
         self.starting += 1;
     }
 

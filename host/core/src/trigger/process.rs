@@ -178,7 +178,7 @@ pub fn finish(
     now: Timestamp,
 ) -> Trace {
     let known = entry.gate.lower(task, end, &entry.attributes, now);
-    debug_assert!(known, "task {task} ended without an indicator");
+    debug_assert!(known, "task {task} ended but was not recorded as running");
     ledger.give_back(grant);
     std::iter::once(Step::ClearIndicator).collect()
 }

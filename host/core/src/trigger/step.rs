@@ -145,7 +145,7 @@ impl Trace {
     pub fn pass(&mut self, step: Step) {
         debug_assert!(
             self.length < MAX_TRACE,
-            "a trace longer than any path: {self}"
+            "the trigger trace has too many steps: {self}"
         );
         if let Some(next) = self.steps.get_mut(self.length) {
             *next = step;

@@ -130,7 +130,7 @@ impl Term {
 
     pub(super) fn settle(&mut self, connection: &mut dyn Connection) -> Appended {
         let Some(doubt) = self.doubt.take() else {
-            return Appended::Absent(io::Error::other("no batch is in doubt"));
+            return Appended::Absent(io::Error::other("no batch has an unknown outcome"));
         };
         match self.recover(connection, Some(&doubt)) {
             Some(true) => self.advance(doubt.position, doubt.bytes),
@@ -217,7 +217,7 @@ impl Term {
         let mut host_state = self.member.host_state.lock();
         let carry = host_state.carry.take();
         host_state.caught_up = self.member.clock.stopwatch();
-        host_state.report.trouble = Some("it is closing the store".to_owned());
+        host_state.report.trouble = Some("the host is closing the store".to_owned());
         drop((host_state, carry));
         self.member.report_cause(Condition::DatabaseRefusing, None);
         self.member.set_role(Role::Waiting(why.to_owned()));

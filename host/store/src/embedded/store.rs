@@ -150,7 +150,7 @@ impl Store for EmbeddedStore {
         match first {
             Ok(first) => first.map(|(time, _, _)| Timestamp(time)),
             Err(error) => {
-                tracing::warn!(%error, "could not read the next due time");
+                tracing::warn!(%error, "could not read when the next message is due");
                 None
             }
         }

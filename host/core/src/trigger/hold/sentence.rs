@@ -38,8 +38,8 @@ impl HoldReason {
     fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
-            Self::Moving => f.write_str("it is moving to another home"),
-            _ => f.write_str("its process may use a queue that is moving to another home"),
+            Self::Moving => f.write_str("the queue is moving to another home"),
+            _ => f.write_str("the queue's process may use a queue that is moving to another home"),
         }
     }
 
@@ -161,7 +161,7 @@ impl HoldReason {
             ),
             Self::RateLimited(target) => write!(
                 f,
-                "target \"{target}\" gets messages as fast as target.rate allows"
+                "target \"{target}\" already gets messages as fast as target.rate allows"
             ),
             Self::CircuitOpen(target) => write!(
                 f,
@@ -247,7 +247,7 @@ impl fmt::Display for HoldReason {
                 "the store has stopped writing, because its disk is full (free some space) or a \
                  sync failed (restart the host); oncue status says which",
             ),
-            Self::Draining => f.write_str("the host is stopping and starts nothing new"),
+            Self::Draining => f.write_str("the host is stopping and starts no new tasks"),
         }
     }
 }

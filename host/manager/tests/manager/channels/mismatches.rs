@@ -110,7 +110,7 @@ fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent()
     let mut berlin = restored(&berlin);
     paris.start();
     paris.send_to(&mut berlin);
-    assert_stopped(&mut paris, "receiver-restored", "new origin");
+    assert_stopped(&mut paris, "receiver-restored", "identity has changed");
     paris.reset(Resend);
     paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
@@ -125,7 +125,7 @@ fn a_restored_receiver_does_not_hide_that_the_sender_is_behind() {
     paris.send_to(&mut berlin);
     let mut berlin = restored(&berlin);
     copy.send_to(&mut berlin);
-    assert_stopped(&mut copy, "receiver-restored", "before this host's start");
+    assert_stopped(&mut copy, "receiver-restored", "before this host started");
     assert_eq!(copy.reset(SetAside), 1);
     copy.send_to(&mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);
@@ -247,5 +247,5 @@ fn a_ping_that_finds_a_mismatch_stops_an_idle_channel_for_its_reset() {
     paris.send_to(&mut berlin);
     assert!(paris.rig.drive(ping).unwrap().mismatch.is_some());
     paris.send_to(&mut berlin);
-    assert_stopped(&mut paris, "receiver-restored", "new origin");
+    assert_stopped(&mut paris, "receiver-restored", "identity has changed");
 }

@@ -26,7 +26,7 @@ fn explain_says_what_each_machine_lacks_until_one_fits() {
         it.offer.capacity.memory = 1 << 20;
         (it.rights.queues, it.rights.secrets) = (patterns("other"), patterns("other"));
     });
-    explains(rig, "without the right work on this queue");
+    explains(rig, "without the work permission for this queue");
     worker.change(rig, |it| it.rights.queues = patterns("q"));
     explains(rig, "without the secret \"key\"");
     assert!(!worker.seat.has_changed());

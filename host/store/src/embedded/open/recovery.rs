@@ -284,7 +284,9 @@ fn accept_loss(
         engine.tables.set_newest_batch(space, end).map_err(disk)?;
     }
     if dir.archive.lines().is_empty() {
-        tracing::warn!("no counted message is missing; omit --accept-loss at the next start");
+        tracing::warn!(
+            "no message is missing from the queues' counts; omit --accept-loss at the next start"
+        );
     }
     let format = FormatRow {
         version: FORMAT,

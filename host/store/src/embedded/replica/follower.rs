@@ -183,16 +183,18 @@ impl Follower {
 
     /// Returns the copy's log position and a checksum of all its rows, for comparing two copies.
     pub fn digest(&self) -> Result<(Position, u32), StoreError> {
-        let filling = || StoreError::Unavailable("the copy is being filled".to_owned());
+        let filling = || {
+            StoreError::Unavailable("the local copy is being loaded from the database".to_owned())
+        };
         base_snapshot::digest(self.copy.engine().ok_or_else(filling)?)
     }
 
     fn obstacle(&self) -> Option<String> {
         let dir = &self.copy.dir;
         match &self.copy.stage {
-            CopyState::Empty => Some("its copy is being filled".to_owned()),
+            CopyState::Empty => Some("its copy of the store is being loaded".to_owned()),
             CopyState::Filling(it) => Some(format!(
-                "its copy is being filled: part {} of {}",
+                "its copy of the store is being loaded: part {} of {}",
                 it.next_part, it.base.parts
             )),
             CopyState::Complete(_) => (!self.is_claimed
@@ -336,8 +338,9 @@ impl Follower {
             Ok(findings) => Ok(findings.end.number >= self.log.readable()),
             Err(error) => match mismatch(&error) {
                 Some(Mismatch::Unreadable(number)) if in_base(*number) => {
-                    self.copy
-                        .discard("the log entries that it needs have been pruned or are damaged");
+                    self.copy.discard(
+                        "the log entries that this host needs have been pruned or are damaged",
+                    );
                     Ok(false)
                 }
                 Some(Mismatch::Unreadable(number)) => {

@@ -58,7 +58,7 @@ impl EmbeddedStore {
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
-            tracing::debug!(%error, "could not write the queues' cursors");
+            tracing::debug!(%error, "could not save the queues' index positions");
             is_cut_off = true;
         }
         log.release();
@@ -135,7 +135,7 @@ impl StoreState {
         if self.stop_reason() == Some(StopReason::Moved) || !log.renew() {
             self.stop(StopReason::Moved);
         } else if log.member.is_confirmed() && self.clear_stop(StopReason::Unconfirmed) {
-            tracing::info!("the lease is confirmed again");
+            tracing::info!("this host has renewed its lease on the store again");
             match self.lacks_room() {
                 true => self.stop(StopReason::Full),
                 false => self.check_disk_space(),

@@ -43,7 +43,8 @@ impl SalvagedCopy {
         original.refuse_own_log()?;
         let disk = |error| original.disk_error(error);
         let incomplete = || {
-            let what = "this copy was still being filled; try the copy of another host";
+            let what =
+                "this copy was still being loaded from the database; try the copy of another host";
             original.beyond_repair(what.to_owned())
         };
         if !path.join(TABLES_FOLDER).exists() {
