@@ -82,15 +82,15 @@ pub struct ManagerConfig {
     pub keeps_expired_dead_letters: bool,
     /// The path of the in-flight file, or `None` for a manager without a data directory.
     pub in_flight: Option<PathBuf>,
-    /// Replaces the in-flight file in a simulation, with the result of [`Manager::in_flight`] from
-    /// the previous run.
+    /// The in-flight messages of the previous run, as returned by [`Manager::in_flight`].
+    /// Simulations use this instead of the in-flight file.
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
     /// This host's membership in a shared store. The host must be the store's owner.
     pub member: Option<Arc<Member>>,
     /// The transport to other managers. Without it, channels retry forever.
     pub channel_link: Option<Arc<dyn ChannelLink>>,
-    /// The time after a start or a store outage in which no consumer's lease expires, in
-    /// milliseconds. It lets acks that other hosts have buffered arrive first.
+    /// The grace period after startup or a store outage during which consumers' leases do not
+    /// expire, in milliseconds. It gives acknowledgements buffered on other hosts time to arrive.
     pub lease_grace: Millis,
     /// The time without contact after which a worker is considered lost and its messages are
     /// redelivered, in milliseconds.
@@ -104,8 +104,8 @@ pub struct ManagerConfig {
     pub traces: Option<TraceConfig>,
     /// A test hook that observes handlers' operations. It is `None` in production.
     pub probe: Option<Arc<dyn Probe>>,
-    /// Whether a plugins directory will be read. Until it has been, a component that was not
-    /// reported counts as compiling rather than missing.
+    /// Whether a plugins directory will be scanned. Until the first scan ends, an unreported
+    /// component is treated as compiling rather than missing.
     pub awaits_plugins: bool,
 }
 
@@ -151,8 +151,8 @@ pub struct QueueManager {
 }
 
 impl Manager {
-    /// Opens and recovers a manager without running it, for tests that step the loop manually. See
-    /// also [`QueueManager::start`].
+    /// Opens and recovers a manager without running it, for tests that step the scheduler manually.
+    /// See also [`QueueManager::start`].
     ///
     /// # Errors
     /// The store cannot be read or written, or a stored definition is invalid.
@@ -222,7 +222,8 @@ impl Manager {
         Ok((manager, handle, plugin_commands))
     }
 
-    /// Returns the messages in flight, which would become suspects if the process crashed now.
+    /// Returns the messages in flight. If the process crashed now, they would be suspected of
+    /// causing the crash.
     #[must_use]
     pub fn in_flight(&self) -> Vec<(QueueName, MessageId)> {
         Vec::from_iter(self.marks().into_iter().map(|mark| (mark.queue, mark.id)))

@@ -50,8 +50,9 @@ impl From<ApiError> for Obstacle {
 /// prove that name.
 const UNVERIFIED: &str = "unverified.";
 
-/// The extra number and bytes of properties that an invalid message may keep beyond a put's limits.
-/// Managers add their own properties to messages that may already be at the limit.
+/// How far an invalid message may exceed the property limits of a put, as a number of properties
+/// and a size in bytes. The allowance is needed because managers add their own properties to
+/// messages that may already be at the limit.
 const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
 
 /// The validation errors and the remaining properties of a received message whose header is
@@ -61,7 +62,8 @@ struct Salvaged {
     properties: Vec<(String, String)>,
 }
 
-/// Makes invalid options valid, so that they can be stored. Returns `None` for valid ones.
+/// Repairs invalid put options so that the message can be stored. Returns `None` if the options are
+/// already valid.
 fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
     trace_headers::clean(&mut options.properties);
     let faults = Vec::from_iter(put::faults(options).iter().map(ToString::to_string));
@@ -193,10 +195,12 @@ impl<'a> Arrivals<'a> {
         Ok((put, faults))
     }
 
-    /// Returns where a redrive sends a dead letter that failed on the sender's queue `origin`.
+    /// Returns the queue to which a redrive sends a dead letter that failed on the sender's queue
+    /// `origin`.
     ///
-    /// A redrive uses this manager's channel tokens, so it must reach only a queue that the sender
-    /// could reach itself: one that its token covers, or one of its own.
+    /// A redrive uses this manager's channel tokens, so it must not reach a queue that the sender
+    /// could not reach itself. The target must be covered by the sender's token or be one of the
+    /// sender's own queues.
     fn redrive_target(&self, origin: &QueueName) -> QueueName {
         let here = self.shared.name_here(origin, self.from);
         if self.rights.queues.has(&here) {
@@ -212,9 +216,9 @@ impl<'a> Arrivals<'a> {
         origin.at(&marked.expect("a prefix and a shortened name make a valid name"))
     }
 
-    /// Rejects messages from the old home of a queue that is still arriving here. After a forced
-    /// move the old home forwards its remaining messages early, and they would bounce between the
-    /// managers until they hit the hop limit.
+    /// Rejects a message from a queue's old home while the queue is still being moved to this
+    /// manager. After a forced move, the old home forwards its remaining messages early. Without
+    /// this check, they would bounce between the two managers until they hit the hop limit.
     fn check_no_return(&self, queue: &QueueName) -> Result<(), ApiError> {
         let (homes, queue) = (&self.shared.homes, self.shared.localized(queue));
         match homes.is_used().then(|| homes.move_of(&queue)).flatten() {

@@ -27,8 +27,8 @@ pub(super) const BULK_PAGE: usize = 250;
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// Returns the period from the steady time `began` until now, in the wall-clock time that
-    /// browsed messages use.
+    /// Returns the period from `began` (a monotonic time) until now. The period is in wall-clock
+    /// time, like the timestamps of browsed messages.
     pub(super) fn wall_period_since(&self, began: Timestamp) -> Period {
         Period {
             after: self.shared.to_wall(began),
@@ -121,7 +121,7 @@ impl Messages<'_> {
     }
 }
 
-/// Returns whether a dead letter is marked as expired, and as resent.
+/// Returns a dead letter's two flags: whether it has expired, and whether it was resent.
 fn marks(message: &Message) -> Option<(bool, bool)> {
     let record = message.dead_letter.as_ref()?;
     Some((record.expired, record.resent))
@@ -188,8 +188,8 @@ pub(super) fn is_being_cleared(queue: &QueueState) -> bool {
 struct Clear<'a> {
     handle: &'a Handle,
     queue: &'a QueueName,
-    /// The first sequence number after the start of the clear. Messages from this number upward are
-    /// kept.
+    /// The sequence number of the first message put after the clear operation began. Messages from
+    /// this number upward are kept.
     end: Sequence,
     /// The start time of the clear. Messages that became dead letters later are kept.
     began: Timestamp,
@@ -274,7 +274,7 @@ struct BulkUnit<'a> {
     queue: &'a QueueName,
     held: ClaimedMessages<'a>,
     settles: Vec<(Message, Disposition)>,
-    /// The puts that replace messages which are moved to another manager.
+    /// The puts that forward messages whose destination queue is on another manager.
     puts: Vec<Put>,
     put_bytes: u64,
 }
@@ -296,7 +296,8 @@ impl<'a> BulkUnit<'a> {
         self.settles.push((message, disposition));
     }
 
-    /// Turns the last settle into a put, if it is a move to another manager's queue.
+    /// Converts the most recent settlement into a put if it moves a message to another manager's
+    /// queue.
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;
         if let Some((message, disposition)) = self.settles.last_mut()

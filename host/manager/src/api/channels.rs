@@ -15,10 +15,11 @@ use crate::contract::transfer::TransferAnswer;
 use crate::tasks::channel::Sender;
 
 impl Channels<'_> {
-    /// Returns every channel, and every manager that has sent to this one.
+    /// Lists all outgoing channels, and the remote managers that have sent messages to this
+    /// manager.
     ///
     /// # Errors
-    /// A failed read.
+    /// The store could not be read.
     pub fn list(self) -> Result<ChannelsView, ApiError> {
         let all = self.shared.channels.all();
         Ok(ChannelsView {
@@ -55,7 +56,7 @@ impl Channels<'_> {
     /// Alters a channel.
     ///
     /// # Errors
-    /// As [`Channels::define`], and `unknown-channel`.
+    /// Same as [`Channels::define`], or `unknown-channel`.
     pub async fn alter(
         self,
         name: ManagerName,
@@ -98,7 +99,7 @@ impl Channels<'_> {
     /// Makes a stopped channel continue from the receiver's position. This needs no connection.
     ///
     /// # Errors
-    /// As [`Channels::stop`], and `channel-not-stopped`.
+    /// Same as [`Channels::stop`], or `channel-not-stopped`.
     pub async fn reset(
         self,
         name: ManagerName,
@@ -117,8 +118,8 @@ impl Channels<'_> {
             .await
     }
 
-    /// Tests the connection, token, name and batch numbers. If the numbers disagree, the channel
-    /// compares them and stops.
+    /// Tests a channel's connection, token, manager name and batch numbers. If the sender's and
+    /// receiver's batch numbers differ, the channel runs its own comparison and stops.
     ///
     /// # Errors
     /// `unknown-channel`, or `channel-failed` with the reason.

@@ -302,7 +302,7 @@ impl DeadLetters<'_> {
 struct Selection {
     /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from.
     oldest: BTreeMap<Sequence, (MessageId, QueueName)>,
-    /// Counts the dead letters that were skipped.
+    /// The result that will be returned to the caller, with the counts of skipped dead letters.
     answer: DeadLettersDone,
 }
 

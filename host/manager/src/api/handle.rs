@@ -115,8 +115,8 @@ impl Handle {
         })
     }
 
-    /// Records that the host was asked to stop. If it is killed before it has stopped, the messages
-    /// in flight return without a failed attempt.
+    /// Records that a shutdown was requested. If the host is killed during the shutdown, the
+    /// messages in flight return to their queues without counting a failed attempt.
     pub fn stop_was_asked(&self) {
         self.shared.in_flight.clear_suspects();
     }
@@ -179,14 +179,15 @@ impl Handle {
         }
     }
 
-    /// Starts no more tasks, and waits until none runs. Clients are served as usual.
+    /// Stops starting new tasks and waits until all running tasks have ended. Client requests are
+    /// still served.
     pub async fn finish_tasks(&self) {
         self.shared.enter(Phase::HandingOver);
         self.shared.inbox.wake_loop();
         self.until_idle().await;
     }
 
-    /// Stops starting tasks, and makes waiting gets return.
+    /// Stops starting new tasks, and makes all waiting get requests return.
     pub fn drain(&self) {
         self.shared.enter(Phase::Draining);
         self.shared.inbox.wake_loop();
@@ -204,8 +205,9 @@ impl Handle {
         &self.shared.name
     }
 
-    /// Returns a handle for work that may outlive its client. A wait for plugins fails once
-    /// `client` is closed, so that no work begins long after the client gave up.
+    /// Returns a handle for a request that may outlive its client. Waiting for plugins to load
+    /// fails once `client` is closed, so that no work begins long after the client has
+    /// disconnected.
     #[must_use]
     pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
         Self {
@@ -228,7 +230,7 @@ impl Handle {
     }
 
     /// Applies a set of definitions in one atomic write, provided that the resulting changes equal
-    /// `agreed`.
+    /// the changes that the caller approved (`agreed`).
     ///
     /// # Errors
     /// Those of [`Handle::look_at_definitions`], `definitions-changed` if the changes differ, or a

@@ -27,20 +27,21 @@ use crate::scheduler::homes::mover::call;
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
 
 impl Homes<'_> {
-    /// Returns whether any queue has a `home`. This is cheap.
+    /// Returns whether any queue has a `home` attribute. The check is cheap.
     #[inline]
     #[must_use]
     pub fn in_use(self) -> bool {
         self.shared.homes.is_used()
     }
 
-    /// Returns the queue's home if that is another manager.
+    /// Returns the manager that stores the queue (its home), or `None` if the queue is stored
+    /// locally.
     #[must_use]
     pub fn elsewhere(self, queue: &QueueName) -> Option<ManagerName> {
         self.shared.home_elsewhere(queue)
     }
 
-    /// Returns this manager's attributes of a queue that has a `home`.
+    /// Returns the local attributes of a queue, if the queue has a `home` attribute.
     #[must_use]
     pub fn queue_with_home(self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
         let attributes = self.shared.look_up(queue, |it| it.attributes.load_full());
@@ -59,7 +60,8 @@ impl Homes<'_> {
         self.shared.no_channel(manager)
     }
 
-    /// Returns the homes to which no channel leads, each with one of its queues.
+    /// Returns the home managers that no channel connects to, each with one of the queues that it
+    /// stores.
     #[must_use]
     pub fn unreachable(self) -> BTreeMap<ManagerName, QueueName> {
         let mut homes = BTreeMap::new();
@@ -81,8 +83,8 @@ impl Homes<'_> {
         }
     }
 
-    /// Checks that an operation which cannot be forwarded may run on this manager. It may if the
-    /// queue's home is here, or if messages of the queue are still stored here.
+    /// Checks that an operation that cannot be forwarded may run on this manager. This is allowed
+    /// if this manager is the queue's home or still stores some of the queue's messages.
     ///
     /// # Errors
     /// `home-elsewhere`.
@@ -93,7 +95,8 @@ impl Homes<'_> {
         })
     }
 
-    /// Waits up to [`SWITCH_WAIT`] while a move refuses puts to one of the queues.
+    /// Waits up to [`SWITCH_WAIT`] while any of the queues refuses puts because it is switching to
+    /// a new home manager.
     pub async fn wait_for_switch(self, queues: &[QueueName]) {
         let homes = &self.shared.homes;
         let is_switching = |queue| self.shared.check_no_switch(queue).is_err();
@@ -112,7 +115,7 @@ impl Homes<'_> {
         }
     }
 
-    /// Returns where a queue lives, and the progress of its move.
+    /// Returns the manager that stores a queue, and the progress of any move to another manager.
     ///
     /// # Errors
     /// `unknown-queue`.
@@ -120,10 +123,11 @@ impl Homes<'_> {
         Ok(self.shared.home_view(&*self.handle.queue_state(queue)?))
     }
 
-    /// Starts a move, and waits until that is durable. Repeating it is harmless.
+    /// Starts moving a queue to another manager, and waits until the move is recorded durably. The
+    /// call is idempotent.
     ///
     /// # Errors
-    /// `unknown-queue`, `unknown-channel`, `home-elsewhere`, `move-refused` with what to do.
+    /// `unknown-queue`, `unknown-channel`, `home-elsewhere`, or `move-refused` with the fix.
     pub async fn move_queue(
         self,
         queue: QueueName,
@@ -167,7 +171,8 @@ impl Homes<'_> {
         Ok(Agreement { turn, safeguards })
     }
 
-    /// Handles a request about homes from another manager, whose name has already been verified.
+    /// Handles another manager's request to move a queue or to check a queue's home. The sender's
+    /// name has already been verified.
     pub(super) async fn answer_home(
         self,
         rights: &SenderRights,

@@ -18,7 +18,7 @@ impl Handle {
         self.shared.member()
     }
 
-    /// Returns the hosts of the store, without querying the scheduler or the database.
+    /// Returns the hosts that share the store, without querying the scheduler or the database.
     #[must_use]
     pub fn hosts(&self) -> HostsView {
         self.shared.hosts()

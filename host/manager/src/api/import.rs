@@ -58,8 +58,10 @@ impl ExportedLetter {
 
 impl DeadLetters<'_> {
     /// Puts exported dead letters on `queue` in one unit of work. Duplicates are detected only
-    /// among imports with the same `label`. The counts depend only on bodies in `browsable` queues,
-    /// so that a caller cannot use them to confirm a guess at another body.
+    /// among imports with the same `label`.
+    ///
+    /// The returned counts depend only on message bodies in `browsable` queues. Otherwise a caller
+    /// could use the counts to confirm a guess at a body that it may not read.
     ///
     /// # Errors
     /// `invalid-parameter` if a dead letter does not belong on `queue`, and those of
@@ -179,8 +181,9 @@ impl DeadLetters<'_> {
     }
 }
 
-/// A dead letter that is marked as expired has no expiry left. On any queue but the dead-letter
-/// queue, a handler or consumer would process it.
+/// Checks that a dead letter marked as expired is imported only to the dead-letter queue. Such a
+/// message no longer has an expiry time, so on any other queue a handler or consumer would process
+/// it.
 fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), ApiError> {
     if !letter.record.expired || queue.is_dead_letter() {
         return Ok(());

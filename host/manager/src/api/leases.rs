@@ -61,8 +61,8 @@ pub struct GetRequest {
     pub correlation_id: Option<String>,
 }
 
-/// A guard that counts an external consumer as waiting on a queue, for a get that accepts any
-/// message.
+/// A guard that counts an external consumer as waiting on a queue. It is used only for get requests
+/// that do not select a specific message.
 struct OpenInput<'a> {
     shared: &'a Arc<ManagerState>,
     queue_state: &'a Arc<QueueState>,
@@ -304,10 +304,10 @@ impl<'a> Leases<'a> {
         .await
     }
 
-    /// Extends a lease, and returns its new end.
+    /// Extends a lease and returns its new expiry time.
     ///
     /// # Errors
-    /// As [`Leases::ack`], and a bad lease.
+    /// Same as [`Leases::ack`], or an invalid lease duration.
     pub async fn extend(self, token: LeaseToken, lease: Millis) -> Result<Timestamp, ApiError> {
         check_lease(lease)?;
         let until = self.shared.now().after(lease);
@@ -321,8 +321,8 @@ impl<'a> Leases<'a> {
         Ok(self.shared.to_wall(until))
     }
 
-    /// Returns whether this manager has the lease although the queue's home is elsewhere, as after
-    /// a forced move.
+    /// Returns whether this manager stores the lease even though another manager is the queue's
+    /// home. This can happen after a forced queue move.
     pub async fn holds(self, queue: &QueueName, token: LeaseToken) -> bool {
         if self.shared.depth(queue) == 0 {
             return false;

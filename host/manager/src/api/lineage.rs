@@ -64,10 +64,12 @@ impl Messages<'_> {
         Ok((queue, self.shared.to_wall(browsed)))
     }
 
-    /// Returns a message's lineage through the visible queues. Blocks as [`Self::find`] does.
+    /// Returns a message's ancestors and their descendants, limited to the queues that the caller
+    /// may see. Blocks as [`Self::find`] does.
     ///
     /// # Errors
-    /// `unknown-message` when it is neither on a queue nor remembered, or a failed read.
+    /// `unknown-message` if the message is neither on a queue nor in the in-memory history, or a
+    /// failed read.
     pub fn lineage(self, id: MessageId, visible: &VisibleQueues) -> Result<Lineage, ApiError> {
         let mut asked = self.locate(id, visible)?;
         let shown = |id| self.remembered(id, visible).is_some();

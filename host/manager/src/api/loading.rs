@@ -60,8 +60,8 @@ impl Plugins<'_> {
         self.until_loaded(&mut loading, is_meant, end).await
     }
 
-    /// Waits until the given queues are handled by the newest plugin files, or those files are
-    /// rejected. `queues` is awaited only if some plugin is being replaced.
+    /// Waits until the newest plugin files for the given queues are either active or rejected. The
+    /// `queues` future is awaited only if some plugin is being replaced.
     pub(super) async fn handlers_current(
         self,
         queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,

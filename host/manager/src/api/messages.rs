@@ -125,8 +125,9 @@ impl Handle {
         answer
     }
 
-    /// Converts a commit error to an API error. For a batch, the store's `queue-full` error counts
-    /// the batch's own messages in the depth and does not say whether the batch could ever fit.
+    /// Converts a commit error to an API error. The store's `queue-full` error needs rewriting for
+    /// a batch, because its depth includes the batch's own messages and it does not say whether the
+    /// batch could ever fit.
     #[cold]
     fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
         let CommitError::QueueFull { queue, max, .. } = &error else {
@@ -262,10 +263,10 @@ impl Messages<'_> {
         found.ok_or_else(|| unknown_message(queue, id))
     }
 
-    /// Reads a part of a body.
+    /// Reads part of a message body.
     ///
     /// # Errors
-    /// `unknown-message` when it was settled meanwhile.
+    /// `unknown-message` if the message has been settled in the meantime.
     pub fn read_body(self, body: &Body, offset: u64, length: u64) -> Result<Bytes, ApiError> {
         Ok(self.shared.store.read_body(body, offset, length)?)
     }
@@ -435,7 +436,7 @@ pub(super) fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
     ApiError::new(Code::MessageInUse, text)
 }
 
-/// Returns whether a task or a consumer has the message.
+/// Returns whether the message is being processed by a task or an external consumer.
 pub(super) fn is_in_flight(state: MessageState) -> bool {
     matches!(state, MessageState::InUnit | MessageState::Leased(_))
 }

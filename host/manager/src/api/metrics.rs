@@ -23,8 +23,8 @@ impl Metrics<'_> {
         Ok(MetricsView::new(state, &self.shared.metrics, store, tracer))
     }
 
-    /// Adds the age of the oldest ready message. Reads the store once for each queue that has any,
-    /// so it may wait for the disk.
+    /// Adds the age of the oldest ready message to the metrics. Reads the store once for each queue
+    /// that has ready messages, so it may block on the disk.
     pub fn add_oldest_age(self, view: &mut MetricsView) {
         let ready = view.state.ready.iter();
         let oldest = ready.filter_map(|queue| self.oldest(queue)).min();
@@ -63,7 +63,8 @@ impl Alarms<'_> {
         self.ask(Command::Alarms).await
     }
 
-    /// Raises the alarm `tokens-unusable` with that reason, or clears it.
+    /// Raises the `tokens-unusable` alarm with `fault` as its reason, or clears the alarm if
+    /// `fault` is `None`.
     ///
     /// # Errors
     /// Fails only if the manager has stopped.

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::queues::ManagerState;
 
-/// The time without overflow after which a channel waits for a full queue again, in milliseconds.
+/// How long a queue stays marked as overflowing after its last overflow, in milliseconds. After
+/// this time, a channel again waits for room on the full queue.
 const REMEMBERED: Millis = 3_600_000;
 
 /// The maximum number of overflowing queues tracked per sender. Each further queue costs one
@@ -26,8 +27,9 @@ const MAX_QUEUES: usize = 256;
 pub(super) struct Overflowing(BTreeMap<QueueName, Timestamp>);
 
 impl Overflowing {
-    /// Forgets queues that are at most half full. One free place is not enough, or a slow consumer
-    /// would cost a timeout for each message that it takes.
+    /// Removes the overflow mark from queues that are at most half full. Removing it as soon as one
+    /// message fits would make the channel wait for a timeout after each message that a slow
+    /// consumer takes.
     pub(super) fn forget_drained(&mut self, shared: &ManagerState) {
         self.0.retain(|queue, latest| {
             let state = shared.queue_state(queue);

@@ -71,8 +71,9 @@ impl Plugins<'_> {
             .await
     }
 
-    /// Withdraws the next version of a rollout, or else serves the previous version. Returns the
-    /// digest that serves afterwards.
+    /// Rolls a plugin back. If a rollout is in progress, the new version is withdrawn. Otherwise
+    /// the previous version becomes active. Returns the digest of the version that is active
+    /// afterwards.
     ///
     /// # Errors
     /// `unknown-plugin`, `no-previous-version`, `plugin-loading`, or no plugins directory.
@@ -92,7 +93,8 @@ impl Plugins<'_> {
         .await
     }
 
-    /// Returns the rollbacks and rollouts that the store has, in the plugins directory's format.
+    /// Returns the stored rollback and rollout records of all plugins, in the plugins directory's
+    /// format.
     #[must_use]
     pub fn pins(self) -> BTreeMap<PluginName, Bytes> {
         self.shared.plugin_pins.stored()

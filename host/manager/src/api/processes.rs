@@ -46,7 +46,7 @@ impl Processes<'_> {
     /// Alters a process definition.
     ///
     /// # Errors
-    /// As [`Processes::define`], and `unknown-process`.
+    /// Same as [`Processes::define`], or `unknown-process`.
     pub async fn alter(
         self,
         name: ProcessName,

@@ -25,8 +25,8 @@ impl Queues<'_> {
         self.ask(|answer| Command::Queues(filter, answer)).await
     }
 
-    /// Returns each queue's puts and failures since the start, and its depth, in no order. This
-    /// does not involve the loop.
+    /// Returns each queue's depth and its numbers of puts and failures since the host started. The
+    /// list is unsorted, and the scheduler is not queried.
     #[must_use]
     pub fn flows(self) -> Vec<QueueFlow> {
         let mut flows = Vec::new();
@@ -78,23 +78,23 @@ impl Queues<'_> {
     /// Alters a queue.
     ///
     /// # Errors
-    /// As [`Queues::define`], and `unknown-queue`.
+    /// Same as [`Queues::define`], or `unknown-queue`.
     pub async fn alter(self, name: QueueName, patch: QueuePatch) -> Result<QueueView, ApiError> {
         self.try_ask(|answer| Command::AlterQueue(name, patch, answer))
             .await
     }
 
-    /// Puts the message of a queue's schedule now, and returns its id.
+    /// Puts a queue's scheduled message immediately and returns the message id.
     ///
     /// # Errors
-    /// `unknown-queue`, `not-found` if the queue has no schedule, or the put's refusal.
+    /// `unknown-queue`, `not-found` if the queue has no schedule, or the error of the put.
     pub async fn run_schedule(self, name: QueueName) -> Result<MessageId, ApiError> {
         self.try_ask(|answer| Command::RunSchedule(name, answer))
             .await
     }
 
-    /// Deletes a queue, and with `force` also its messages, unless one is in flight. Returns the
-    /// number of removed messages.
+    /// Deletes a queue. With `force`, also deletes the queue's messages, provided that none is in
+    /// flight. Returns the number of deleted messages.
     ///
     /// # Errors
     /// `unknown-queue`, `reserved-name`, `queue-in-use`, `queue-not-empty`.

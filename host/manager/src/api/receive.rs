@@ -55,7 +55,8 @@ struct Received {
 }
 
 impl Received {
-    /// Returns whether `batch` is the next one for the store with this `origin`.
+    /// Returns whether `batch` directly follows the last received batch. `origin` is the id of the
+    /// receiving store.
     fn is_followed_by(&self, batch: &Batch, origin: u32) -> bool {
         if canary("channel-repeat-committed") && batch.position == self.last {
             return true;

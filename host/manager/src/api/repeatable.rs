@@ -10,8 +10,8 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put::is_valid_key;
 
-/// The time before an idempotency key's expiry in which it is no longer trusted, in milliseconds,
-/// because hosts' clocks differ slightly.
+/// A safety margin in milliseconds. An idempotency key that expires within this time is treated as
+/// expired, because the hosts' clocks differ slightly.
 const MARGIN: Millis = 2000;
 
 /// Identifies a forwarded request across all its retries.

@@ -73,8 +73,8 @@ fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions
 }
 
 impl Messages<'_> {
-    /// Returns the put of an edited copy of `original`, which is on `queue`. Blocks while it reads
-    /// a body.
+    /// Builds the put for an edited copy of the message `original`, which is on `queue`. Blocks
+    /// while reading the body.
     ///
     /// # Errors
     /// Same as [`Messages::body`].
@@ -93,11 +93,12 @@ impl Messages<'_> {
         })
     }
 
-    /// Puts what [`Messages::copy_of`] made, as a child of `original` in its lineage. The same unit
-    /// of work applies `action` to the original.
+    /// Puts a copy built by [`Messages::copy_of`], and records it as a child of `original` in the
+    /// lineage. The same unit of work applies `action` to the original.
     ///
     /// # Errors
-    /// As [`crate::Handle::put`]; `message-in-use` if the original must change and is in flight.
+    /// Same as [`crate::Handle::put`], or `message-in-use` if the original must change and is in
+    /// flight.
     pub async fn resend(
         self,
         queue: &QueueName,

@@ -11,8 +11,8 @@ use crate::contract::error::ApiError;
 use crate::contract::failures::LastFailure;
 
 impl Messages<'_> {
-    /// Returns why the last attempt on a message failed, if the host still remembers it. A dead
-    /// letter has its record instead.
+    /// Returns the error of the last failed attempt on a message, if the error is still in memory.
+    /// A dead letter's error is in its dead-letter record instead.
     #[must_use]
     pub fn last_error(self, message: &Message, state: MessageState) -> Option<LastFailure> {
         // A failure during a target's outage is not counted as an attempt.

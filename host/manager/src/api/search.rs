@@ -134,8 +134,8 @@ impl Messages<'_> {
         Ok((page, queues))
     }
 
-    /// Adds matches from `found.next` on, and counts the `bytes` that it reads. Returns whether it
-    /// reached the end of the queue before a limit.
+    /// Searches one queue from the cursor `found.next`, adding matches to `found` and the size read
+    /// to `bytes`. Returns whether the search reached the end of the queue before hitting a limit.
     fn search_queue(
         self,
         queue: &QueueName,

@@ -30,8 +30,8 @@ impl Workers<'_> {
             .seat(self.shared, offer, rights, task_host)
     }
 
-    /// Returns the version with this digest, if a worker with these rights could be given its
-    /// tasks.
+    /// Returns the component version with this digest, if the worker's rights allow it to run that
+    /// component.
     ///
     /// # Errors
     /// The manager is stopping.

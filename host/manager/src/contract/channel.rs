@@ -35,8 +35,8 @@ pub const MAX_REQUEST_BYTES: u64 = MAX_MESSAGE_LENGTH + (1 << 20);
 /// The maximum size of the response to a channel request, in bytes.
 pub const MAX_ANSWER_BYTES: usize = 64 << 10;
 
-/// The future that sends a channel's messages, from its trigger until its queue is empty or an
-/// attempt fails.
+/// The future that sends a channel's messages. It starts when the channel is triggered, and ends
+/// when the transmission queue is empty or a send attempt fails.
 pub type ChannelTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The network transport over which channels reach other queue managers.
@@ -66,8 +66,9 @@ pub struct SenderRights {
 }
 
 impl SenderRights {
-    /// Returns whether an administrator has tied the token to that manager, explicitly or by giving
-    /// both the same name. Otherwise the name in a batch is only the sender's own claim.
+    /// Returns whether an administrator has bound this token to the manager `sender`, either
+    /// explicitly or by giving the token that manager's name. If not, the sender name in a batch is
+    /// unverified.
     pub(crate) fn vouches_for(&self, sender: &ManagerName) -> bool {
         match (&self.manager, &self.identity) {
             (Some(manager), _) => manager == sender,

@@ -19,7 +19,8 @@ pub struct ApiError {
     pub message: String,
     /// All validation errors found in the input.
     pub faults: Vec<Fault>,
-    /// The parts of `message`, from which a front end renders it again with a suggestion.
+    /// The structured parts of `message`. A front end uses them to render the message again with a
+    /// "did you mean" suggestion.
     pub advice: Option<Box<Advice>>,
     /// The number of messages that a bulk operation had already changed when it failed.
     pub changed_messages: u32,
@@ -32,7 +33,8 @@ pub enum Suggestion {
     Manager(ManagerName),
 }
 
-/// A problem and its fix, with a suggestion that not every caller may see.
+/// A problem and its fix, with an optional suggested name that is shown only to callers who may see
+/// that object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
     pub problem: String,
@@ -73,7 +75,8 @@ impl ApiError {
         }
     }
 
-    /// Creates an error whose message omits the suggestion until a front end has checked it.
+    /// Creates an error from `advice`. The message omits the suggested name, because a front end
+    /// must first check that the caller may see it.
     #[must_use]
     pub fn with_advice(code: Code, advice: Advice) -> Self {
         let mut error = Self::new(code, advice.render(|_| false));

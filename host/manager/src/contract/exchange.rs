@@ -63,7 +63,8 @@ pub struct Join {
     /// A random number chosen when the worker starts, which distinguishes two workers with the same
     /// name.
     pub incarnation: u64,
-    /// The worker's session counter. The worker has stopped all tasks of its earlier sessions.
+    /// The number of this session, counted by the worker. The worker has stopped all tasks of its
+    /// earlier sessions.
     pub term: u64,
     pub offer: Offer,
 }

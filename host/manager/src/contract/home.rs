@@ -23,14 +23,15 @@ fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(CarriedKey, MessageId
 /// An operator's command to move a queue to another queue manager.
 #[derive(Clone, Debug)]
 pub struct MoveOrder {
-    /// The new home. Naming the current home cancels a move in progress.
+    /// The manager that becomes the queue's new home. Naming the current home cancels a move in
+    /// progress.
     pub to: ManagerName,
     /// Confirms that the state of the queue's plugin is left at the old home.
     pub leave_state: bool,
     /// Confirms that the plugin continues with the state that it already has at the new home.
     pub reuse_state: bool,
-    /// Changes the home immediately on this manager only, and abandons this manager's side of any
-    /// move.
+    /// Changes the queue's home immediately, on this manager only. This manager abandons any move
+    /// of the queue that is in progress.
     pub force: bool,
 }
 
@@ -92,10 +93,11 @@ pub enum HomeAnswer {
     /// The queues whose home is in conflict. After `Claims`, these are queues that the receiver
     /// also stores. After `Given`, they are queues that the receiver believes the sender stores.
     Disputed(Vec<QueueName>),
-    /// The receiver can accept the queue. The value is the sequence number to use for the move.
+    /// The receiver can accept the queue. The value is the sequence number that identifies this
+    /// queue move.
     Fits(u64),
-    /// Like `Fits`, and the receiver also meets the requested precautions. Only sent to a manager
-    /// that requested precautions.
+    /// Like `Fits`, and the receiver also passes the safety checks that the sender requested. It is
+    /// sent only if the sender requested such checks.
     FitsSafely(u64),
     /// The messages that the receiver has stored and the sender has yet to remove. They may be from
     /// an earlier batch than the one just sent.
@@ -119,13 +121,13 @@ type Told<T> = Answer<Result<T, ApiError>>;
 /// A scheduler command for queue moves. These commands are serialized with definition changes.
 #[derive(Debug)]
 pub enum HomeOrder {
-    /// Starts or cancels a move. If the new home's agreement is needed and missing, the reply lists
-    /// the requirements to check with the new home.
+    /// Starts or cancels a queue move. If the new home must agree first and no agreement is given,
+    /// the reply lists the requirements to check with the new home.
     Move(QueueName, MoveOrder, Option<Agreement>, Told<Option<Needs>>),
     /// Returns what the queue's move is waiting for before its next step, if anything.
     Users(QueueName, Told<Option<String>>),
-    /// Removes the transferred messages, then enters the given phase or ends the move. Has no
-    /// effect if the move record has changed.
+    /// Removes the messages that were transferred to the new home, then advances the queue move to
+    /// the given phase or ends it. Has no effect if the move record has changed in the meantime.
     Advance(
         QueueName,
         Move,

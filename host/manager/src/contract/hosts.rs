@@ -11,8 +11,8 @@ use super::cluster::{Condition, HostRow, Member, Reason, Role, Roster, Takeover}
 /// The maximum number of failed connections between hosts that a view lists.
 const MAX_UNREACHED: usize = 10;
 
-/// Returns the key of the roster note in which a host reports why it could not forward requests to
-/// the process with this nonce.
+/// Returns the key of a note in the shared host roster. In that note, a host reports why it could
+/// not forward requests to the host process identified by `nonce`.
 #[must_use]
 pub fn unreached_note(nonce: u64) -> String {
     format!("unreached-{nonce}")

@@ -60,7 +60,7 @@ pub struct LoopView {
     pub pending: u64,
     /// The number of tasks whose first get has not returned yet.
     pub starting: u64,
-    /// The number of external consumers' gets that are waiting for any message.
+    /// The number of get requests from external consumers that are waiting for any message.
     pub waiting_inputs: u64,
     /// The number of non-empty queues that start no task, by hold reason.
     pub held: BTreeMap<&'static str, u64>,
@@ -110,7 +110,7 @@ pub struct QueueNumbers {
     pub pending: bool,
     /// The number of running tasks.
     pub running: u32,
-    /// The number of external consumers' gets that are waiting for any message.
+    /// The number of get requests from external consumers that are waiting for any message.
     pub waiting_inputs: u32,
     /// The maximum number of messages that the queue accepts.
     pub max_depth: u64,
@@ -123,7 +123,7 @@ pub struct QueueNumbers {
 pub struct QueuesWanted {
     /// Patterns for the queue names. An empty list selects all queues.
     pub patterns: Vec<Pattern>,
-    /// Whether to select only queues that have a message, a task or a waiting get.
+    /// Whether to select only queues that have a message, a task or a waiting get request.
     pub busy: bool,
     /// The maximum number of queues to report, capped at [`MAX_QUEUES`].
     pub max: usize,

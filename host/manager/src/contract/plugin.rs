@@ -33,8 +33,8 @@ pub struct PluginUpdate {
     pub facts: Vec<(String, String)>,
 }
 
-/// The name of the plugin detail that warns that the workaround for a known toolchain bug could not
-/// be applied to this version.
+/// The key of a warning in a plugin's details. The warning says that the workaround for a known
+/// toolchain bug could not be applied to this version.
 pub const UNGUARDED: &str = "unguarded";
 
 /// Like [`UNGUARDED`], for the next version in a rollout.
@@ -172,8 +172,8 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
-/// The key prefix of the roster notes in which a host reports files that it cannot share with other
-/// hosts.
+/// The key prefix for notes in the shared host roster that list the plugin files which a host
+/// cannot share with other hosts.
 pub const UNSHARED: &str = "unshared-";
 
 /// The loading progress of plugin files that are neither active nor rejected yet.
@@ -192,7 +192,7 @@ pub type Loading = BTreeMap<PluginName, LoadStage>;
 #[derive(Debug, Default)]
 pub struct Handlers {
     pub plugins: BTreeMap<PluginName, PluginView>,
-    /// A task that still runs a replaced version and could receive the message.
+    /// A running task that uses a replaced plugin version and could still receive a new message.
     pub outdated: Option<TaskId>,
 }
 

@@ -107,8 +107,9 @@ pub enum PortError {
     /// retried.
     #[error("{0}")]
     Conflict(String),
-    /// The handler that must reply to a request cannot start while this task runs. This handler is
-    /// terminated and its unit of work is retried, without counting a failed attempt.
+    /// The handler sent a request, but the replying handler cannot start while this task runs. The
+    /// requesting handler is terminated and its unit of work is retried, without counting a failed
+    /// attempt.
     #[error("{0}")]
     Cancelled(String),
     /// A test probe terminated the handler. This counts as a failed attempt, like any other trap.

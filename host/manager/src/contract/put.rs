@@ -17,8 +17,9 @@ use super::port::{PutOptions, PutRequest};
 /// The maximum length of a correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
 
-/// The prefix of the idempotency keys that imports generate. Such a key contains a body's digest,
-/// so any other put under it could confirm a guess at that body, or make a later import skip it.
+/// The prefix of the idempotency keys that imports generate. Ordinary puts must not use it. Such a
+/// key contains the digest of a body, so a put with that key could confirm a guess at the body or
+/// make a later import skip the message.
 pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 
 /// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.

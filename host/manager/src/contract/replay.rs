@@ -13,14 +13,15 @@ pub struct Replayed {
     pub end: ReplayEnd,
     /// The first point at which the handler's calls differed from the recorded calls.
     pub difference: Option<Difference>,
-    /// Inputs that the handler did not get as recorded. They may explain a different end.
+    /// The inputs that the replay could not reproduce exactly. They may explain a different
+    /// outcome.
     pub altered_inputs: Vec<AlteredInput>,
     /// The first puts that the handler attempted, each as the queue and the start of the body.
     pub puts: Vec<(QueueName, Bytes)>,
     pub cost: TaskCost,
 }
 
-/// An input that a replay could not give to the handler as the failed call had it.
+/// A handler input that a replay could not reproduce exactly as in the recorded call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlteredInput {
     /// The handler read a different number of random bytes, so it may have seen different values.

@@ -40,12 +40,13 @@ pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Optio
     properties.extend(request.map(|value| (REQUEST.to_owned(), value.to_owned())));
 }
 
-/// Returns whether a message with the right correlation id may answer that request.
+/// Returns whether `reply`, whose correlation id already matches, is a valid reply to `request`.
 pub(crate) fn answers(reply: &Header, request: MessageId) -> bool {
     request_of(reply).is_none_or(|named| named.parse() == Ok(request))
 }
 
-/// Marks an application's put, so that its reply cannot pass for the reply to a request.
+/// Marks a message put by an external application, so that a reply to it cannot be mistaken for the
+/// reply to a handler's request.
 #[inline]
 pub(crate) fn mark_client_put(put: &mut PutRequest) {
     if put.options.reply_to.as_ref().is_some_and(is_reply_queue) && !is_reply_queue(&put.queue) {

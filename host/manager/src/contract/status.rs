@@ -62,8 +62,8 @@ pub struct QueueFilter {
     pub search: String,
     /// Selects only queues that contain messages.
     pub non_empty: bool,
-    /// Makes `non_empty` also select empty queues that are failing or have dead letters or an
-    /// alarm.
+    /// Whether the `non_empty` filter still includes an empty queue that is failing, has dead
+    /// letters or has an alarm.
     pub keeps_troubled: bool,
     /// Excludes the queue manager's reserved queues.
     pub no_reserved: bool,

@@ -83,7 +83,7 @@ pub struct Batch {
     pub overflow: Vec<QueueName>,
     #[serde(deserialize_with = "list")]
     pub messages: Vec<Carried>,
-    /// The first message that is omitted, if this is a truncated resend of the batch.
+    /// The id of the first omitted message, if the batch is being resent in truncated form.
     pub cut_at: Option<MessageId>,
 }
 

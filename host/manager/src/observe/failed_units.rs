@@ -117,7 +117,7 @@ pub struct FailedUnit {
 }
 
 impl FailedUnit {
-    /// Returns whether the unit had received the message.
+    /// Returns whether this unit of work received the given message.
     #[must_use]
     pub fn had(&self, message: MessageId) -> bool {
         self.messages.iter().any(|kept| kept.header.id == message)

@@ -186,7 +186,7 @@ impl History {
         events.push(Event { count, ..event });
     }
 
-    /// Returns a message's entry and its non-final events, if they are still in memory.
+    /// Returns a message's history entry and its intermediate events, if they are still in memory.
     pub(crate) fn of(&self, id: MessageId) -> Option<(Entry, Vec<Event>)> {
         let recent = self.recent(id);
         let Some((mut entry, events)) = self.kept.lock().messages.get(&id).cloned() else {

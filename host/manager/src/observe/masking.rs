@@ -12,7 +12,8 @@ use super::failed_units::{FailedUnit, KeptBody};
 
 mod recording;
 
-/// The shortest prefix of a secret, in bytes, that is removed from the end of a truncated body.
+/// The minimum length in bytes of a partial secret that is removed when a truncated body ends in
+/// the middle of the secret.
 const MIN_PREFIX: usize = 4;
 
 /// Pairs of a secret value and its replacement. The longest value comes first, because one secret

@@ -19,8 +19,9 @@ use crate::tasks::{StartError, TaskHost, TaskSession};
 /// The capacity of the replay's store, in bytes. No message is ever committed to it.
 const STORE_BYTES: u64 = 1 << 20;
 
-/// Replays a recording with the component and process attributes that it names. Edit the recording
-/// to try others. Blocks until the task ends or reaches its deadline.
+/// Replays a recording, using the component and process attributes stored in the recording. To try
+/// another component or other attributes, edit the recording. Blocks until the task ends or reaches
+/// its deadline.
 ///
 /// # Errors
 /// The task could not be run.

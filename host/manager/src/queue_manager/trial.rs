@@ -36,10 +36,10 @@ impl TaskHost for NoTasks {
     }
 }
 
-/// Recovers from `store` as a starting host does, then closes it.
+/// Runs the host's startup recovery on `store` as a trial, then closes the store.
 ///
 /// # Errors
-/// The error with which a host would refuse to start.
+/// The error that would prevent a host from starting.
 pub fn trial_start(store: Arc<dyn Store>) -> Result<(), ApiError> {
     let opened = Manager::open(
         ManagerConfig::default(),

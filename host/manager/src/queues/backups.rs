@@ -56,7 +56,7 @@ impl Backups {
         Ok(())
     }
 
-    /// Returns each backup, and how long it has not been read.
+    /// Returns each backup in progress, with the time since it was last read.
     pub(crate) fn list(&self, now: Timestamp) -> Vec<(Summary, Millis)> {
         let listed = |held: &Held| (held.summary.clone(), now.since(held.last_read));
         self.0.lock().values().map(listed).collect()

@@ -89,12 +89,13 @@ pub(crate) struct Outage {
     pub(crate) next_try: Timestamp,
 }
 
-/// A message that was refused when it was sent alone, for a reason that a retry does not change.
+/// A message that the receiver permanently refused, even when it was sent in a batch of its own.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusedMessage {
     pub(crate) id: MessageId,
     pub(crate) why: String,
-    /// Whether it was refused a second time, which tries the channel's next address.
+    /// Whether the message was refused a second time. The second attempt uses the channel's next
+    /// address.
     pub(crate) is_confirmed: bool,
 }
 

@@ -21,7 +21,7 @@ pub(crate) enum Settler {
 }
 
 impl ManagerState {
-    /// Adds a settlement to the message's history, and reports a new dead letter to the loop.
+    /// Adds a settlement to the message's history, and notifies the scheduler of a new dead letter.
     pub(crate) fn remember(
         &self,
         queue: &QueueName,

@@ -27,8 +27,8 @@ pub(crate) struct Moving {
     pub(crate) hindrance: Option<String>,
     /// The time at which the move last made progress.
     pub(crate) since: Timestamp,
-    /// The queues whose handlers sent a request to the moving queue. They are held, because no
-    /// reply can arrive until the move ends.
+    /// The queues whose handlers sent a request to the moving queue. They start no tasks, because
+    /// no reply can arrive until the queue move ends.
     pub(crate) askers: BTreeSet<QueueName>,
 }
 

@@ -59,7 +59,8 @@ pub struct InFlight(Option<Mutex<Slots>>);
 struct Slots {
     map: MmapMut,
     free: Vec<u32>,
-    /// False once a shutdown was requested. New entries are then written without their used flag.
+    /// Whether in-flight messages would be suspected of causing a crash. It becomes false once a
+    /// shutdown is requested, and new entries are then written without their used flag.
     marks_suspects: bool,
 }
 

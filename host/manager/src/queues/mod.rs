@@ -111,9 +111,9 @@ pub struct ManagerState {
     /// The number of running tasks that will soon poll their queue again (see
     /// [`crate::tasks::live::polling`]).
     pub(crate) about_to_poll: AtomicUsize,
-    /// Bytes that tasks hold beyond their memory grants.
+    /// The memory that tasks use beyond their memory grants, in bytes.
     pub(crate) borrowed_bytes: AtomicU64,
-    /// Notified when the host begins to stop, so that waiting gets return.
+    /// Notified when the host begins to stop, so that waiting get requests return.
     pub stop: Notify,
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
@@ -133,8 +133,8 @@ pub struct ManagerState {
     pub(crate) probe: Option<Arc<dyn Probe>>,
 }
 
-/// Returns whether a change in counts can affect the trigger or the timers, apart from messages
-/// becoming ready.
+/// Returns whether a change in a queue's message counts can affect its trigger or timers. Messages
+/// that become ready are not considered here.
 fn moves_time(delta: &Counts) -> bool {
     // Destructured so that a new field cannot be forgotten here.
     let Counts {
@@ -276,7 +276,8 @@ impl ManagerState {
         self.queues.write().insert(name, queue_state);
     }
 
-    /// Removes the state of a deleted queue and wakes the gets that are waiting on the queue.
+    /// Removes the state of a deleted queue and wakes the get requests that are waiting on the
+    /// queue.
     pub fn remove_queue_state(&self, queue: &QueueName) {
         let removed = self.queues.write().remove(queue);
         self.failing.forget(queue);

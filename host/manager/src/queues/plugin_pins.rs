@@ -15,7 +15,8 @@ const ROW_PREFIX: &str = "plugin-pin/";
 #[derive(Default)]
 struct Pins {
     stored: BTreeMap<PluginName, Bytes>,
-    /// Changes that are not durable yet; `None` deletes the row.
+    /// The rollback and rollout records that changed but are not durable yet, by plugin. `None`
+    /// deletes the record.
     unsaved: BTreeMap<PluginName, Option<Bytes>>,
 }
 

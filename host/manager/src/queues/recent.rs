@@ -27,8 +27,8 @@ pub(super) fn number() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Calls `look` with the state of a queue of the manager numbered `whose`. Calls `find` on a cache
-/// miss.
+/// Calls `look` with a queue's state from the per-thread cache. `whose` identifies the queue
+/// manager, and `find` loads the state on a cache miss.
 pub(super) fn look_up<T>(
     whose: u64,
     queue: &QueueName,

@@ -24,10 +24,10 @@ pub struct QueueState {
     pub name: QueueName,
     /// The queue's current attributes.
     pub attributes: ArcSwap<QueueAttributes>,
-    /// The number of external consumers' gets that are waiting for any message.
+    /// The number of get requests from external consumers that are waiting for any message.
     pub waiting_inputs: AtomicU32,
-    /// The time at which the last external consumer's get ended, in milliseconds since the epoch,
-    /// or 0 if none has.
+    /// The time at which the last get request of an external consumer ended, in milliseconds since
+    /// the epoch, or 0 if there was none.
     pub last_input_closed: AtomicU64,
     /// Notified when messages become ready.
     pub arrivals: Notify,
@@ -40,9 +40,9 @@ pub struct QueueState {
     pub conflicts: AtomicU32,
     /// The number of clear operations in progress.
     pub(crate) clears: AtomicU16,
-    /// A message was completed since the last sweep.
+    /// Whether a message was handled successfully since the last periodic sweep.
     succeeded: AtomicBool,
-    /// An attempt failed since the last sweep.
+    /// Whether a delivery attempt failed since the last periodic sweep.
     failed: AtomicBool,
     pub(super) moving: Box<HotCounters>,
     /// Whether the queue was deleted. A new queue with the same name gets a new state.
@@ -184,7 +184,7 @@ impl QueueState {
         self.is_refused() && self.refused.swap(false, Ordering::Relaxed)
     }
 
-    /// Returns whether a success has been noted since the last sweep.
+    /// Returns whether a message was handled successfully since the last periodic sweep.
     #[inline]
     pub(crate) fn has_succeeded(&self) -> bool {
         self.succeeded.load(Ordering::Relaxed)

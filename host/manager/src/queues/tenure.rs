@@ -11,8 +11,8 @@ use crate::contract::hosts::{HostsView, hosts_view};
 
 pub(crate) struct OwnerTerm {
     member: Arc<Member>,
-    /// Whether this term has ended. `member` cannot tell, because it outlives this manager and may
-    /// own the store again in a later term.
+    /// Whether this host's term as the store's owner has ended. `member` cannot answer this,
+    /// because it outlives this manager and may own the store again in a later term.
     is_over: AtomicBool,
 }
 

@@ -19,8 +19,8 @@ const URGENT: u8 = 2;
 
 /// The interface through which one queue notifies the scheduler.
 pub(crate) trait WakeTarget {
-    /// Records the current time as the start of the task start latency. Called before the scheduler
-    /// is woken.
+    /// Records the current time, from which the next task's start latency is measured. Called
+    /// before the scheduler is woken.
     fn note_time(&self);
     /// Adds the queue to the dirty list, and wakes the scheduler if `wake` is true.
     fn list(&self, wake: bool);
@@ -137,9 +137,9 @@ impl Wakeups {
         }
     }
 
-    /// Tries to leave new messages to the tasks that will soon poll the queue. Returns false if
-    /// there is no such task, if a task is waiting for a single message, or if slow tasks may
-    /// occupy the threads.
+    /// Tries to let running tasks that will soon poll the queue pick up new messages, so that the
+    /// scheduler need not be woken. Returns false if there is no such task, if a task is waiting
+    /// for a single message, or if slow tasks may occupy the threads.
     fn is_left_to_tasks(&self, target: &impl WakeTarget) -> bool {
         !self.idle_wait.load(SeqCst)
             && self.polling.load(SeqCst) > 0

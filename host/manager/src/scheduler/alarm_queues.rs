@@ -72,7 +72,8 @@ struct Body<'a> {
 }
 
 impl AlarmQueues {
-    /// Adds a receiver, and queues a notice of each raised alarm for it.
+    /// Registers a queue as a receiver of alarms, and prepares a notice for it of each active
+    /// alarm.
     pub(super) fn add(
         &mut self,
         catalog: &Catalog,
@@ -144,7 +145,8 @@ impl AlarmQueues {
         })
     }
 
-    /// Puts the waiting notices, with one commit at a time for each queue.
+    /// Puts the pending alarm notices on their queues. Each queue has at most one commit in
+    /// progress.
     pub(super) fn flush(&mut self, catalog: &Catalog, now: Timestamp) {
         for (name, receiver) in &mut self.by_name {
             receiver.poll(&catalog.shared, now);

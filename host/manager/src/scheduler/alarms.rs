@@ -81,7 +81,8 @@ impl Alarms {
         }
     }
 
-    /// Returns whether the last run left this alarm raised and this run has not raised it yet.
+    /// Returns whether the alarm was active when the host last stopped and has not been raised
+    /// again since the restart.
     pub(super) fn was_raised(&self, queue: &QueueName, alarm: Alarm) -> bool {
         let key = || stored_name(&(Subject::Queue(queue.clone()), alarm));
         !self.before.is_empty() && self.before.contains_key(&key())

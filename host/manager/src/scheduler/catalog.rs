@@ -36,7 +36,7 @@ pub(crate) struct Catalog {
     /// Whether the first scan of the plugins directory is still pending, so that a missing
     /// component may yet appear.
     pub(super) plugins_awaited: bool,
-    /// Whether the previous run used version 0.1.0.
+    /// Whether the host was just upgraded from version 0.1.0.
     pub(super) is_upgraded: bool,
     /// The queues that may not start tasks or write rows until the current command's write
     /// completes.
@@ -95,7 +95,8 @@ impl Catalog {
             .err()
     }
 
-    /// Returns a queue's definition in the loaded manifests, or the default if none names it.
+    /// Returns a queue's definition from the loaded plugin manifests, or the default definition if
+    /// no manifest lists the queue.
     pub(super) fn queue_of_manifest(&self, queue: &QueueName) -> QueueDefinition {
         let base = self.plugins.values().find_map(|plugin| {
             let mut queues = plugin.definitions.as_ref()?.queues.iter();
@@ -118,9 +119,9 @@ impl Catalog {
         plugins.find(|plugin| plugin.name.as_str() == process.as_str())
     }
 
-    /// Returns the plugin that provides a process's component: the one with the process's name, or
-    /// else the one with the component's file. If several share the file, the one named after it
-    /// wins.
+    /// Returns the plugin that provides a process's component. A plugin with the process's name is
+    /// preferred, followed by a plugin that uses the component's file. If several plugins share
+    /// that file, the plugin named after the file is chosen.
     pub(super) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {
         if let Some(own) = self.plugin_named(process) {
             return Some(own);
@@ -166,8 +167,9 @@ impl Catalog {
         changed
     }
 
-    /// Returns a fault if the chain of backout queues leads back to the queue. A poison message
-    /// would circulate forever, because the manager's moves are exempt from the hop limit.
+    /// Returns a validation error if the chain of backout queues leads back to the queue. A poison
+    /// message would circulate forever in such a cycle, because moves to a backout queue do not
+    /// count towards the hop limit.
     pub(super) fn backout_cycle(
         &self,
         name: &QueueName,
@@ -202,8 +204,8 @@ impl Catalog {
     }
 }
 
-/// Returns a fault if a chain of backout queues leads back to `name`. `next` returns a queue's
-/// backout queue.
+/// Returns a validation error if a chain of backout queues leads back to `name`. `next` returns a
+/// queue's backout queue.
 pub(crate) fn find_cycle(
     name: &QueueName,
     next: impl Fn(&QueueName) -> Option<QueueName>,

@@ -38,8 +38,9 @@ pub(super) const CHANNEL_ROW: &str = "channel/";
 /// restart of the receiver.
 const RETRY_GRACE: Millis = 60_000;
 
-/// How long the alarm for dead letters at the receiver lasts after the latest one, milliseconds.
-/// The sender does not learn when they are redriven.
+/// How long the alarm about dead letters at the receiver stays active after the latest dead letter,
+/// in milliseconds. The alarm needs a timeout because the sender never learns that they were
+/// redriven.
 const DEAD_LETTER_NOTICE: Millis = 3_600_000;
 
 const NO_CHANNEL: ChannelFacts = ChannelFacts {
@@ -55,7 +56,7 @@ fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'
     facts
 }
 
-/// The channels by transmission queue, and the operators' actions on them.
+/// The channels, indexed by transmission queue, and the operator actions in progress on them.
 #[derive(Default)]
 pub(crate) struct ChannelTable {
     pub(super) by_queue: BTreeMap<QueueName, Arc<Channel>>,
@@ -193,7 +194,8 @@ impl ChannelTable {
         }
     }
 
-    /// Schedules the channels that have work although their queue is empty, which the sweep skips.
+    /// Schedules the channels that have pending work but an empty transmission queue. The regular
+    /// sweep skips empty queues.
     pub(super) fn sweep(&self, cx: &mut Context) {
         let mut with_dead_letters = Vec::new();
         for (queue, channel) in &self.by_queue {
@@ -209,7 +211,8 @@ impl ChannelTable {
         }
     }
 
-    /// Raises or clears the alarm for dead letters that a channel has made at its receiver.
+    /// Raises or clears the alarm about a channel's messages that became dead letters at the
+    /// receiver.
     pub(super) fn check_remote_dead_letters(
         &self,
         cx: &mut Context,

@@ -32,9 +32,9 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Reads the previous run's checkpoint. Without one, the in-flight file's modification time is
-    /// used as a lower bound for the time. Otherwise a start with an unset clock would leave stored
-    /// due times decades ahead.
+    /// Reads the previous run's checkpoint. If there is no checkpoint, the in-flight file's
+    /// modification time serves as a lower bound for the current time. Without this bound, stored
+    /// due times would appear decades away on a host that starts with an unset clock.
     pub(crate) fn of(recovered: &Recovered, in_flight: Option<&Path>) -> Result<Self, ApiError> {
         match find(recovered, RecordKind::Host, ROW) {
             Some(bytes) => read(RecordKind::Host, ROW, bytes),

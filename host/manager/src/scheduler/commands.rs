@@ -20,7 +20,8 @@ use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 
 impl Manager {
-    /// Queues a command that changes something, or answers a query at once.
+    /// Accepts a command. A query is answered immediately, and a command that changes state is
+    /// queued.
     pub(super) fn command(&mut self, command: Command, now: Timestamp) {
         if command.is_order() {
             self.commands.waiting.push_back(command);
@@ -30,7 +31,7 @@ impl Manager {
         }
     }
 
-    /// Finishes and starts commands until one has to wait for the disk.
+    /// Executes queued commands in order until a command has to wait for a disk write.
     pub(super) fn advance_commands(&mut self, now: Timestamp) {
         if self.commands.is_idle() {
             return;

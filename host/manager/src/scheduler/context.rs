@@ -31,7 +31,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Reports changes of a queue's alarms. The caller remembers which of them are raised.
+    /// Reports that alarms of a queue were raised or cleared. The caller keeps track of which
+    /// alarms are active.
     pub(super) fn report_alarms(
         &mut self,
         queue: &QueueName,
@@ -90,7 +91,7 @@ impl Context {
         }
     }
 
-    /// Raises or clears `alarms-undelivered`, once in each sweep.
+    /// Raises or clears `alarms-undelivered`, once per periodic sweep.
     pub(super) fn check_alarm_delivery(&mut self, now: Timestamp) {
         let receivers = self.alarms.receivers.by_name.iter_mut();
         let changes = receivers.filter_map(|(name, it)| Some((name.clone(), it.check(now)?)));
@@ -99,8 +100,8 @@ impl Context {
         }
     }
 
-    /// Stores a change of trigger control. The store commits in order, so this precedes every
-    /// commit of the task that the change led to.
+    /// Persists a change of a queue's trigger control. The store commits in order, so the change is
+    /// durable before any commit of a task that it causes to start.
     pub(super) fn write_control(&mut self, queue: &QueueName) {
         if !self.catalog.frozen.contains(queue)
             && let Some(entry) = self.catalog.queues.get_mut(queue)
@@ -111,7 +112,8 @@ impl Context {
         }
     }
 
-    /// Clears the holds of the queues that are bound to a process, and schedules them.
+    /// Clears the hold reasons of all queues bound to a process, and schedules their triggers for
+    /// evaluation.
     pub(super) fn clear_holds_of(&mut self, process: &ProcessName) {
         self.clear_holds_where(|bound| bound == process);
     }

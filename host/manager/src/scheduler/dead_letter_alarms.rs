@@ -173,7 +173,7 @@ impl DeadLetterAlarms {
         }
     }
 
-    /// Returns the changes of alarms that follow from the present counts.
+    /// Returns the alarms to raise or clear, given the current dead-letter counts.
     fn changes(&mut self) -> Vec<(QueueName, Change)> {
         let mut texts: BTreeMap<&QueueName, String> = BTreeMap::new();
         for (holder, Holder { origins, .. }) in &self.holders {
@@ -207,7 +207,7 @@ impl DeadLetterAlarms {
         self.backout_queues.extend(catalog.backout_queue(queue));
     }
 
-    /// Raises or clears `queue-dead-letters`, once in each sweep.
+    /// Raises or clears `queue-dead-letters`, once per periodic sweep.
     pub(super) fn check(&mut self, cx: &mut Context, now: Timestamp) {
         for ((holder, origin), count) in cx.shared.failing.new_dead_letters.take() {
             let holder = self.holders.entry(holder).or_default();

@@ -36,7 +36,8 @@ struct Plan {
 }
 
 impl Manager {
-    /// Plans a set of definitions, and stages the plan if its changes are the `agreed` ones.
+    /// Computes the changes that a set of definitions would make, and stages them for writing if
+    /// they equal the changes that the caller approved (`agreed`).
     pub(super) fn apply(
         &mut self,
         set: DefinitionSet,

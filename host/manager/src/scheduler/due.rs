@@ -26,11 +26,11 @@ const DUE_BATCH: usize = 1000;
 /// cannot stall the scheduler.
 const DUE_UNITS: usize = 16;
 
-/// Settles the messages whose delay, lease or lifetime has ended.
+/// Processes messages whose delivery delay, lease or time to live has expired.
 pub(crate) struct DueMessages {
-    /// The grace period after an outage during which consumers could not settle messages. Nothing
-    /// that is due is processed in this period, because a late ack would miss a message that the
-    /// scheduler has claimed.
+    /// The grace period after an outage in which consumers could not settle messages. Due messages
+    /// are not processed during the grace period, because a late acknowledgement would fail for a
+    /// message that the scheduler has claimed.
     grace: Millis,
     is_grace_owed: bool,
     grace_until: Option<Timestamp>,
@@ -58,8 +58,9 @@ impl DueMessages {
         self.grace_until
     }
 
-    /// Applies everything that is due, and returns the next due time. A later change that makes
-    /// something due earlier wakes the loop itself.
+    /// Processes all messages whose delay, lease or time to live has expired, and returns the next
+    /// such deadline. If a later change creates an earlier deadline, that change wakes the
+    /// scheduler.
     pub(super) fn apply(
         &mut self,
         cx: &mut Context,
@@ -96,7 +97,8 @@ impl DueMessages {
         cx.shared.store.next_due()
     }
 
-    /// Returns the move that keeps an expired message, if it is a dead letter that is to be kept.
+    /// Returns the settlement that keeps an expired dead letter instead of deleting it, or `None`
+    /// if the message is not to be kept.
     fn keep_expired(
         &self,
         catalog: &Catalog,

@@ -13,7 +13,8 @@ use super::context::Context;
 use crate::contract::hosts::{HostRole, HostsView, alarm_of, hosts_view};
 use crate::contract::plugin::UNSHARED;
 
-/// Delays the alarms about hosts until their causes have lasted long enough.
+/// Raises the alarms about the hosts of a shared store, once their causes have persisted long
+/// enough.
 #[derive(Default)]
 pub(crate) struct HostAlarms {
     /// When the cause of each alarm began.
@@ -75,7 +76,8 @@ impl HostAlarms {
         }
     }
 
-    /// Raises an alarm whose cause has lasted for `grace`, or clears one that has no cause.
+    /// Raises an alarm once its cause has persisted for `grace`, and clears the alarm when the
+    /// cause is gone.
     fn set_after(
         &mut self,
         cx: &mut Context,
@@ -93,7 +95,7 @@ impl HostAlarms {
     }
 }
 
-/// Returns for how many leases a condition must last before its alarm is raised.
+/// Returns how long a condition must persist before its alarm is raised, in lease periods.
 fn leases_before_alarm(condition: Condition) -> u64 {
     match condition {
         Condition::HostUnfit | Condition::DatabaseBloat => 2,

@@ -16,19 +16,19 @@ use crate::contract::time::TimeNote;
 use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
 
-/// The maximum number of in-flight entries in a heartbeat or on the roster. The rest are counted
-/// when their host owns the store again.
+/// The maximum number of in-flight entries in a heartbeat or on the host roster. Any further
+/// entries are processed when their host next owns the store.
 const MAX_MARKS: usize = 512;
 
 /// The key of the roster note that lists a restarted host's in-flight messages.
 const NOTE: &str = "in-hand";
 
-/// The lifetime of the roster note. An owner that survives this long has got past the listed
-/// messages.
+/// The lifetime of the roster note that lists in-flight messages. If the store's owner survives
+/// this long, the listed messages have not crashed it.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
-/// The state that an owner's heartbeat carries for the next owner. Other versions of oncue read
-/// this format.
+/// The state that the store's owner includes in its heartbeats, for the host that takes over. Other
+/// versions of oncue read this format.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Inheritance {

@@ -132,7 +132,7 @@ impl Manager {
         self.next_turn(now, due)
     }
 
-    /// Runs the checks that are due once in each round of the sweep.
+    /// Runs the periodic checks, once per complete sweep of the queues.
     fn run_periodic_checks(&mut self, now: Timestamp) {
         let (cx, started) = (&mut self.cx, self.stats.started);
         self.shared.backups.release_idle(now);
@@ -255,7 +255,7 @@ impl Manager {
         self.shared.now()
     }
 
-    /// Returns the number of trigger evaluations since the start.
+    /// Returns the number of trigger evaluations since the host started.
     #[must_use]
     pub fn asked(&self) -> u64 {
         self.stats.asked
@@ -303,7 +303,8 @@ impl Manager {
         commits.pending.is_empty() && self.commands.is_idle() && tasks.running.is_empty()
     }
 
-    /// Sweeps the queues of the slice that is due. Returns true when the round is complete.
+    /// Checks the next slice of queues in the periodic sweep, if the slice is due. Returns true
+    /// once all queues have been checked in this round.
     fn sweep(&mut self, now: Timestamp) -> bool {
         let Some(due) = self.sweep.due(now) else {
             return false;
@@ -441,7 +442,7 @@ impl Manager {
         }
     }
 
-    /// Reacts to a machine that joined, left or may run other tasks than before.
+    /// Handles a machine joining, leaving, or changing the set of tasks that it may run.
     pub(super) fn machines_changed(&mut self, now: Timestamp) {
         self.machines.reconcile(&mut self.cx);
         self.evaluate_all();

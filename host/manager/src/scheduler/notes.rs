@@ -11,7 +11,7 @@ use oncue_core::trigger::Trace;
 use crate::queues::Moment;
 use crate::queues::event::Timer;
 
-/// What the loop remembers about one queue, mostly for `explain` and traces.
+/// The scheduler's bookkeeping for one queue, used mostly by `explain` and for traces.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Note {
     /// The steps of the most recent trigger evaluation that fired.

@@ -184,7 +184,8 @@ fn emit_plugin_event(shared: &ManagerState, update: &PluginUpdate, now: Timestam
     });
 }
 
-/// Returns the queues that an earlier manifest bound and this one omits. They stay, unbound.
+/// Returns the queues that the plugin's previous manifest listed and the new manifest omits. These
+/// queues are kept, but are no longer bound to the process.
 fn left_out(
     catalog: &Catalog,
     process: &ProcessName,
@@ -206,7 +207,8 @@ fn left_out(
     .collect()
 }
 
-/// Returns the queues of a manifest. Refuses one that is invalid or bound by another plugin.
+/// Returns the queues that a manifest lists. Fails if a queue is invalid or is bound by another
+/// plugin.
 fn claimed_queues(
     catalog: &Catalog,
     channels: &ChannelTable,

@@ -19,7 +19,7 @@ pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,
 }
 
-/// Alarms that already report why a queue completes nothing.
+/// The alarms that already explain why a queue completes no messages.
 const EXPLANATIONS: [Alarm; 4] = [
     Alarm::OldestWaiting,
     Alarm::HeldByError,
@@ -84,7 +84,7 @@ impl Stalls {
         stall.failed_message_expired(ran);
     }
 
-    /// Returns for how long a queue has had work without a success.
+    /// Returns how long a queue has had messages to handle without completing any.
     pub(super) fn duration(&self, ran: Millis, queue: &QueueName) -> Option<Millis> {
         self.by_queue.get(queue)?.duration(ran)
     }

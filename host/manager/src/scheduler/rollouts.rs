@@ -22,7 +22,7 @@ use crate::tasks::rollout::{Rollout, RolloutState};
 /// most this period.
 const REPORT_PERIOD: Millis = 10_000;
 
-/// The rollouts under way, at most one for each plugin.
+/// The rollouts in progress, at most one per plugin.
 pub(crate) struct Rollouts {
     all: BTreeMap<PluginName, Entry>,
     directory: mpsc::Sender<PluginCommand>,
@@ -33,7 +33,8 @@ struct Entry {
     current: String,
     /// The reason why the next version cannot receive messages, if any.
     obstacle: Option<String>,
-    /// The time of the last evaluation, by [`crate::Clock::ran`], which `report_due` also uses.
+    /// The time at which the rollout was last evaluated. Like `report_due`, it is a reading of
+    /// [`crate::Clock::ran`].
     judged: Millis,
     report_due: Millis,
     /// The number of regressions in the last report, and whether that report had a final verdict.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::contract::error::ApiError;
 
-/// The size of the range of task ids for each start of the host. The range begins at the start
-/// count times this value.
+/// The number of task ids reserved for each run of the host. A run's first id is the number of host
+/// starts times this value.
 pub(crate) const TASKS_PER_START: u64 = 1_000_000_000;
 
 /// The stored form of a queue, with its definition and whether it is paused.
@@ -82,8 +82,8 @@ pub(crate) fn delete_row(kind: RecordKind, name: String) -> RecordChange {
     RecordChange { kind, name, value }
 }
 
-/// Returns the host rows whose name is `prefix` followed by a valid `N`, each as the parsed `N`,
-/// the full name and the value.
+/// Returns the host rows whose name consists of `prefix` and a suffix that parses as `N`. Each item
+/// is the parsed suffix, the full name and the value.
 pub(crate) fn host_rows<'a, N: std::str::FromStr>(
     recovered: &'a Recovered,
     prefix: &'a str,

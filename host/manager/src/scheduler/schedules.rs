@@ -379,7 +379,8 @@ impl Schedules {
         self.last_runs = read_rows(recovered, RUN_ROW_PREFIX);
     }
 
-    /// Returns whether the latest run's message is on the queue, in any state.
+    /// Returns whether the message from the schedule's latest run is still on the queue, in any
+    /// state.
     fn is_last_run_unfinished(&self, shared: &ManagerState, queue: &QueueName) -> bool {
         let last = self.last_runs.get(queue);
         last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
@@ -459,7 +460,8 @@ fn scheduled_put(
     Ok(put)
 }
 
-/// Returns the row that names the latest run's message; `None` deletes it.
+/// Returns the store row that holds the message id of a schedule's latest run. If `message` is
+/// `None`, the row is deleted.
 pub(super) fn last_run_row(queue: &QueueName, message: Option<MessageId>) -> RecordChange {
     RecordChange {
         kind: RecordKind::Host,

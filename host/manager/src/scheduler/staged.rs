@@ -18,10 +18,10 @@ pub(crate) type Finish<T> =
 
 #[must_use]
 pub(crate) struct Staged<T> {
-    /// The rows, and any work on messages. A unit without rows is not committed.
+    /// The rows and message operations to commit. The commit is skipped if there are no rows.
     pub(super) unit: Unit,
-    /// The queues that start no task, make no scheduled put and write no row until the write
-    /// completes. Such a row would overwrite the command's row.
+    /// The queues that are frozen until the write completes. They start no task, make no scheduled
+    /// put and write no row, because such a row would overwrite the command's row.
     pub(super) frozen: BTreeSet<QueueName>,
     pub(super) finish: Finish<T>,
 }
@@ -90,7 +90,8 @@ pub(super) fn at_once<T: Send + 'static>(value: T) -> Staged<T> {
     Staged::nothing().then(|_, _| Ok(value))
 }
 
-/// Sends a command's result to its caller when it completes, or a refusal at once.
+/// Sends a command's result to the caller once the command completes. If the command was rejected,
+/// the error is sent immediately.
 pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
     staged: Result<Staged<T>, E>,
     answer: Answer<Result<T, E>>,

@@ -19,7 +19,8 @@ use crate::queues::ManagerState;
 pub(crate) struct StoreState {
     /// The state that the store last reported.
     pub(super) told: Option<StopReason>,
-    /// The effective state, which includes a lapse of the lease that the store has not noticed.
+    /// The reason why writes are stopped, if any. Unlike `told`, it includes a lease expiry that
+    /// the store has not noticed yet.
     pub(super) stopped: Option<StopReason>,
     pub(super) host_alarms: HostAlarms,
 }
@@ -74,8 +75,8 @@ impl StoreState {
         true
     }
 
-    /// Describes a hold reason, adding why the store has stopped, which the trigger rule does not
-    /// know.
+    /// Describes why a queue starts no task. If the store has stopped, adds the cause, which the
+    /// trigger rule does not know.
     pub(super) fn reason_text(&self, reason: &HoldReason) -> String {
         match (reason, self.stopped) {
             (HoldReason::StoreStopped, Some(StopReason::Unconfirmed)) => {

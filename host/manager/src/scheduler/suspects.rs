@@ -41,7 +41,8 @@ enum SuspectTurn {
     Unlimited,
 }
 
-/// Lets suspect messages run one at a time.
+/// Ensures that suspects, the messages that were in flight during a crash, are retried one at a
+/// time.
 #[derive(Default)]
 pub(crate) struct Suspects {
     /// The queues whose next message is a suspect while another suspect is in flight.
@@ -164,8 +165,9 @@ impl Suspects {
     }
 }
 
-/// Returns whether a marked message is still unsettled. A mark briefly outlasts the commit of its
-/// attempt, so a message that is gone, waiting or leased is not a suspect.
+/// Returns whether a message listed in the in-flight file was still unsettled at the crash. An
+/// entry is removed shortly after its attempt commits, so a message that is gone, waiting or leased
+/// is not a suspect.
 pub(super) fn is_free(
     shared: &ManagerState,
     queue: &QueueName,

@@ -104,8 +104,8 @@ impl Sweep {
     }
 }
 
-/// Returns the parked messages among a queue's next [`PARKED_LOOK`]. Parked messages come last, so
-/// each sweep continues where the previous one stopped.
+/// Searches the queue's next [`PARKED_LOOK`] messages and returns those that are parked. Parked
+/// messages sort last, so each sweep continues where the previous sweep stopped.
 fn some_parked(
     shared: &ManagerState,
     notes: &mut Notes,

@@ -33,7 +33,7 @@ pub(crate) struct Targets {
     by_name: BTreeMap<TargetName, SharedTarget>,
     by_queue: BTreeMap<QueueName, SharedTarget>,
     by_task: BTreeMap<TaskId, SharedTarget>,
-    /// The open circuits that have a row in the store, and whether the row says "confirmed".
+    /// The open circuit breakers that are saved in the store, each with its saved `confirmed` flag.
     stored: BTreeMap<TargetName, bool>,
 }
 
@@ -123,7 +123,8 @@ impl Targets {
         cx.set_alarm(subject, Alarm::CircuitOpen, raised, now);
     }
 
-    /// Removes an ended task from its target. Returns whether the target had refused it messages.
+    /// Removes an ended task from its target. Returns whether the target's limits kept the task
+    /// from getting messages.
     pub(super) fn task_ended(
         &mut self,
         cx: &mut Context,

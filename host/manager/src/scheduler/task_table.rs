@@ -36,7 +36,7 @@ pub(crate) struct ActiveTask {
     pub(crate) session: Weak<TaskSession>,
     /// The trigger steps that led to the task's start.
     pub(crate) trace: Trace,
-    /// Milliseconds from the event that fired the trigger to the start.
+    /// The time from the event that fired the trigger to the task's start, in milliseconds.
     pub(crate) start_latency: Millis,
     /// The value of [`QueueState::removals`] when the task started.
     pub(crate) removals: u64,
@@ -54,7 +54,7 @@ pub(crate) struct TaskTable {
     pub(super) waits: BTreeMap<TaskId, QueueName>,
     /// The id of the next task. Recovery sets it so that ids never repeat across restarts.
     pub(super) next_id: TaskId,
-    /// Callers that wait until no task runs.
+    /// The callers to notify once no task is running.
     pub(super) idle_waiters: Vec<Answer<()>>,
 }
 
@@ -100,7 +100,8 @@ impl TaskTable {
             .collect()
     }
 
-    /// Records that a task has finished starting, and returns its queue if that must be evaluated.
+    /// Records that a task has finished starting. Returns the task's queue if its trigger must be
+    /// reevaluated.
     pub(super) fn first_get(&self, catalog: &mut Catalog, task: TaskId) -> Option<QueueName> {
         let running = self.running.get(&task)?;
         let entry = catalog.queues.get_mut(&running.queue)?;
@@ -117,7 +118,7 @@ impl TaskTable {
     }
 }
 
-/// Returns whether a task runs another version than its process would start now.
+/// Returns whether a task runs a component version other than the current version of its process.
 pub(super) fn is_outdated(catalog: &Catalog, running: &ActiveTask) -> bool {
     let entry = catalog.processes.get(&running.process);
     let current = entry.and_then(|entry| entry.version(&running.process).ok());

@@ -9,13 +9,13 @@ use oncue_core::trigger::HoldReason;
 use super::catalog::Catalog;
 use crate::contract::status::ConditionView;
 
-/// Returns whether a hold may end once the plugins are read and compiled.
+/// Returns whether the hold reason may disappear once the plugins have been read and compiled.
 pub(super) fn may_pass(catalog: &Catalog, reason: &HoldReason) -> bool {
     catalog.plugins_awaited || matches!(reason, HoldReason::ComponentCompiling(_))
 }
 
-/// Returns the warning for an unserved queue that is meant to trigger. A queue with only the
-/// default trigger may exist for applications.
+/// Returns a warning for a queue that has an explicit trigger but no runnable handler. A queue with
+/// only the default trigger gets no warning, because external consumers may read it.
 pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     let reason = catalog.unserved(entry)?;
     let what = if entry.attributes.schedule.is_some() {

@@ -8,7 +8,8 @@ use super::checkpoint;
 use super::rows::{HOST_ROW, find};
 use crate::contract::plugin::PluginUpdate;
 
-/// Detects the first run after an upgrade, and warns of the schedules whose days differ.
+/// Detects the first run after an upgrade, and warns about schedules that now fire on different
+/// days than before.
 pub(super) fn notice_upgrade(catalog: &mut Catalog, recovered: &Recovered) {
     let has = |row| find(recovered, RecordKind::Host, row).is_some();
     catalog.is_upgraded = has(HOST_ROW) && !has(checkpoint::ROW);

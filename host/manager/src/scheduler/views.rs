@@ -207,7 +207,7 @@ impl Manager {
         })
     }
 
-    /// Returns the verdict as a sentence, and [`Explanation::cause`].
+    /// Returns a description of the trigger's verdict, and the value for [`Explanation::cause`].
     fn sentence(
         &self,
         name: &QueueName,

@@ -13,7 +13,7 @@ use crate::queues::QueueState;
 use crate::queues::homes::elsewhere;
 
 impl Task {
-    /// Records a missing grant, and returns the error for the guest.
+    /// Records a missing grant, and returns the error for the handler.
     #[cold]
     pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
         self.refused(&format!("{verb} {queue}"));

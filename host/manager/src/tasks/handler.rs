@@ -10,8 +10,8 @@ use crate::contract::task::{CallReport, Delivered};
 /// A handler that is called once for each message. The runtime implements it with an instance of a
 /// component, and tests implement it with scripts.
 pub trait Handler: Send {
-    /// Calls the handler for one message under all its limits, and reports how the call ended.
-    /// After any end but `CallEnd::Ok` the instance is not used again.
+    /// Calls the handler for one message with all limits enforced, and reports the outcome. The
+    /// instance is reused only if the outcome is `CallEnd::Ok`.
     fn call(&mut self, message: &Arc<Delivered>) -> impl Future<Output = CallReport> + Send;
 
     /// Selects the version for the next call during a rollout, and restarts the deadline. Returns
@@ -32,7 +32,8 @@ pub trait Handler: Send {
         None
     }
 
-    /// Returns how long the last call took, if that differs from how long the drain waited for it.
+    /// Returns the duration of the last handler call, if it differs from the time that the caller
+    /// spent waiting for the call.
     fn last_call_time(&self) -> Option<Duration> {
         None
     }

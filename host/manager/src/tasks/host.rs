@@ -33,9 +33,9 @@ pub trait TaskHost: Send + Sync + 'static {
         Duration::from_micros(200)
     }
 
-    /// Ends a task now, because its worker's token no longer covers it. Its work is undone and no
-    /// failed attempt is counted. May be called twice, and is never called on the host's own
-    /// sandbox.
+    /// Ends a task immediately because its worker's token no longer permits the task. The task's
+    /// work is rolled back without counting a failed attempt. This may be called twice, and is
+    /// never called for the host's own sandbox.
     fn cut_off(&self, _task: TaskId) {}
 
     /// Starts the task that `session` describes (trigger step 64). The task lives until the session

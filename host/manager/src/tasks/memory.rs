@@ -14,15 +14,16 @@ use super::open_unit::OpenUnit;
 use crate::contract::port::PortError;
 use crate::queues::ManagerState;
 
-/// The bytes that all tasks together may use beyond their grants.
+/// The size of the shared reserve that tasks may borrow from beyond their memory grants, in bytes.
 const RESERVE_BYTES: u64 = 256 << 20;
 
-/// The most bytes of puts and state writes in one unit, unless the task's `memory` is larger. The
-/// same limit applies separately to a unit's input messages and to a guest's handles.
+/// The maximum size of the puts and state writes in one unit of work, in bytes, unless the task's
+/// `memory` is larger. The same limit applies separately to the unit's input messages and to the
+/// handler's resource handles.
 const UNIT_BYTES: u64 = 256 << 20;
 
-/// A task may exceed its grant by this fraction (one eighth) without borrowing, so that a guest
-/// with full memory can make small puts whatever other tasks do.
+/// The fraction (one eighth) by which a task may exceed its memory grant without borrowing from the
+/// reserve. This lets a handler whose memory is full make small puts, regardless of other tasks.
 const SPARE_PART: u64 = 8;
 
 /// A task's use of memory. Only the task itself changes it.
@@ -30,7 +31,7 @@ const SPARE_PART: u64 = 8;
 pub(super) struct MemoryAccount {
     /// The `memory` attribute of the task's process, in bytes.
     grant: u64,
-    /// The bytes that the sandbox last reported.
+    /// The memory usage that the sandbox last reported, in bytes.
     pub(super) sandbox: AtomicU64,
     /// The bytes that are borrowed from the reserve.
     borrowed: AtomicU64,
@@ -45,14 +46,14 @@ impl MemoryAccount {
         }
     }
 
-    /// Returns the limit that applies to each of a unit's output, its input, and the guest's
-    /// handles.
+    /// Returns the size limit in bytes that applies separately to a unit of work's output, to its
+    /// input, and to the handler's resource handles.
     pub(super) fn byte_limit(&self) -> u64 {
         UNIT_BYTES.max(self.grant)
     }
 
-    /// Checks and accounts for `more` bytes of puts or state that are about to be added to the
-    /// unit.
+    /// Checks and accounts for `more` bytes of puts or state that are about to be added to the unit
+    /// of work.
     pub(super) fn admit_output(
         &self,
         shared: &ManagerState,
@@ -69,7 +70,8 @@ impl MemoryAccount {
         self.cover(shared, unit.bytes() + more)
     }
 
-    /// Borrows from the reserve, or returns to it, to cover an open unit of `unit_bytes`.
+    /// Adjusts the memory borrowed from the shared reserve so that it covers an open unit of work
+    /// of `unit_bytes` bytes.
     pub(super) fn cover(&self, shared: &ManagerState, unit_bytes: u64) -> Result<(), PortError> {
         let grant = self.grant;
         let held = self.sandbox.load(Ordering::Relaxed) + unit_bytes;
@@ -98,8 +100,8 @@ impl MemoryAccount {
         Ok(())
     }
 
-    /// Returns everything to the reserve after a unit has ended. The task's next call or report
-    /// borrows again what it still needs.
+    /// Returns all borrowed memory to the shared reserve after a unit of work has ended. The task's
+    /// next call or memory report borrows again as needed.
     pub(super) fn return_borrowed(&self, shared: &ManagerState) {
         if self.borrowed.load(Ordering::Relaxed) > 0 {
             let mine = self.borrowed.swap(0, Ordering::Relaxed);

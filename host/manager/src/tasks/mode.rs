@@ -61,7 +61,8 @@ pub(super) trait Mode {
         self.task().read_stored_body(message, offset, length)
     }
 
-    /// Returns the size limit of an output whose queue this process does not know, in bytes.
+    /// Returns the maximum size of the handler's output in bytes, for an output queue that is not
+    /// defined locally.
     fn max_output(&self) -> Option<u64> {
         None
     }
@@ -80,7 +81,7 @@ pub(super) trait Mode {
     }
 }
 
-/// Returns a get as a recording identifies it.
+/// Returns the [`Call`] that identifies a get operation in a recording.
 pub(super) fn get_call(task: &Task, options: &GetOptions) -> Call {
     let id = options.id.map(|id| id.to_string());
     Call::Get {

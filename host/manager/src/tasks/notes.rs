@@ -9,16 +9,17 @@ use parking_lot::Mutex;
 use crate::contract::task::{Refusal, TaskSpec};
 use crate::observe::masking::{MIN_HIDDEN, Secrets};
 
-/// The most distinct refusals in one task record.
+/// The maximum number of distinct refused operations in one task record.
 const MAX_REFUSALS: usize = 32;
 
-/// The most names of unset configuration values in one task record.
+/// The maximum number of names of unset configuration values in one task record.
 const MAX_NAMES: usize = 16;
 
-/// The longest such name, in bytes.
+/// The maximum length of the name of an unset configuration value, in bytes.
 const MAX_NAME: usize = 128;
 
-/// How the languages' standard libraries report a file access in a sandbox without directories.
+/// The error texts that standard libraries of various languages produce when a handler accesses a
+/// file. The sandbox has no file system.
 const NO_FILE: [&str; 4] = [
     "No such file",
     "no such file",
@@ -29,7 +30,7 @@ const NO_FILE: [&str; 4] = [
 /// Values of `TZ` that mean UTC, which a handler gets anyway.
 const UTC: [&str; 5] = ["", "UTC", "UTC0", "Etc/UTC", "GMT"];
 
-/// Events of a task that lead to hints.
+/// Observations about a task from which troubleshooting hints are generated.
 #[derive(Debug, Default)]
 pub(super) struct Noticed {
     pub(super) unset: BTreeSet<String>,
@@ -137,8 +138,9 @@ impl Notes {
     }
 }
 
-/// Returns whether the text has an error of Go's `net` package, which simulates a network without
-/// servers under WASI. Only there do its system errors begin with a capital.
+/// Returns whether the text contains an error from Go's `net` package. Under WASI, that package
+/// simulates a network with no servers. Its system errors begin with a capital letter only in that
+/// simulation.
 fn misses_sockets(text: &str) -> bool {
     const ERRORS: [&str; 2] = [": Connection refused", ": Connection reset by peer"];
     text.contains("dial ") && ERRORS.iter().any(|error| text.contains(error))

@@ -19,7 +19,7 @@ use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 
-/// A message that the unit has taken.
+/// A message that the unit of work has taken.
 #[derive(Clone, Debug)]
 pub(crate) struct TakenMessage {
     pub(crate) delivered: Arc<Delivered>,
@@ -27,11 +27,13 @@ pub(crate) struct TakenMessage {
     pub(crate) disposition: Option<Disposition>,
     /// The message's slot in the in-flight file.
     pub(crate) in_flight: Option<u32>,
-    /// Whether the message is the reply to a request of this unit.
+    /// Whether the message is the reply to a request of this unit of work.
     pub(crate) is_reply: bool,
-    /// Whether its call succeeded, so that it counts as committed once the unit is durable.
+    /// Whether the handler call for this message succeeded. If so, the message counts as committed
+    /// once the unit of work is durable.
     pub(crate) is_done: bool,
-    /// The trace of its call, which is emitted once the unit is durable.
+    /// The trace of the handler call for this message, which is emitted once the unit of work is
+    /// durable.
     pub(crate) trace: Option<Box<CallTrace>>,
 }
 
@@ -51,27 +53,31 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
-    /// Bytes of the bodies and properties of `puts`, and of `writes`.
+    /// The total size of the bodies and properties in `puts` and of the entries in `writes`, in
+    /// bytes.
     pub(crate) output_bytes: u64,
-    /// Bytes of the taken messages that are in memory.
+    /// The in-memory size of the messages that the unit of work has taken, in bytes.
     pub(crate) input_bytes: u64,
-    /// The revision that was read of each state key.
+    /// The revision of each state key at the time it was read.
     pub(crate) reads: BTreeMap<String, Option<Revision>>,
     /// The value that was written to each state key. `None` deletes the key.
     pub(crate) writes: BTreeMap<String, Option<Bytes>>,
-    /// The highest hop count among the call's messages. A put gets one more.
+    /// The highest hop count among the messages of the current call. Each put gets this count plus
+    /// one.
     pub(crate) hop: u8,
-    /// The message that the handler is working on. In trigger style, the one that it got last.
+    /// The message that the handler is working on. For a trigger-style handler, this is the message
+    /// that it got most recently.
     pub(crate) input: Option<MessageId>,
     /// The number of requests that were made for `input`.
     pub(crate) requests: u32,
-    /// What the call has read, for the record of its failure.
+    /// The data that the current handler call has read, which is saved if the call fails.
     pub(crate) call_reads: CallReads,
-    /// The trace of the call, or of the unit in trigger style.
+    /// The trace of the current handler call. For a trigger-style handler, the trace covers the
+    /// whole unit of work.
     pub(crate) trace: Option<Box<CallTrace>>,
 }
 
-/// A position in a unit to which the unit can be rolled back.
+/// A position to which a unit of work can be rolled back.
 #[derive(Clone, Debug)]
 pub(crate) struct Savepoint {
     pub(crate) taken: usize,
@@ -99,12 +105,12 @@ impl OpenUnit {
         }
     }
 
-    /// Returns the bytes that the unit keeps in memory.
+    /// Returns the bytes that the unit of work keeps in memory.
     pub(crate) fn bytes(&self) -> u64 {
         self.input_bytes + self.output_bytes
     }
 
-    /// Returns the first message that the unit took from `queue`.
+    /// Returns the first message that the unit of work took from `queue`.
     pub(crate) fn first_from(&self, queue: &QueueName) -> Option<&Delivered> {
         let mut taken = self.taken.iter().map(|taken| &*taken.delivered);
         taken.find(|delivered| delivered.queue == *queue)
@@ -192,7 +198,7 @@ impl OpenUnit {
         }
     }
 
-    /// Keeps the trace of a message's call until the unit is durable.
+    /// Keeps the trace of a message's call until the unit of work is durable.
     pub(crate) fn keep_trace(&mut self, delivered: &Delivered, trace: Option<Box<CallTrace>>) {
         let id = delivered.message.header.id;
         let mut taken = self.taken.iter_mut();
@@ -209,10 +215,13 @@ impl OpenUnit {
         }
     }
 
-    /// Returns whether the unit's `count` calls only handled their messages and put others, so that
-    /// the next unit may begin before this one is durable. A unit with a suspect does not qualify,
-    /// so that a crash finds only one suspect in flight. Nor does a put with an idempotency key,
-    /// which the next unit must see.
+    /// Returns whether the next unit of work may begin before this one is durable. This requires
+    /// that the unit's `count` handler calls did nothing but handle their messages and put new
+    /// messages.
+    ///
+    /// A unit with a suspect message does not qualify, so that only one suspect is in flight during
+    /// a crash. A unit with an idempotent put does not qualify either, because the next unit must
+    /// see the key.
     pub(crate) fn can_be_pipelined(&self, count: usize) -> bool {
         let is_suspect =
             |taken: &TakenMessage| taken.delivered.message.attempts.interrupted_count > 0;
@@ -226,7 +235,7 @@ impl OpenUnit {
             && self.puts.iter().all(|put| put.key.is_none())
     }
 
-    /// Builds the unit to commit, moving the puts, reads and writes out. Messages without a
+    /// Builds the unit of work to commit, moving the puts, reads and writes out. Messages without a
     /// disposition are left out.
     #[must_use]
     pub(crate) fn to_commit(&mut self, namespace: &str) -> Unit {

@@ -16,16 +16,18 @@ use crate::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
 use crate::observe::stored_recordings::StoredRecordings;
 use crate::queues::event::TaskEnd;
 
-/// The most message outcomes that a record lists. Later ones are only counted.
+/// The maximum number of message outcomes that a record lists. Later ones are only counted.
 pub(crate) const MAX_MESSAGE_OUTCOMES: usize = 32;
 
-/// The most queues for which a record counts puts. Puts to further queues are not counted.
+/// The maximum number of queues for which a record counts puts. Puts to further queues are not
+/// counted.
 pub(crate) const MAX_PUT_QUEUES: usize = 32;
 
-/// The most messages that a task remembers, to tell whether it gets one for the first time.
+/// The maximum number of message ids that a task remembers in order to recognize a repeated
+/// delivery.
 const MAX_SEEN: usize = 65_536;
 
-/// What a task has done so far.
+/// The counters and outcomes that a task has accumulated so far.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The number of messages that were handled successfully and committed.
@@ -34,13 +36,13 @@ pub(crate) struct Progress {
     pub(crate) failed: u64,
     /// Whether a durable commit has settled at least one message.
     pub(crate) has_progressed: bool,
-    /// Consecutive state conflicts.
+    /// The number of consecutive state conflicts.
     pub(crate) conflicts: u32,
     /// The outcome of the latest failure.
     pub(crate) outcome: Option<Outcome>,
-    /// Whether that failure is not yet in a durable record.
+    /// Whether the latest failure has yet to be written to a durable task record.
     pub(crate) unrecorded: bool,
-    /// The end of the failed call's log.
+    /// The last part of the failed call's log output.
     pub(crate) log_tail: String,
     /// Recordings that are stored with the record.
     pub(crate) recordings: StoredRecordings,
@@ -48,14 +50,15 @@ pub(crate) struct Progress {
     pub(super) detail: Option<String>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
-    /// Details for the record's entries of messages that are later committed.
+    /// Notes about messages, which appear in the task record if those messages are later committed.
     remarks: Vec<(MessageId, String)>,
     puts: Vec<PutCount>,
     had: HashSet<Sequence>,
 }
 
 impl Progress {
-    /// Records that the task got a message. Returns true if it had not got it before.
+    /// Records that the task got a message. Returns true if this is the first delivery of the
+    /// message to this task.
     pub(crate) fn seen(&mut self, id: MessageId) -> bool {
         if self.had.len() >= MAX_SEEN {
             self.had.clear();
@@ -124,7 +127,8 @@ impl Progress {
         self.backtrace = backtrace;
     }
 
-    /// Returns the task's record so far, without its end.
+    /// Returns the task's record in its current state, without the fields that are set when the
+    /// task ends.
     pub(crate) fn record(&self, spec: &TaskSpec, started: Timestamp) -> TaskRecord {
         TaskRecord {
             id: spec.id,
@@ -199,7 +203,7 @@ impl TaskEnd {
     }
 }
 
-/// Returns whether the guest caused the failure, rather than the host.
+/// Returns whether the handler caused the failure, rather than the host.
 pub(crate) fn is_guest_fault(end: &CallEnd) -> bool {
     match end {
         CallEnd::Ok | CallEnd::HostFailed(_) => false,
@@ -239,7 +243,7 @@ pub(crate) fn backtrace(end: &CallEnd) -> Option<String> {
     }
 }
 
-/// Returns the end of a unit that its handler has backed out.
+/// Returns the outcome for a unit of work that its handler backed out.
 pub(crate) fn backed_out() -> CallEnd {
     CallEnd::Stopped {
         outcome: Outcome::BackedOut,

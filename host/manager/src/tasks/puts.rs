@@ -26,14 +26,15 @@ use crate::queues::route::Route;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutputRoom {
     pub queue: QueueName,
-    /// The longest body that the queue accepts, in bytes.
+    /// The maximum size of a body that the queue accepts, in bytes.
     pub most: u64,
 }
 
 impl Task {
-    /// Checks the grant for a put, and returns its route. Even the task's own queue needs a grant.
-    /// The exceptions are the definition's `output`, and a manager's reply queue if a message of
-    /// the unit names it as its reply-to.
+    /// Checks that the handler may put to a queue, and returns the route. Every queue needs a
+    /// grant, including the task's own queue, with two exceptions. One is the process definition's
+    /// `output` queue. The other is a manager's reply queue that a message in the unit of work
+    /// names as its reply-to.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
@@ -52,7 +53,7 @@ impl Task {
             .map_err(|error| PortError::UnknownQueue(error.message))
     }
 
-    /// Checks a put, adds it to the open unit, and returns its id.
+    /// Checks a put, adds it to the open unit of work, and returns its id.
     pub(super) fn add_put(
         &self,
         route: &Route,
@@ -116,7 +117,7 @@ impl Task {
         Ok(id)
     }
 
-    /// Builds a put for the unit, and its send span if the trace is sampled.
+    /// Builds a put for the unit of work, and its send span if the trace is sampled.
     pub(crate) fn build_put(
         &self,
         unit: &OpenUnit,
@@ -155,8 +156,8 @@ impl Task {
         Ok((put, sending))
     }
 
-    /// Records on a put which request it descends from, if it is a reply or asks for one on
-    /// `oncue.replies`. `own_id` is given for the request itself.
+    /// Tags a put with the id of its originating request, if the put is a reply or asks for a reply
+    /// on `oncue.replies`. `own_id` is set if the put is the request itself.
     fn link_to_request(
         &self,
         unit: &OpenUnit,
@@ -217,7 +218,8 @@ impl Task {
         }
     }
 
-    /// Returns the message that already has this idempotency key, in the unit or in the store.
+    /// Returns the message that already has this idempotency key, in the unit of work or in the
+    /// store.
     fn known_key(
         &self,
         unit: &OpenUnit,
@@ -332,10 +334,11 @@ fn may_loop(route: &Route) -> bool {
     route.attributes.process.is_some() || route.remote().is_some()
 }
 
-/// Returns whether `expires` is only the reply queue's bound for stray replies. A forwarded reply
-/// is no stray, so its copy must not expire then.
+/// Returns whether `expires` is just the reply queue's default expiry, which exists to remove
+/// unclaimed replies. A forwarded reply has been claimed, so its copy must not inherit that expiry.
 fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
-    /// The put time of a reply from another queue manager is by that manager's clock.
+    /// The allowed clock difference in milliseconds. A reply from another queue manager has its put
+    /// time set by that manager's clock.
     const CLOCK_TOLERANCE: u64 = 3_600_000;
     is_reply_queue(&message.queue)
         && expires.since(message.message.header.put_time) >= REPLY_LIFETIME - CLOCK_TOLERANCE
@@ -371,7 +374,8 @@ pub(crate) fn check_accepts(
     Ok(())
 }
 
-/// Returns the error for a put to a queue whose `depth` includes `own` puts of the open unit.
+/// Returns the error for a put to a queue whose `depth` includes `own` puts of the open unit of
+/// work.
 #[cold]
 fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
     let fix = if own > 0 && own >= max {

@@ -12,7 +12,7 @@ use oncue_core::names::QueueName;
 
 use crate::contract::task::Delivered;
 
-/// The most bytes of state values that are kept for one call.
+/// The maximum size of state values that are kept for one call, in bytes.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
 
 /// The result of reading a state key.
@@ -26,25 +26,26 @@ pub(crate) enum KeyRead {
     Own,
 }
 
-/// What one call has read.
+/// The state values, replies and other inputs that one handler call has read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallReads {
     /// The first read of each key.
     pub(crate) state: BTreeMap<String, KeyRead>,
-    /// The replies to its requests, each with the queue to which the request was put.
+    /// The replies to the call's requests, each with the queue to which the request was put.
     pub(crate) replies: Vec<(QueueName, Arc<Delivered>)>,
     /// Whether the call listed state keys.
     pub(crate) listed_keys: bool,
     /// Whether the call browsed a queue or read a depth.
     pub(crate) browsed: bool,
     bytes: usize,
-    /// Whether earlier calls of the batch have written state, so that the unit's writes may be
-    /// theirs.
+    /// Whether earlier handler calls in the same batch have written state. If so, a write in the
+    /// unit of work may come from one of those calls.
     is_later: bool,
 }
 
 impl CallReads {
-    /// Creates an empty record. `is_later` says whether the unit has writes of earlier calls.
+    /// Creates an empty record. `is_later` says whether the unit of work has writes of earlier
+    /// calls.
     pub(crate) fn new(is_later: bool) -> Self {
         Self {
             is_later,
@@ -52,7 +53,7 @@ impl CallReads {
         }
     }
 
-    /// Records a read of a key that the unit has not written.
+    /// Records a read of a key that the unit of work has not written.
     pub(crate) fn record_read(&mut self, key: &str, value: Option<&Bytes>) {
         if self.state.contains_key(key) {
             return;
@@ -73,15 +74,15 @@ impl CallReads {
         self.is_later && !self.state.contains_key(key)
     }
 
-    /// Records a read of a key that this call or an earlier call of the unit has written.
+    /// Records a read of a key that this call or an earlier call of the unit of work has written.
     pub(crate) fn record_read_of_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {
             self.record_read(key, value);
         }
     }
 
-    /// Records that the call wrote a key. This is needed only after earlier calls have written,
-    /// because otherwise every write in the unit is the call's own.
+    /// Records that the current call wrote a key. This is needed only if earlier calls in the batch
+    /// have written state. Otherwise, every write in the unit of work belongs to the current call.
     pub(crate) fn record_write(&mut self, key: &str) {
         if self.is_later && !self.state.contains_key(key) {
             self.state.insert(key.to_owned(), KeyRead::Own);

@@ -11,19 +11,20 @@ use crate::contract::recording::{
     Answer, Blob, BodyEnd, Call, Entry, GuestClock, HttpResponse, Readings,
 };
 
-/// The most bytes of calls and results in one recording.
+/// The maximum total size of the calls and results in one recording, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 
-/// Estimated bytes of an entry, a message or a part of a response, without its content.
+/// The estimated overhead of an entry, a message or a response chunk in a recording, in bytes.
 const OVERHEAD: usize = 128;
 
-/// The longest message body in a recording, in bytes. A longer one is read from its queue later.
+/// The maximum size of a message body in a recording, in bytes. A longer one is read from its queue
+/// later.
 pub(super) const MAX_BODY: u64 = 32 << 10;
 
-/// The most readings of each clock in one recording.
+/// The maximum number of readings of each clock in one recording.
 const MAX_READINGS: usize = 4096;
 
-/// The most random bytes in one recording.
+/// The maximum number of random bytes in one recording.
 const MAX_RANDOM: usize = 32 << 10;
 
 /// Identifies a recorded call whose result will be added later.
@@ -36,19 +37,21 @@ pub struct Slot {
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     is_on: bool,
-    /// Stored inline, so that a handler that makes one put causes no allocation.
+    /// The first recorded call. It is stored inline, so that a handler that makes one put causes no
+    /// allocation.
     first: Option<Entry>,
     rest: Vec<Entry>,
     pub(super) clocks: Readings,
     pub(super) random: Vec<u8>,
     bytes: usize,
-    /// Counts restarts, because an HTTP response may arrive after its handler call has ended.
+    /// The number of times that the recorder was reset. It identifies HTTP responses that arrive
+    /// after their handler call has ended.
     generation: u64,
-    /// Whether a recorded message has a body that cannot be read once its unit commits.
+    /// Whether a recorded message has a body that cannot be read once its unit of work commits.
     needs_store: bool,
-    /// Whether an input was dropped for lack of room.
+    /// Whether an input was dropped because the recording reached its size limit.
     pub(super) is_cut: bool,
-    /// Whether the instance did work before the first entry.
+    /// Whether the component instance had already done work before the recording began.
     pub(super) is_reused: bool,
 }
 
@@ -73,8 +76,9 @@ impl Recorder {
         (self.needs_store, self.is_cut, self.is_reused) = (false, false, false);
     }
 
-    /// Handles the end of a unit in a trigger-style call. Earlier units shaped the instance's
-    /// state, so they are kept as long as half of the room remains for the next unit.
+    /// Handles the end of a unit of work in a trigger-style handler call. The inputs of earlier
+    /// units affect the instance's state, so they stay in the recording as long as half of its
+    /// capacity remains free for the next unit.
     pub(super) fn unit_ended(&mut self) {
         let Readings {
             wall,

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use crate::contract::task::ComponentVersion;
 
-/// A rollout, shared between the loop and the plugin's tasks.
+/// A rollout, shared between the scheduler and the plugin's tasks.
 #[derive(Debug)]
 pub(crate) struct Rollout {
     pub(crate) next: ComponentVersion,
@@ -17,8 +17,8 @@ pub(crate) struct Rollout {
 pub(crate) struct RolloutState {
     pub(crate) policy: Policy,
     pub(crate) tally: Tally,
-    /// Why the next version is rolled back. The task that detects it sets this, so that the version
-    /// gets no further message.
+    /// The reason why the new version is being rolled back, if it is. The task that detects the
+    /// problem sets this, so that the version gets no further messages.
     pub(crate) taken_back: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl RolloutState {
         }
     }
 
-    /// Returns the verdict. A verdict to roll back is final.
+    /// Evaluates the rollout and returns the verdict. A verdict to roll back is final.
     pub(crate) fn judge(&mut self) -> Verdict {
         if let Some(reason) = &self.taken_back {
             return Verdict::TakeBack(reason.clone());

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::contract::clock::Clock;
 
-/// The waits during one message or unit.
+/// The time that a handler on a worker has spent waiting for the host during one message or unit of
+/// work.
 #[derive(Debug)]
 pub struct RoundTrips {
     clock: Arc<dyn Clock>,
@@ -18,7 +19,7 @@ pub struct RoundTrips {
 #[derive(Debug, Default)]
 struct Waits {
     ended: Millis,
-    /// The time, by `Clock::ran`, from which the current wait counts.
+    /// The time from which the current wait for the host is counted, as a reading of `Clock::ran`.
     due: Option<Millis>,
 }
 
@@ -31,12 +32,13 @@ impl RoundTrips {
         }
     }
 
-    /// Begins a wait. The guest asked to wait for `chosen` milliseconds, which do not count.
+    /// Starts timing a wait for the host. The first `chosen` milliseconds are not counted, because
+    /// the handler asked to wait that long.
     pub fn begin(&self, chosen: Millis) {
         self.waits.lock().due = Some(self.clock.ran() + chosen);
     }
 
-    /// Ends the current wait, and returns the part of it that counts.
+    /// Stops timing the current wait for the host, and returns the counted time in milliseconds.
     pub fn end(&self) -> Millis {
         let mut waits = self.waits.lock();
         let delay = self.since(waits.due.take());
@@ -44,14 +46,15 @@ impl RoundTrips {
         delay
     }
 
-    /// Returns the total of all waits, including the current one.
+    /// Returns the total time spent waiting for the host, including the current wait, in
+    /// milliseconds.
     #[must_use]
     pub fn millis(&self) -> Millis {
         let waits = self.waits.lock();
         waits.ended + self.since(waits.due)
     }
 
-    /// Resets the total for a new message or unit.
+    /// Resets the total for a new message or unit of work.
     pub fn reset(&self) {
         *self.waits.lock() = Waits::default();
     }

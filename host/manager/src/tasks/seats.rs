@@ -16,16 +16,17 @@ use crate::contract::error::ApiError;
 use crate::contract::worker::{MAX_WORKERS, Offer, Orders, WorkerRights};
 use crate::queues::ManagerState;
 
-/// A worker session that the loop has not seen yet, and the host that runs its tasks.
+/// A worker session that the scheduler has not seen yet, and the host that runs its tasks.
 type Arrival = (Arc<WorkerSession>, Arc<dyn TaskHost>);
 
 /// The worker sessions of one manager.
 #[derive(Default)]
 pub(crate) struct Seats {
     list: Mutex<SessionList>,
-    /// The names of the drained machines, which the loop publishes.
+    /// The names of the drained machines, which the scheduler publishes.
     pub(crate) drained: watch::Sender<BTreeSet<String>>,
-    /// Whether a worker has joined, left or changed its terms since the loop last checked.
+    /// Whether a worker has joined, left, or changed its offer or rights since the scheduler last
+    /// checked.
     has_news: Arc<AtomicBool>,
 }
 
@@ -94,7 +95,7 @@ impl Seats {
         self.has_news.load(Ordering::SeqCst)
     }
 
-    /// Takes the new sessions. The loop checks the existing ones for changes afterwards.
+    /// Takes the new sessions. The scheduler checks the existing ones for changes afterwards.
     pub(crate) fn take_news(&self) -> Vec<Arrival> {
         self.has_news.store(false, Ordering::SeqCst);
         std::mem::take(&mut self.list.lock().arrivals)
@@ -116,8 +117,8 @@ pub struct WorkerSeat {
 }
 
 impl WorkerSeat {
-    /// Updates the worker's offer and its token's rights, and wakes the loop if they changed. Tasks
-    /// that the rights no longer cover are [cut off](TaskHost::cut_off).
+    /// Updates the worker's offer and its token's rights, and wakes the scheduler if they changed.
+    /// Tasks that the rights no longer cover are [cut off](TaskHost::cut_off).
     ///
     /// # Errors
     /// `invalid-worker` for an invalid offer. The rights are updated even then.
@@ -179,9 +180,9 @@ impl WorkerSeat {
         self.session.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Unregisters the worker, which frees its name at once. `why` is shown to operators, for
-    /// example "it was silent for 10s". End its tasks only afterwards, so that their queues are not
-    /// backed off.
+    /// Unregisters the worker, which frees its name immediately. `why` is shown to operators, for
+    /// example "it was silent for 10s". End the worker's tasks only after this call, so that their
+    /// queues do not back off.
     pub fn close(&self, why: &str) {
         if self.session.closed.set(why.to_owned()).is_ok() {
             self.wake_loop();

@@ -46,8 +46,8 @@ pub(super) enum Kind {
     Proxy(Box<ProxySession>),
 }
 
-/// Calls a method of `Mode`. The futures of the two rare kinds are boxed, so that they do not
-/// enlarge the future of a live task.
+/// Dispatches a `Mode` method to the live, proxy or replay session. The proxy and replay futures
+/// are boxed, so that they do not enlarge the future of a live task.
 macro_rules! dispatch {
     ($session:expr, $method:ident($($argument:expr),*).await) => {{
         use $crate::tasks::session::Kind;
@@ -137,15 +137,15 @@ impl TaskSession {
         self.live().is_some_and(LiveSession::should_end)
     }
 
-    /// Records that the guest yields to other tasks at a tick of the timer.
+    /// Records that the handler yields to other tasks at a tick of the timer.
     pub fn gives_way(&self) {
         if let Some(live) = self.live() {
             live.polling.guest_yields(live);
         }
     }
 
-    /// Resolves when the guest must be ended because the host is stopping. No failed attempt is
-    /// counted.
+    /// Resolves when the handler must be terminated because the host is stopping. No failed attempt
+    /// is counted.
     pub async fn stopped(&self) {
         dispatch!(self, stopped().await);
     }
@@ -234,9 +234,9 @@ impl TaskSession {
         }
     }
 
-    /// Puts the result of a handler whose style has no puts. It goes to the definition's `output`,
-    /// or else to the reply-to of `message`, and is correlated with `message`. Returns `None` if
-    /// there is no such queue.
+    /// Puts the return value of a handler that cannot put messages itself. The output goes to the
+    /// process definition's `output` queue, or else to the reply-to queue of `message`, and is
+    /// correlated with `message`. Returns `None` if neither queue is set.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -271,7 +271,7 @@ impl TaskSession {
     }
 
     /// Puts a copy of a message, with its properties, to another queue. The body never enters the
-    /// guest.
+    /// handler.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -314,7 +314,7 @@ impl TaskSession {
     /// Sets a state key.
     ///
     /// # Errors
-    /// The key is invalid, or the value or the unit is too large.
+    /// The key is invalid, or the value or the unit of work is too large.
     pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
         dispatch!(self, state_write(bucket, key, Some(value)))
     }
@@ -386,23 +386,24 @@ impl TaskSession {
         }
     }
 
-    /// Returns the reading that the guest gets from a clock that shows `real`.
+    /// Returns the clock value to give to the handler. `real` is the clock's actual value, which a
+    /// replay replaces with the recorded value.
     pub fn read_clock(&self, clock: GuestClock, real: u64) -> u64 {
         dispatch!(self, read_clock(clock, real))
     }
 
-    /// Records random bytes that the guest is about to get. A replay overwrites them instead.
+    /// Records random bytes that the handler is about to get. A replay overwrites them instead.
     pub fn pass_random(&self, bytes: &mut [u8]) {
         dispatch!(self, pass_random(bytes));
     }
 
-    /// Returns whether the inputs come from a recording. Such a task must reach nothing outside.
+    /// Returns whether the task replays a recording. A replay must not access any external system.
     #[must_use]
     pub fn is_replay(&self) -> bool {
         matches!(self.kind, Kind::Replay(_))
     }
 
-    /// Returns the next recorded result of an equal call, if this is a replay.
+    /// Returns the next recorded result for a call equal to `call`, if this is a replay.
     pub fn recorded_answer(&self, call: &Call) -> Option<Answer> {
         match &self.kind {
             Kind::Replay(replay) => replay.recorded_answer(call),
@@ -417,20 +418,22 @@ impl TaskSession {
         }
     }
 
-    /// Ends a replay because the guest needs `what`, which the recording lacks.
+    /// Ends a replay because the handler needs `what`, which the recording lacks.
     pub fn diverge(&self, what: &str) {
         if let Kind::Replay(replay) = &self.kind {
             replay.diverge(what);
         }
     }
 
-    /// Returns the secrets that the owner sent, on a worker. The task must be given no others.
+    /// Returns the secrets that the host sent, if the task runs on a worker. Such a task must not
+    /// be given any other secrets.
     #[must_use]
     pub fn sent_secrets(&self) -> Option<&[(String, String)]> {
         matches!(self.kind, Kind::Proxy(_)).then(|| self.notes.secrets())
     }
 
-    /// Returns the timer of the guest's waits for the owner, on a worker.
+    /// Returns the timer that measures how long the handler waits for the host, if the task runs on
+    /// a worker.
     #[must_use]
     pub fn round_trips(&self) -> Option<Arc<RoundTrips>> {
         match &self.kind {
@@ -439,8 +442,8 @@ impl TaskSession {
         }
     }
 
-    /// Ends the task. Work that is still open is undone without counting an attempt. Later calls do
-    /// nothing.
+    /// Ends the task. Work that is still open is undone without counting a failed attempt. Later
+    /// calls do nothing.
     pub fn finish(&self, cost: TaskCost) {
         if !self.mark_finished() {
             dispatch!(self, finish(cost));

@@ -14,16 +14,16 @@ use crate::contract::recording::{Answer, Blob, Call};
 /// Separates the bucket from the key in a stored key.
 const SEPARATOR: char = '\u{1f}';
 
-/// Longest key, bucket included, in bytes.
+/// The maximum size of a state key, including its bucket, in bytes.
 pub const MAX_KEY: usize = 1024;
 
-/// Largest value, in bytes.
+/// The maximum size of a state value, in bytes.
 pub const MAX_VALUE: usize = 4 << 20;
 
-/// The most state keys that one unit may read or write.
+/// The maximum number of state keys that one unit of work may read or write.
 pub const MAX_KEYS: usize = 10_000;
 
-/// The most keys of one page.
+/// The maximum number of state keys per page of a listing.
 pub(super) const KEY_PAGE: usize = 1000;
 
 /// A page of keys, and the cursor of the next page.
@@ -78,8 +78,8 @@ impl Task {
         Ok(format!("{bucket}{SEPARATOR}{key}"))
     }
 
-    /// Returns the value of a key as the open unit sees it. If the unit has not written the key,
-    /// `read` is called with the stored form of the key.
+    /// Returns the value of a key as the open unit of work sees it. If the unit has not written the
+    /// key, `read` is called with the stored form of the key.
     pub(super) fn read_state(
         &self,
         bucket: &str,
@@ -111,7 +111,7 @@ impl Task {
             .add(call, Answer::Value(value.cloned().map(Blob)));
     }
 
-    /// Sets a key in the open unit, or deletes it if `value` is `None`.
+    /// Sets a key in the open unit of work, or deletes it if `value` is `None`.
     pub(super) fn write_state(
         &self,
         bucket: &str,

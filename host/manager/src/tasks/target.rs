@@ -18,7 +18,8 @@ use crate::contract::port::PortError;
 use crate::contract::task::Delivered;
 use crate::queues::event::Event;
 
-/// A target, shared by the loop and its tasks. The lock is never held during a call to the store.
+/// The state of a target (an external service), shared by the scheduler and its tasks. The lock is
+/// never held during a call to the store.
 pub(crate) type SharedTarget = Arc<Mutex<Target>>;
 
 /// A task's access to the target of its queue.
@@ -55,8 +56,8 @@ impl<'a> TargetGate<'a> {
             && self.task.spec.queue_attributes.trigger == TriggerType::Depth
     }
 
-    /// Takes as many of the wanted messages as the target allows. Returns `None` if it allows none,
-    /// and then asks the task to end.
+    /// Takes as many of the wanted messages as the limits of the queue's target allow. If they
+    /// allow no message, asks the task to end and returns `None`.
     pub(super) fn take_allowed(
         self,
         owner: OwnerId,
@@ -142,7 +143,7 @@ impl<'a> TargetGate<'a> {
         });
     }
 
-    /// Updates the target, and notifies the loop if that opens or closes its circuit.
+    /// Updates the target, and notifies the scheduler if that opens or closes its circuit.
     fn report<T>(self, news: impl FnOnce(&mut Target) -> T) -> T {
         let mut target = self.target.lock();
         let was_open = target.circuit.outage().is_some();

@@ -57,11 +57,12 @@ pub struct Task {
 /// The flags that decide when a task ends.
 #[derive(Default)]
 pub(super) struct Signals {
-    /// The loop has asked the task to end at its next unit boundary.
+    /// Whether the scheduler has asked the task to end after its current unit of work.
     pub(super) stop_at_boundary: AtomicBool,
-    /// The queue that a request waits for cannot start while this task runs.
+    /// Whether the task's pending request was cancelled, because the replying queue cannot start a
+    /// task while this task runs.
     request_cancelled: AtomicBool,
-    /// The task has tried to take a message at least once.
+    /// Whether the task has tried to take a message at least once.
     pub(super) tried: AtomicBool,
     /// Wakes a waiting task, so that it checks again whether it should end.
     pub(super) changed: Notify,
@@ -115,17 +116,17 @@ impl Task {
         self.spec.component.plugin.as_str()
     }
 
-    /// Records when the change happened that triggered the task.
+    /// Records the time of the change that triggered the task.
     pub(crate) fn begun_by(&self, event: Moment) {
         self.traces.triggered_at(event);
     }
 
-    /// Records the task's start latency. Call it between instantiating the guest and calling it.
+    /// Records the task's start latency. Call it between instantiating the handler and calling it.
     pub fn guest_begins(&self) {
         self.traces.guest_begins(&self.shared);
     }
 
-    /// Records that the guest is about to be called for a message, and notifies the probe.
+    /// Records that the handler is about to be called for a message, and notifies the probe.
     pub fn entered(&self, message: &Delivered) {
         self.guest_begins();
         if let Some(probe) = &self.shared.probe {
@@ -141,13 +142,15 @@ impl Task {
         }
     }
 
-    /// Asks the task to end at its next unit boundary, and wakes a get that waits to begin one.
+    /// Asks the task to end after its current unit of work, and wakes the task if it is waiting for
+    /// the first message of a new unit.
     pub fn stop_at_boundary(&self) {
         self.signals.stop_at_boundary.store(true, Ordering::SeqCst);
         self.signals.changed.notify_waiters();
     }
 
-    /// Wakes a waiting get, so that it checks again whether the task's quantum is used up.
+    /// Wakes a waiting get request, so that it checks again whether the task's time slice is used
+    /// up.
     pub(crate) fn recheck_end(&self) {
         self.signals.changed.notify_waiters();
     }
@@ -159,7 +162,7 @@ impl Task {
         self.signals.changed.notify_waiters();
     }
 
-    /// Returns whether the loop has cancelled a request of this task.
+    /// Returns whether the scheduler has cancelled a request of this task.
     pub(crate) fn is_request_cancelled(&self) -> bool {
         self.signals.request_cancelled.load(Ordering::SeqCst)
     }
@@ -233,13 +236,14 @@ impl Task {
             .read_body(&message.message.body, offset, length)?)
     }
 
-    /// Returns the limit in bytes for each of a unit's output, its input, and the guest's handles.
+    /// Returns the size limit in bytes that applies separately to a unit of work's output, to its
+    /// input, and to the handler's resource handles.
     #[must_use]
     pub fn byte_limit(&self) -> u64 {
         self.memory.byte_limit()
     }
 
-    /// Accounts for the bytes that the sandbox uses for the guest's memory and handles.
+    /// Accounts for the bytes that the sandbox uses for the handler's memory and handles.
     ///
     /// # Errors
     /// [`PortError::Cancelled`] if they exceed the grant and other tasks have used up the reserve.
@@ -254,7 +258,7 @@ impl Task {
         self.notes.set_secrets(secrets);
     }
 
-    /// Records that the guest tried something for which it has no grant.
+    /// Records that the handler tried something for which it has no grant.
     pub fn refused(&self, what: &str) {
         self.notes.refused(what, 1);
     }

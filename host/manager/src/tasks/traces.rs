@@ -17,7 +17,7 @@ use crate::queues::{ManagerState, Moment};
 pub(super) struct TaskTraces {
     /// The stopwatch time of the change that triggered the task, or 0 if there was none.
     event_began: AtomicU64,
-    /// The same time, reset to 0 once the start latency has been recorded.
+    /// A copy of `event_began` that is reset to 0 once the start latency has been recorded.
     event_micros: AtomicU64,
     /// The trigger's span, which belongs to the trace of the first sampled message.
     pub(super) trigger: Mutex<Option<TriggerTrace>>,

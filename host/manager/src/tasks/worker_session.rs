@@ -28,8 +28,8 @@ pub(crate) struct WorkerSession {
     pub(crate) terms: ArcSwap<Terms>,
     /// Why the session was closed.
     pub(crate) closed: OnceLock<String>,
-    /// Whether a queue is waiting for resources on this worker, so that its tasks end after a
-    /// quantum.
+    /// Whether a queue is waiting for resources on this worker. If so, the worker's tasks end when
+    /// their time slice is used up.
     pub(crate) starved: AtomicBool,
     pub(crate) exchanges: AtomicU64,
     pub(crate) messages: AtomicU64,

@@ -23,20 +23,20 @@ use crate::tasks::TaskHost;
 
 mod term;
 
-/// How long a join may take, in milliseconds.
+/// The timeout of a request to join the host, in milliseconds.
 const JOIN_TIMEOUT: Millis = 5_000;
 
-/// The pause after a failure starts at the first value, and doubles up to the second.
+/// The initial and maximum retry delay, in milliseconds. The delay doubles after each failure.
 const FIRST_PAUSE: Millis = 20;
 const LONGEST_PAUSE: Millis = 1_000;
 
-/// Carries a request to the owner's `Workers::exchange`, and the response back.
+/// Carries a request to the host's `Workers::exchange`, and the response back.
 pub trait OwnerLink: Send + Sync + 'static {
     /// Sends a request. Two may be open at a time. The future is dropped when it times out.
     fn exchange(&self, request: Bytes) -> Reply<'_>;
 }
 
-/// The state of a worker's connection to its owner.
+/// The state of a worker's connection to its host.
 #[derive(Clone, Debug)]
 pub enum JoinState {
     /// The worker is asking to join.
@@ -54,7 +54,8 @@ pub enum JoinState {
 pub struct Worker {
     host: Arc<dyn TaskHost>,
     link: Arc<dyn OwnerLink>,
-    /// The manager state that sessions require. Its store stays empty and it has no loop.
+    /// A minimal manager state, which task sessions require. Its store stays empty and it has no
+    /// scheduler.
     shared: Arc<ManagerState>,
     offer: watch::Sender<Offer>,
     orders: watch::Sender<Orders>,
@@ -98,19 +99,19 @@ impl Worker {
         }
     }
 
-    /// Reports to the owner that a component is loaded, or why it could not be loaded.
+    /// Reports to the host that a component is loaded, or why it could not be loaded.
     pub fn set_component(&self, digest: String, result: Result<(), String>) {
         self.offer
             .send_modify(|offer| drop(offer.components.insert(digest, result)));
     }
 
-    /// Reports to the owner that a component was unloaded.
+    /// Reports to the host that a component was unloaded.
     pub fn remove_component(&self, digest: &str) {
         self.offer
             .send_if_modified(|offer| offer.components.remove(digest).is_some());
     }
 
-    /// Subscribes to the owner's commands: which components to load, and whether the worker is
+    /// Subscribes to the host's commands: which components to load, and whether the worker is
     /// drained.
     #[must_use]
     pub fn orders(&self) -> watch::Receiver<Orders> {
@@ -123,20 +124,20 @@ impl Worker {
         self.join_state.subscribe()
     }
 
-    /// Stops accepting tasks. [`Self::run`] returns when the running ones have reached a unit
-    /// boundary.
+    /// Stops accepting tasks. [`Self::run`] returns once the running tasks have finished their
+    /// current unit of work.
     pub fn leave(&self) {
         self.offer.send_modify(|offer| offer.is_leaving = true);
     }
 
-    /// Leaves without waiting for calls. The owner is notified, so their messages do not become
-    /// suspects.
+    /// Disconnects without waiting for running handler calls. The host is notified, so the messages
+    /// in flight are not suspected of causing a crash.
     pub fn cut_off(&self) {
         self.leave();
         self.cut_off.notify_one();
     }
 
-    /// Joins the owner and runs its tasks, rejoining after each lost session, until the worker has
+    /// Joins the host and runs its tasks, rejoining after each lost session, until the worker has
     /// left. Dropping the future stops the tasks.
     pub async fn run(&self) {
         let incarnation = self.shared.random.secret() as u64;
@@ -193,8 +194,8 @@ impl Worker {
         self.exchange(join, JOIN_TIMEOUT).await
     }
 
-    /// Returns the pause after `failures` earlier failures, with jitter so that workers do not
-    /// retry together.
+    /// Returns the retry delay after `failures` earlier failures, with jitter so that workers do
+    /// not retry together.
     fn pause(&self, failures: u32) -> Millis {
         let most = FIRST_PAUSE
             .saturating_mul(2_u64.saturating_pow(failures))

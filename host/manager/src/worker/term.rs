@@ -18,22 +18,23 @@ use crate::contract::task::TaskId;
 use crate::tasks::TaskSession;
 use crate::tasks::proxy::{Inbox, ProxySession, Uplink};
 
-/// The most open requests: one long poll, and the next request, which ends that poll.
+/// The maximum number of concurrent requests. One is a long poll, and the second ends that poll.
 const MAX_OPEN: usize = 2;
 
 /// A request with more bytes than this is [large](is_large).
 const LARGE_BYTES: usize = 64 << 10;
 
-/// The most by which the segment size is multiplied in one step.
+/// The maximum factor by which the segment size grows in one step.
 const MAX_GROWTH: usize = 4;
 
-/// After work has arrived, the next request waits this long so that it can carry the result.
+/// How long the next request is delayed after work has arrived, in milliseconds, so that the
+/// request can carry the result.
 const LINGER: Millis = 2;
 
 /// The shortest interval between reports of which tasks are waiting.
 const WAITING_PERIOD: Millis = 1_000;
 
-/// The longest frame from the owner, in bytes.
+/// The maximum size of a frame from the host, in bytes.
 const MAX_FRAME: u64 = 64 << 20;
 
 type Outcome = Result<Response, LinkError>;
@@ -42,14 +43,15 @@ type Outcome = Result<Response, LinkError>;
 struct Open<'a> {
     number: u64,
     sent: Millis,
-    /// The limit on segments in both directions. `bytes` is the length of this request's segment.
+    /// The maximum segment size in both directions, in bytes. `bytes` is the length of this
+    /// request's segment.
     max_bytes: usize,
     bytes: usize,
     response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
 }
 
-/// Returns whether a request is large. The owner responds to a large request at once, and no other
-/// is sent meanwhile, because it would repeat the same bytes.
+/// Returns whether a request counts as large. The host responds to a large request immediately. No
+/// other request is sent in the meantime, because it would repeat the same bytes.
 fn is_large(bytes: usize, max_bytes: usize) -> bool {
     bytes > LARGE_BYTES || bytes == max_bytes
 }
@@ -65,10 +67,10 @@ pub(super) struct Term<'a> {
     number: u64,
     /// When to send a request even if there is no data. `None` while the latest request is open.
     poll_at: Option<Millis>,
-    /// Consecutive failed requests.
+    /// The number of consecutive failed requests.
     failures: u32,
-    /// The limit on segments. A segment that took longer than the request's timeout would never
-    /// arrive.
+    /// The maximum segment size in bytes. It is limited because a segment that takes longer to send
+    /// than the request timeout would never arrive.
     max_bytes: usize,
     waiting: BTreeSet<TaskId>,
     waiting_at: Millis,

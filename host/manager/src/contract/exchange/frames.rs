@@ -21,8 +21,8 @@ use crate::contract::worker::{Offer, Orders};
 /// The bytes that each frame is assumed to use in addition to its content.
 pub(crate) const FRAME_OVERHEAD: u64 = 512;
 
-/// The byte limit for prefetched messages, and for speculative operations between two replies from
-/// the host.
+/// The maximum size in bytes of the messages prefetched to a worker. The same limit applies to a
+/// worker's speculative operations between two replies from the host.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
 /// A frame from the host to a worker.
@@ -50,7 +50,8 @@ pub struct Start {
 /// An instruction from the host to a task that is running on a worker.
 #[derive(Serialize, Deserialize)]
 pub enum Order {
-    /// A chunk of a large body, which belongs to the next message that is sent without a body.
+    /// A chunk of a large message body. The chunks belong to the next message that is sent without
+    /// a body.
     Piece {
         offset: u64,
         bytes: Bytes,
@@ -61,8 +62,8 @@ pub enum Order {
     End,
 }
 
-/// The messages for which the worker is to call the handler, in order. A window replaces all
-/// earlier calls, including a running call.
+/// A batch of messages for which the worker must call the handler, in order. A new window cancels
+/// all earlier calls, including a running call.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Window {
     /// The call number of the first message. The other messages are numbered consecutively.
@@ -193,8 +194,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns whether the operation releases the prefetched messages, in which case both ends drop
-    /// the rest of the window.
+    /// Returns whether the operation releases the prefetched messages. If so, the host and the
+    /// worker both discard the remaining messages of the window.
     pub(crate) fn ends_window(&self) -> bool {
         matches!(self, Self::Get(_) | Self::Browse(..) | Self::Depth(_)) || self.is_final()
     }

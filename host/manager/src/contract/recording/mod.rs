@@ -46,7 +46,7 @@ pub struct Recording {
     pub detail: String,
     /// The messages of the failed unit of work.
     pub failed_on: Vec<MessageId>,
-    /// The reasons why a replay may differ from the original call, one sentence each.
+    /// Notes that explain why a replay may differ from the original call.
     pub notes: Vec<String>,
     /// Limits, grants and configuration.
     #[serde(serialize_with = "json::without_placement")]

@@ -55,7 +55,8 @@ pub struct ClockStep {
     pub at: Timestamp,
 }
 
-/// A stored record of how steady time, the wall clock and the uptime related at one instant.
+/// A stored snapshot of the host's monotonic (steady) time, the wall clock and the machine's
+/// uptime, all read at the same instant.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct TimeNote {
@@ -63,7 +64,8 @@ pub(crate) struct TimeNote {
     skew: Skew,
     uptime: Option<Uptime>,
     last_step: Option<ClockStep>,
-    /// The skew before each backward clock step that has not been corrected yet, largest first.
+    /// The wall clock's offset before each backward jump that has not been corrected yet, largest
+    /// first.
     earlier_skews: Vec<Skew>,
 }
 
@@ -97,8 +99,9 @@ impl TimeNote {
         Some(self.steady.after(passed))
     }
 
-    /// Estimates steady time after a reboot. A clock correction looks like downtime, so this
-    /// assumes the shortest downtime that any known skew implies. At worst, messages expire late.
+    /// Estimates the monotonic (steady) time after a reboot from the wall clock. A clock correction
+    /// cannot be told apart from downtime, so the estimate uses the shortest downtime that any
+    /// known clock offset implies. At worst, messages expire late.
     fn steady_by_wall(&self, wall: Timestamp) -> Timestamp {
         let is_restored = |earlier: &&Skew| {
             // A clock that is set by hand, or has drifted, may fall short by a tenth of the step.

@@ -17,7 +17,8 @@ use crate::contract::task::TaskSpec;
 /// counted.
 const MAX_SENDS: usize = 128;
 
-/// The trace of one call, or of one unit of work in trigger style.
+/// The trace of one handler call. For a trigger-style handler, which gets its own messages, the
+/// trace covers one unit of work.
 #[derive(Clone, Debug)]
 pub struct CallTrace {
     /// The trace context of the input message.
@@ -62,8 +63,8 @@ struct Sent {
     time: u64,
 }
 
-/// The span data of a task's trigger, which is placed in the trace of the task's first sampled
-/// message.
+/// The span data of the trigger that started a task. The span is added to the trace of the task's
+/// first sampled message.
 #[derive(Clone, Debug)]
 pub struct TriggerTrace {
     /// The context of the trigger's span.

@@ -58,7 +58,7 @@ pub struct Consumed {
     pub message: MessageId,
     /// The size of the body, in bytes.
     pub size: u64,
-    /// Failed attempts before this one.
+    /// The number of earlier failed attempts on the message.
     pub backout_count: u32,
     /// The operation that was performed.
     pub step: ConsumerAction,

@@ -140,7 +140,7 @@ pub struct HandlerWork {
     pub message: MessageId,
     /// The number of messages in the unit of work.
     pub messages: u64,
-    /// Failed attempts before this one.
+    /// The number of earlier failed attempts on the message.
     pub backout_count: u32,
     /// Whether a new instance was created for this call.
     pub cold: bool,

@@ -15,14 +15,16 @@ use oncue_store::StoreError;
 use super::write_row;
 use crate::queues::ManagerState;
 
-/// The state namespace of the rows. No plugin can have this name.
+/// The state namespace that stores the records of blocked message groups. No plugin can have this
+/// name.
 const NAMESPACE: &str = "oncue/blocked-groups";
 
-/// The maximum number of dead letters listed in one row. The oldest ones and the newest one are
-/// kept.
+/// The maximum number of dead letters listed for one blocked group. Beyond this limit, the oldest
+/// dead letters and the newest one are kept.
 const MAX_LISTED: usize = 32;
 
-/// The number of rows that each batch checks, in order to delete rows that no longer block a group.
+/// The number of blocked-group records that each channel batch checks. Records that no longer block
+/// a group are deleted.
 const CLEANED_PER_BATCH: usize = 32;
 
 /// The number of rows that a search reads at a time.
@@ -36,14 +38,15 @@ pub(crate) struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// Returns the key of the row for one sender, or of the row for all senders.
+    /// Returns the key of the group's record for one sender, or for all senders if `sender` is
+    /// `None`.
     fn key(self, sender: Option<&ManagerName>) -> String {
         let sender = sender.map_or("", ManagerName::as_str);
         format!("{}/{sender}/{}", self.queue, self.name)
     }
 
-    /// Returns the key of the row for a group that is blocked at the sending end. No queue's name
-    /// is empty, so it differs from all keys of the receiving end.
+    /// Returns the key of the record for a group that is blocked on the sending manager. The key
+    /// cannot collide with the receiving side's keys, because a queue name is never empty.
     fn outgoing_key(self) -> String {
         format!("/{}/{}", self.queue, self.name)
     }
@@ -102,7 +105,8 @@ impl Row {
     }
 }
 
-/// Returns the message as a blocker, if it is a channel's dead letter that a redrive would deliver.
+/// Returns the message as a [`Blocker`] of its group, if it is a dead letter from a channel that a
+/// redrive would deliver.
 fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, StoreError> {
     use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
 
@@ -187,10 +191,10 @@ impl<'a> BlockedGroups<'a> {
         Ok(own.or(self.row(group.key(None))?.blocker))
     }
 
-    /// Blocks a group behind a dead letter of this batch.
+    /// Blocks a message group because one of its messages in this batch became a dead letter.
     ///
-    /// The group is blocked for all senders, because its producer may move to another manager. A
-    /// sender that has no right to the queue blocks only itself.
+    /// The group is blocked for all senders, because its producer may move to another manager. If
+    /// the sender may not put to the queue, the group is blocked only for that sender.
     pub(crate) fn block(&mut self, group: Group<'_>, letter: Blocker) -> Result<(), StoreError> {
         let only = (letter.reason == DeadLetterReason::NotPermitted).then_some(self.sender);
         self.row(group.key(only))?.add(letter);
@@ -215,8 +219,8 @@ impl<'a> BlockedGroups<'a> {
         Ok(())
     }
 
-    /// Reads the rows after `cursor`, so that those of groups that send no more are deleted too.
-    /// Returns the cursor for the next batch.
+    /// Checks the records after `cursor`, so that stale records are deleted even for groups that
+    /// send no more messages. Returns the cursor for the next batch.
     pub(crate) fn clean(&mut self, cursor: Option<&str>) -> Result<Option<String>, StoreError> {
         let store = &self.shared.store;
         let keys = store.state_keys(NAMESPACE, cursor, CLEANED_PER_BATCH)?;
@@ -227,7 +231,8 @@ impl<'a> BlockedGroups<'a> {
         Ok(next)
     }
 
-    /// Adds the changes to the batch's unit, which conflicts if another batch changed a row first.
+    /// Adds the buffered changes to the batch's unit of work. The commit fails with a conflict if
+    /// another batch has changed one of the records first.
     pub(crate) fn write_to(&mut self, unit: &mut Unit) {
         for (key, row) in std::mem::take(&mut self.rows) {
             let write = if row.has_grown {

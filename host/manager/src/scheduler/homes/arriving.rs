@@ -167,8 +167,9 @@ impl Manager {
         staged.then(|_, _| Ok(answer))
     }
 
-    /// Blocks new puts, and reports completion once earlier puts have reached the old home. Those
-    /// messages return with the backlog, ahead of any later put.
+    /// Blocks new puts to the arriving queue, and reports completion once all earlier puts have
+    /// reached the queue's old home. Those messages then arrive here with the rest of the queue,
+    /// ahead of any later put.
     fn flush(
         &mut self,
         queue: &QueueName,
@@ -198,7 +199,8 @@ impl Manager {
     }
 }
 
-/// Returns this manager's side of the sender's move, which may not have begun yet.
+/// Returns this manager's record of the queue move that the sender describes. The move may not have
+/// begun here yet.
 fn side_of(shared: &ManagerState, queue: &QueueName, row: &MoveRow, theirs: &Move) -> Option<Move> {
     if let Some(mine) = &row.current {
         let is_same = (mine.id, &mine.other) == (theirs.id, &theirs.other);

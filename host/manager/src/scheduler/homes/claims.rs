@@ -23,8 +23,9 @@ use crate::scheduler::context::Context;
 
 const PERIOD: Millis = 300_000;
 
-/// The delay before homes are compared after a change or a conflict. It leaves time to apply one
-/// definitions file to several managers.
+/// The delay before the queues' homes are compared with other managers after a change or a
+/// conflict, in milliseconds. It leaves time to apply the same definitions file to several
+/// managers.
 const SOON: Millis = 10_000;
 
 /// The maximum number of queue names per request, chosen so that all of them fit in the response.
@@ -70,7 +71,8 @@ async fn compare(
 }
 
 impl HomeTable {
-    /// Returns the home to which a move or an operator has given the queue.
+    /// Returns the manager that became the queue's home through a queue move or an operator's
+    /// change.
     fn given_to(&self, shared: &ManagerState, queue: &QueueName) -> Option<ManagerName> {
         let has_ended = self.rows.get(queue)?.current.is_none();
         shared.home_elsewhere(queue).filter(|_| has_ended)

@@ -15,8 +15,8 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::ActiveTask;
 
-/// The maximum number of messages that are searched on a transmission queue. Further messages are
-/// assumed to be for any queue.
+/// The maximum number of messages that are searched on a transmission queue. Any further message is
+/// assumed to be addressed to the queue in question.
 pub(super) const LOOKED_THROUGH: usize = 100;
 
 /// Returns whether a move of `queue` must wait for the task to end.
@@ -78,7 +78,8 @@ pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     (leased > 0).then(|| format!("it waits for {}", number_of(leased.unsigned_abs(), "lease")))
 }
 
-/// Returns why the queue cannot get the home that the definition names.
+/// Returns the reason why the queue's `home` attribute cannot be set to the value in the
+/// definition, if any.
 pub(crate) fn home_fault(
     cx: &Context,
     queue: &QueueName,

@@ -23,8 +23,8 @@ use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
 impl Manager {
-    /// Stages an operator's move command. If the new home has yet to agree, the result is the
-    /// requirements to check with it.
+    /// Stages an operator's command to move a queue. If the new home has not agreed yet, returns
+    /// the requirements that must be checked with the new home.
     pub(super) fn order_move(
         &mut self,
         queue: &QueueName,

@@ -40,7 +40,8 @@ struct MoveRow {
     current: Option<Move>,
     /// The number of finished moves of this queue to this manager.
     turn: u64,
-    /// The last batch received, kept while the sender may still have its messages.
+    /// The ids of the last batch of messages received in a queue move. They are kept while the
+    /// sender may still store those messages.
     last: Vec<Shipped>,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
@@ -48,12 +49,12 @@ struct MoveRow {
     safeguards: Safeguards,
 }
 
-/// The moves of queues to and from this manager, and the disputes about homes.
+/// Tracks queue moves to and from this manager, and conflicts over which manager is a queue's home.
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,
-    /// For each move that waits for a channel, a sequence number above all messages that the move
-    /// waits for.
+    /// For each queue move that waits for a channel to send earlier messages, a sequence number
+    /// above all those messages.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
     /// Whether the write that stores this manager's name has been submitted.
@@ -72,7 +73,7 @@ impl HomeTable {
             .then(|| delete_row(RecordKind::Host, format!("{ROW_PREFIX}{queue}")))
     }
 
-    /// Updates the state of homes after a queue was defined, altered or deleted.
+    /// Updates the tracking of queue homes and moves after a queue was defined, altered or deleted.
     pub(super) fn update_queue(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         match cx.catalog.queues.get(queue) {
             None if self.rows.remove(queue).is_some() => note_shipment(&cx.shared, queue, None),
@@ -87,8 +88,8 @@ impl HomeTable {
         }
     }
 
-    /// Stores this manager's name. If it restarted under another name, it would forward its own
-    /// queues' messages as misplaced.
+    /// Persists this manager's name. If the manager restarted under another name, it would treat
+    /// the messages of its own queues as misplaced and forward them.
     fn keep_name(&mut self, cx: &mut Context) {
         if !std::mem::replace(&mut self.is_name_kept, true)
             && let Some(write) = own_name::keep(&cx.shared)

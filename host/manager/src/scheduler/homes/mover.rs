@@ -29,8 +29,8 @@ use crate::tasks::channel::Sender;
 /// failure.
 const PAUSES: (Millis, Millis) = (5, 1_000);
 
-/// The time after which a failing switch of homes is abandoned so that puts are accepted again, in
-/// milliseconds.
+/// How long a queue move may keep failing in its final switch to the new home, in milliseconds.
+/// After this time, the switch is abandoned so that the queue accepts puts again.
 const SWITCH_PATIENCE: Millis = 5_000;
 
 /// Sends a request about queue homes to another manager and returns its response.

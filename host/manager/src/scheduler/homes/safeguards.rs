@@ -27,10 +27,12 @@ use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
 
 impl HomeTable {
-    /// Returns what the old home must wait for before the next step of the queue's move.
+    /// Returns a description of what the old home must wait for before the next step of a queue
+    /// move.
     ///
     /// # Errors
-    /// The move has become unsafe. The mover then leaves the switch, so that puts are accepted.
+    /// The move has become unsafe. The switch to the new home is then abandoned, so that the queue
+    /// accepts puts again.
     pub(super) fn wait_before_step(
         &mut self,
         cx: &Context,
@@ -95,7 +97,7 @@ fn safeguards_of(catalog: &Catalog, targets: &Targets, entry: &QueueEntry) -> Sa
         .collect()
 }
 
-/// Returns the name of the queue's plugin if that has state at this manager.
+/// Returns the name of the queue's plugin if the plugin has stored key-value state on this manager.
 pub(super) fn plugin_with_state<'a>(
     catalog: &'a Catalog,
     entry: &'a QueueEntry,
@@ -120,8 +122,8 @@ fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     is_held.then(|| serving.digest.clone())
 }
 
-/// Returns the conditions that the new home must confirm before the move. Fails if the move would
-/// be unsafe regardless.
+/// Returns the conditions that the new home must confirm before a queue is moved. Fails if the move
+/// would be unsafe even with that confirmation.
 pub(super) fn precautions_of(
     catalog: &Catalog,
     targets: &Targets,
@@ -172,7 +174,8 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
     Err(refused(queue, why))
 }
 
-/// Returns what an operator must do at this manager, the new home, to meet the precautions.
+/// Returns the steps that an operator must take on this manager, the queue's new home, before the
+/// queue can be moved here safely.
 pub(super) fn unmet_precautions(
     catalog: &Catalog,
     targets: &Targets,
@@ -214,8 +217,8 @@ pub(super) fn unmet_precautions(
     unmet
 }
 
-/// Returns the channels that may hold outputs of the queue's handler with a sequence below
-/// `end`. A backlog that is too long to search counts as holding some.
+/// Returns the channels that may still have to send messages that the queue's handler put, with a
+/// sequence number below `end`. A channel whose backlog is too long to search is included.
 fn channels_with_outputs(
     catalog: &Catalog,
     entry: &QueueEntry,

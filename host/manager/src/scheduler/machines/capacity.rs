@@ -49,8 +49,8 @@ impl Machines {
         self.capacity_freed(cx, place);
     }
 
-    /// Lends out the fuel of waiting tasks while fuel is scarce. Tasks are sampled once in each
-    /// sweep, so that waiting costs a task nothing.
+    /// Lets other tasks use the fuel reserved by waiting tasks while fuel is scarce. Waiting tasks
+    /// are detected once per sweep, so that waiting adds no overhead to a task.
     pub(crate) fn lend_fuel_of_waiting(&mut self, cx: &mut Context) {
         self.lend_fuel_at(cx, Place::Host);
         for place in self.workers.keys().copied().collect::<Vec<_>>() {
@@ -103,8 +103,9 @@ impl Machines {
         }
     }
 
-    /// Cancels the youngest task that waits for a reply from `target`, if that queue has no task
-    /// and lacks room on the waiting task's machine.
+    /// Frees capacity for the queue `target` by cancelling the youngest task that waits for a reply
+    /// from it. This happens only if `target` has no running task and cannot start one on the
+    /// waiting task's machine.
     pub(crate) fn make_way(&self, cx: &Context, target: &QueueName) {
         if cx.catalog.running(target) > Some(0) {
             return;
@@ -127,8 +128,8 @@ impl Machines {
         }
     }
 
-    /// Cancels the waits for replies from queues that will start no task because the host is
-    /// stopping.
+    /// Cancels the requests that wait for a reply which can no longer come, because the stopping
+    /// host starts no new tasks.
     pub(crate) fn end_requests(&self, cx: &Context) {
         let targets: BTreeSet<_> = cx.tasks.waits.values().collect();
         for target in targets {

@@ -40,8 +40,8 @@ impl Machines {
         })
     }
 
-    /// Returns the text of `no-worker`: the present machines, and departed ones that would have
-    /// fitted.
+    /// Returns the explanation for the `no-worker` hold reason. It lists the connected machines,
+    /// and recently disconnected workers that could have run the task.
     pub(super) fn why_nowhere(
         &self,
         catalog: &Catalog,

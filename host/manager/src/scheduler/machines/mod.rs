@@ -217,7 +217,8 @@ impl Machines {
         }
     }
 
-    /// Stops misplaced tasks and lets failed starts be retried, after the machines have changed.
+    /// Reacts to a change in the set of machines. Stops tasks that may no longer run on their
+    /// machine, and lets failed task starts be retried.
     pub(super) fn reconcile(&mut self, cx: &mut Context) {
         self.remove_gone_workers();
         self.end_misplaced_tasks(cx);
@@ -250,8 +251,8 @@ impl Machines {
             || processes.any(|(_, it)| !self.runs_on(&it.attributes).is_empty());
     }
 
-    /// Clears the penalties after a process or its component has changed, since starts may succeed
-    /// now.
+    /// Clears the machines' penalties for failed task starts after a process or its component has
+    /// changed, because tasks may now start successfully.
     pub(super) fn processes_changed(&mut self, catalog: &Catalog) {
         self.penalties.clear();
         self.update_in_use(catalog);
@@ -264,7 +265,7 @@ impl Machines {
         self.orders_due_now |= catalog.queues.len() <= PROMPT_QUEUES;
     }
 
-    /// Forgets old departures and rebalances tasks, once in each sweep.
+    /// Forgets old departures and rebalances tasks, once per periodic sweep.
     pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
         if self.departures.forget_old(now) {
             self.check_worker_alarm(cx, now);

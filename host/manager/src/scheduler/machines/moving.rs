@@ -55,8 +55,9 @@ impl Machines {
         self.send_away(&cx.tasks, misplaced);
     }
 
-    /// Stops as many tasks as would be started on less loaded machines. Under a backlog, tasks live
-    /// until their deadline and fill max-tasks, so a machine that joined later would stay idle.
+    /// Rebalances load by stopping tasks whose replacements would start on less loaded machines.
+    /// Under a backlog, tasks run until their deadline and use up `max-tasks`, so a machine that
+    /// joined later would otherwise stay idle.
     pub(super) fn rebalance(&mut self, cx: &Context, now: Timestamp) {
         let places = self.places();
         let mut loads: Loads = places.map(|it| (it, self.machine(it).load())).collect();

@@ -114,7 +114,8 @@ impl Machines {
         penalty.filter(|penalty| now < penalty.until)
     }
 
-    /// Returns what the queue's next task would need, if it has a version to run.
+    /// Returns the requirements of the queue's next task, or `None` if there is no component
+    /// version to run.
     pub(super) fn need<'a>(
         &'a self,
         catalog: &'a Catalog,
@@ -132,7 +133,8 @@ impl Machines {
         Some((name, need))
     }
 
-    /// Returns the fitting machines without a penalty, or else the one whose penalty ends first.
+    /// Returns the suitable machines that have no penalty for a failed task start. If all have a
+    /// penalty, returns the machine whose penalty ends first.
     fn fitting(&self, process: &ProcessName, need: &Need<'_>, now: Timestamp) -> Vec<Place> {
         let penalty_end = |place: &Place| Some(self.penalty(*place, process, now)?.until);
         let (mut sound, failing): (Vec<_>, Vec<_>) = self
@@ -188,8 +190,9 @@ impl Machines {
         })
     }
 
-    /// Registers a queue that lacks capacity as waiting on exactly the suitable machines. A queue
-    /// whose start failed is evaluated again at once if another machine can serve it.
+    /// Updates the waiting lists after an attempt to start a task. A queue that lacks capacity
+    /// waits on exactly the machines that could run its task. If the task failed to start and
+    /// another machine can run it, the queue is reevaluated immediately.
     pub(crate) fn after_placing(
         &mut self,
         cx: &mut Context,
@@ -229,7 +232,8 @@ impl Machines {
         }
     }
 
-    /// Records a failed start. Returns whether another machine without a penalty fits.
+    /// Penalizes a machine for a failed task start. Returns whether another machine without a
+    /// penalty can run the task.
     fn penalise(
         &mut self,
         catalog: &Catalog,
@@ -282,7 +286,7 @@ impl Machines {
         }
     }
 
-    /// Refuses a process that could never start.
+    /// Rejects a process definition whose tasks could never start because they exceed the capacity.
     pub(crate) fn check_capacity(
         &self,
         name: &ProcessName,
@@ -307,7 +311,8 @@ impl Machines {
     }
 }
 
-/// Returns the process of a queue whose tasks are placed. A channel always runs on the host.
+/// Returns the queue's process if a machine must be chosen for its tasks. Returns `None` for a
+/// channel's queue, because channels always run on the host.
 fn placed_process<'a>(
     catalog: &'a Catalog,
     entry: &'a QueueEntry,

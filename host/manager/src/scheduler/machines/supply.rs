@@ -13,7 +13,7 @@ use crate::scheduler::context::Context;
 use crate::scheduler::task_table::is_outdated;
 
 impl Machines {
-    /// Returns those `wanted` processes whose tasks a worker with these rights could be given.
+    /// Returns the processes in `wanted` that a worker with these rights is allowed to run.
     fn allowed_processes<'a>(
         &'a self,
         catalog: &'a Catalog,

@@ -97,13 +97,13 @@ impl Machines {
         std::iter::once(&self.ledger).chain(workers.map(|worker| &worker.ledger))
     }
 
-    /// Returns how often a start was refused for lack of room, on all machines.
+    /// Returns the number of task starts that were refused for lack of capacity, over all machines.
     pub(crate) fn refusals(&self) -> RefusalCounts {
         let counts = self.ledgers().map(Ledger::refused);
         counts.fold(self.past_refusals, RefusalCounts::plus)
     }
 
-    /// Returns the sum of all machines' ledgers.
+    /// Returns the total capacity and usage of all machines.
     pub(crate) fn ledger_view(&self, tasks: &TaskTable) -> LedgerView {
         let mut by_process: BTreeMap<String, ResourcesView> = BTreeMap::new();
         for running in tasks.running.values() {

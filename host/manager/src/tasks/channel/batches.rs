@@ -24,8 +24,8 @@ impl Sender<'_> {
         self.channel.status.lock().size.limit(most)
     }
 
-    /// Builds the request for the batch in doubt, cut to the number of messages that the link
-    /// carries.
+    /// Builds the request for the unconfirmed batch, truncated to the number of messages that the
+    /// connection can carry.
     pub(super) fn batch(&self, held: &[Message]) -> Result<Option<Batch>, ApiError> {
         let progress = self.channel.progress();
         let Some((batch, origins)) = progress.in_doubt.zip(progress.origins) else {
@@ -61,7 +61,7 @@ impl Sender<'_> {
         }))
     }
 
-    /// Records that the target of the first held message is full.
+    /// Records that the destination queue of the batch's first message is full.
     pub(super) fn found_full(&self, held: &[Message]) {
         if let Some((first, last)) = held.first().zip(held.last())
             && let Some(target) = envelope::target(&first.header)
@@ -117,8 +117,9 @@ impl Sender<'_> {
         Ok(true)
     }
 
-    /// Commits `unit` with the removal of `done` and a new batch, whose members it returns. The
-    /// `taken` messages that cannot be members become dead letters. An error releases them all.
+    /// Commits `unit` together with the removal of the `done` messages and the record of a new
+    /// batch. Returns the messages of the new batch. Any `taken` message that cannot be sent
+    /// becomes a dead letter. On error, all `taken` messages are released.
     async fn commit_batch(
         &self,
         mut progress: Progress,
@@ -213,7 +214,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Makes `progress` durable together with `unit`, then puts it in force.
+    /// Commits `progress` together with `unit`, then updates the channel's in-memory progress.
     pub(super) async fn save(
         &self,
         progress: Progress,

@@ -27,10 +27,11 @@ use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{Channel, Outage};
 use crate::queues::{ManagerState, Phase};
 
-/// The lowest bandwidth that a request's timeout allows for.
+/// The lowest bandwidth that is assumed when computing a request's timeout, in bytes per second.
 const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 
-/// Characters that are kept of a failure's text, which may come from another machine.
+/// The maximum length of a failure's description, in characters. The description may come from
+/// another machine.
 const MAX_REASON: usize = 500;
 
 /// Why an attempt to send has failed. It does not count as a failed attempt of any message.
@@ -61,7 +62,7 @@ impl<'a> Sender<'a> {
         Self { shared, channel }
     }
 
-    /// Sends until there is nothing to do. At most one call runs for a channel at a time.
+    /// Sends batches until no messages remain. At most one call runs per channel at a time.
     pub(crate) async fn run(&self) {
         loop {
             match self.round().await {
@@ -77,7 +78,8 @@ impl<'a> Sender<'a> {
         status.may_send && status.progress.stop.is_none() && self.shared.phase() == Phase::Running
     }
 
-    /// Either makes the next batch, or sends one request and handles its answer.
+    /// Performs one step of the channel: builds the next batch, or sends one request and handles
+    /// the response.
     async fn round(&self) -> Result<ControlFlow<()>, Failed> {
         let mut held = self.channel.held.lock().await;
         if !self.may_send() {
@@ -184,7 +186,7 @@ impl<'a> Sender<'a> {
         decode(&answer).map_err(|error| Unanswered(format!("the answer cannot be read: {error}")))
     }
 
-    /// Describes an answer for an operator.
+    /// Describes the receiver's response for an operator.
     pub(crate) fn describe(&self, answer: &TransferAnswer) -> String {
         let (own, peer) = (&self.shared.name, &self.channel.name);
         match answer {

@@ -11,8 +11,8 @@ use crate::contract::channel::{ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 
 impl Sender<'_> {
-    /// Performs an operator's action, and returns how many messages were set aside. The future must
-    /// be polled to completion.
+    /// Performs an operator's action on the channel, and returns the number of messages moved to
+    /// the dead-letter queue. The future must be polled to completion.
     pub(crate) async fn operate(&self, action: ChannelAction) -> Result<u64, ApiError> {
         let mut held = self.channel.held.lock().await;
         let (name, mut progress) = (&self.channel.name, self.channel.progress());
@@ -63,7 +63,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Continues from `progress`. If that has no batch in doubt, the held messages are released.
+    /// Resumes the channel from `progress`. If `progress` has no unconfirmed batch, the messages
+    /// claimed for the previous batch are released.
     pub(super) async fn resume(
         &self,
         held: &mut Vec<Message>,
@@ -76,11 +77,12 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Makes dead letters of the messages that may have been delivered, and returns their number.
+    /// Moves the messages that may already have been delivered to the dead-letter queue, and
+    /// returns their number.
     ///
-    /// It commits small units while the channel is still stopped, so an interrupted reset can be
-    /// repeated. The batch in doubt keeps its position and is sent empty, so that a late copy of it
-    /// does not cause a mismatch.
+    /// The messages are committed in small units of work while the channel is still stopped, so an
+    /// interrupted reset can be repeated. The unconfirmed batch keeps its position and is resent
+    /// without messages, so that a late copy of the batch does not cause a mismatch.
     async fn set_doubtful_aside(
         &self,
         held: &mut Vec<Message>,

@@ -21,7 +21,8 @@ use crate::contract::transfer::Batch;
 use crate::queues::channel::RefusedMessage;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 
-/// The only message of a request, to which a refusal of that request can be attributed.
+/// The only message in a channel request. If the receiver refuses the request, this message is
+/// taken to be the cause.
 pub(super) struct LoneMessage {
     id: MessageId,
     is_invalid: bool,
@@ -51,7 +52,7 @@ impl LoneMessage {
 }
 
 impl Sender<'_> {
-    /// Remembers a failed request if its only message is the cause.
+    /// Records that a request was refused, if the only message in the request caused the refusal.
     pub(super) fn note_refusal(&self, sent: &LoneMessage, error: &LinkError) {
         if sent.is_cause_of(error) {
             let refused = &mut self.channel.status.lock().refused;
@@ -70,7 +71,8 @@ impl Sender<'_> {
         (refused.is_confirmed && refused.id == first.header.id).then(|| refused.why.clone())
     }
 
-    /// Makes a dead letter of a refused message in `unit`, and blocks its group.
+    /// Moves a refused message to the dead-letter queue as part of `unit`, and blocks the message's
+    /// group.
     pub(super) fn set_refused_aside(
         &self,
         message: &Message,
@@ -90,7 +92,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Makes dead letters in `unit` of the `taken` messages whose group is blocked.
+    /// Moves the `taken` messages whose group is blocked to the dead-letter queue, as part of
+    /// `unit`.
     pub(super) fn set_blocked_aside(
         &self,
         taken: &[Message],
@@ -125,8 +128,8 @@ impl Sender<'_> {
         self.settle(message, move_to_dead_letters(message, record))
     }
 
-    /// Makes a dead letter of a message without a target. Such a message was moved to the
-    /// transmission queue, or was there before the channel was defined.
+    /// Turns a message that has no destination queue into a dead letter. Such a message was moved
+    /// to the transmission queue, or was there before the channel was defined.
     pub(super) fn settle_stray(&self, message: &Message) -> Settle {
         if let Some(record) = message.dead_letter.clone() {
             return self.settle(message, move_to_dead_letters(message, record));
@@ -136,8 +139,8 @@ impl Sender<'_> {
     }
 }
 
-/// Copies the marks of a message that was a dead letter already. Without them, the next redrive
-/// would deliver a message that has expired or was resent.
+/// Copies the expired and resent flags from a message's earlier dead-letter record. Without them,
+/// the next redrive would deliver a message that has expired or was resent.
 fn with_marks_of(earlier: Option<&DeadLetter>, mut record: Box<DeadLetter>) -> Box<DeadLetter> {
     if let Some(earlier) = earlier {
         (record.expired, record.resent) = (earlier.expired, earlier.resent);

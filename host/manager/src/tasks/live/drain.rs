@@ -28,22 +28,25 @@ use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{detail, is_guest_fault};
 use crate::tasks::target::TargetGate;
 
-/// The most messages of one fetch.
+/// The maximum number of messages that a task fetches at once.
 const FETCH_MAX: usize = 16;
 
-/// The target time for handling one fetch. Other tasks cannot get its messages for that long.
+/// The target time for handling one batch of fetched messages, in milliseconds. Other tasks cannot
+/// get these messages during that time.
 const FETCH_MILLIS: Millis = 1;
 
-/// How often in a row a unit is repeated because its commit found a queue full. On the repeat the
-/// handler's put sees the full queue, so only a race with other tasks can refuse the unit again.
+/// The maximum number of consecutive retries of a unit of work whose commit found a queue full. On
+/// a retry the handler's put sees the full queue, so the commit can fail again only in a race with
+/// other tasks.
 const MAX_FULL_RETRIES: u32 = 8;
 
-/// What the drain does next.
+/// The next step of a task's message-handling loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// Begin another unit.
+    /// Begins another unit of work.
     Go,
-    /// Take the same messages again. Their unit was undone without counting an attempt.
+    /// Takes the same messages again. Their unit of work was rolled back without counting a failed
+    /// attempt.
     Again,
     /// The queue is empty. Wait briefly for the next message, or end.
     Empty,
@@ -77,8 +80,8 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
     }
 }
 
-/// Adapts the size of a fetch. It doubles if the last fetch was handled within [`FETCH_MILLIS`],
-/// and halves otherwise.
+/// The adaptive number of messages to fetch at once. It doubles if the last fetch was handled
+/// within [`FETCH_MILLIS`], and halves otherwise.
 #[derive(Default)]
 struct FetchSize {
     fetched_count: usize,
@@ -113,23 +116,24 @@ fn share(session: &LiveSession) -> usize {
 struct Drain<'a, H> {
     session: &'a LiveSession,
     handler: &'a mut H,
-    /// Whether the task ends after one unit.
+    /// Whether the task ends after one unit of work.
     single: bool,
-    /// Whether the next unit has one message and is not pipelined. Set when a chain was refused,
-    /// because its own earlier units may have filled the queue.
+    /// Whether the next unit of work has only one message and is not pipelined. It is set when a
+    /// pipelined commit was refused, because the task's own earlier units may have filled the
+    /// queue.
     serial: bool,
-    /// Consecutive commits that were refused because a queue was full.
+    /// The number of consecutive commits that were refused because a queue was full.
     full: u32,
     idle: IdleWait,
     fetch_size: FetchSize,
 }
 
-/// How the calls of one unit ended.
+/// The combined outcome of the handler calls in one unit of work.
 #[derive(Default)]
 struct Calls {
-    /// At least one call failed or was not made.
+    /// Whether at least one handler call failed or was skipped.
     failed: bool,
-    /// The task ends after this unit.
+    /// Whether the task ends after this unit of work.
     ended: bool,
 }
 
@@ -170,7 +174,8 @@ impl<H: Handler> Drain<'_, H> {
         }
     }
 
-    /// Fetches messages unless some are left from the last fetch. Returns whether there is one.
+    /// Fetches messages unless some remain from the last fetch. Returns whether a message is
+    /// available.
     async fn fetch(&mut self, batch: usize, one_by_one: bool) -> Result<bool, PortError> {
         let session = self.session;
         if !session.queue_state.attributes.load().get {
@@ -217,8 +222,8 @@ impl<H: Handler> Drain<'_, H> {
         self.idle.wait_for_message(self.session, idle_timeout).await
     }
 
-    /// Handles an empty fetch. Messages may be blocked by groups that the submitted units hold, so
-    /// this waits for the oldest of those units.
+    /// Handles a fetch that returned no messages. Messages may be blocked because an earlier
+    /// message of their group is in a pending commit, so this waits for the oldest pending commit.
     async fn handle_empty_fetch(&mut self) -> Next {
         let session = self.session;
         let answered = if self.single || !session.pipeline.may_take_uncommitted(session) {
@@ -243,7 +248,8 @@ impl<H: Handler> Drain<'_, H> {
         self.check_for_refusal().await
     }
 
-    /// Moves up to `batch` prefetched messages into the open unit, and returns their number.
+    /// Moves up to `batch` prefetched messages into the open unit of work, and returns their
+    /// number.
     fn begin(&self, batch: usize) -> usize {
         let session = self.session;
         let mut count = 0;
@@ -258,8 +264,8 @@ impl<H: Handler> Drain<'_, H> {
         count
     }
 
-    /// Calls the handler for each message of the unit. An error means that the unit was undone
-    /// because an earlier unit was refused.
+    /// Calls the handler for each message of the unit of work. An error means that the unit was
+    /// undone because an earlier unit was refused.
     async fn call_all(&mut self, count: usize) -> Result<Calls, CommitError> {
         let (mut calls, target) = (Calls::default(), TargetGate::of(self.session));
         for index in 0..count {
@@ -319,7 +325,8 @@ impl<H: Handler> Drain<'_, H> {
         if calls.ended { Next::End } else { next }
     }
 
-    /// Handles a refusal among the commit results that were just collected.
+    /// Checks whether the store refused one of the commits whose results were just collected, and
+    /// handles the refusal.
     async fn check_for_refusal(&mut self) -> Next {
         if !self.session.pipeline.was_refused() {
             return Next::Go;
@@ -429,7 +436,7 @@ enum Settled {
     NotTried,
 }
 
-/// Marks a message of the open unit as in flight, and sets the savepoint for its call.
+/// Marks a message of the open unit of work as in flight, and sets the savepoint for its call.
 fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
     let mut unit = session.unit.lock();
     let taken = unit.taken.get_mut(index)?;

@@ -18,21 +18,25 @@ use crate::tasks::reads::{CallReads, KeyRead};
 use crate::tasks::state::split_key;
 use crate::tasks::task::Task;
 
-/// The most bytes of bodies and state values that are kept of one unit.
+/// The maximum total size of the bodies and state values that are saved from one failed unit of
+/// work, in bytes.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
-/// The most bytes that are kept of one body. A longer body is looked up in the queues on request.
+/// The maximum number of bytes saved from one message body. A longer body is read from its queue on
+/// demand.
 pub const MAX_BODY_BYTES: usize = 256 << 10;
 
-/// The most messages, replies, puts and state keys that are kept of one unit, of each kind.
+/// The maximum number of items of each kind (messages, replies, puts and state keys) that are saved
+/// from one failed unit of work.
 const MAX_PARTS: usize = 256;
 
-/// Estimated bytes of a unit and of each of its parts, without bodies and values.
+/// The estimated overhead of a saved unit of work and of each of its items, in bytes, excluding
+/// bodies and values.
 const UNIT_OVERHEAD: usize = 1024;
 const PART_OVERHEAD: usize = 256;
 
-/// Copies parts of a unit until the limits are reached. Sharing a slice instead would keep its
-/// whole buffer alive.
+/// Copies parts of a unit of work until the limits are reached. Sharing a slice instead would keep
+/// its whole buffer alive.
 struct Copier {
     left: usize,
     not_kept: usize,
@@ -86,8 +90,9 @@ impl Copier {
     }
 }
 
-/// Copies the work of a failed guest before it is undone. With `call`, that is the call's message
-/// and everything since its savepoint. Without it (trigger style), it is the whole unit.
+/// Saves a copy of a failed handler's work before it is rolled back. If `call` is given, the copy
+/// covers that call's message and all operations since its savepoint. For a trigger-style handler,
+/// `call` is `None` and the copy covers the whole unit of work.
 pub(super) fn keep_failure(
     task: &Task,
     version: &ComponentVersion,

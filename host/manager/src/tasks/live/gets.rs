@@ -15,7 +15,7 @@ use crate::contract::task::Delivered;
 use crate::queues::QueueState;
 use crate::tasks::target::TargetGate;
 
-/// The most messages of one page that a guest browses.
+/// The maximum number of messages per page when a handler browses a queue.
 const MAX_BROWSE: u32 = 100;
 
 impl LiveSession {
@@ -126,7 +126,8 @@ impl LiveSession {
         Ok(Got::Message(delivered))
     }
 
-    /// Takes up to `most` messages for a message-style unit, as far as the queue's target allows.
+    /// Takes up to `most` messages for a message-style unit of work, as far as the queue's target
+    /// allows.
     pub(crate) fn take_next(&self, most: usize) -> Result<Vec<Message>, PortError> {
         let owner = self.pipeline.owner();
         let Some(target) = TargetGate::of(self) else {
@@ -148,8 +149,9 @@ impl LiveSession {
         self.delivered(queue_state, &queue_state.name, message, fresh)
     }
 
-    /// Prepares a message for a message-style call. Unlike [`Self::deliver`] it does not track
-    /// whether the task had the message before, which only the trigger style needs.
+    /// Prepares a message for a message-style handler call. Unlike [`Self::deliver`], this does not
+    /// track whether the task has received the message before, because only trigger-style handlers
+    /// need that.
     #[inline]
     pub(crate) fn deliver_for_call(&self, message: Message) -> Arc<Delivered> {
         self.delivered(&self.queue_state, &self.spec.queue, message, true)

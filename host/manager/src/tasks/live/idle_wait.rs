@@ -13,12 +13,13 @@ use oncue_core::definition::TriggerType;
 use super::session::LiveSession;
 use crate::queues::wake::CountedWait;
 
-/// How a task has waited since it last got a message.
+/// The state of an idle task's wait for the next message. It covers the time since the task last
+/// got a message.
 #[derive(Debug, Default)]
 pub(super) struct IdleWait {
-    /// The task has already skipped a wait once, to check the queue again.
+    /// Whether the task has already skipped one wait in order to check the queue again.
     has_rechecked: bool,
-    /// The task has waited in addition to the queue's first waiting task.
+    /// Whether the task has waited while another task was already waiting on the same queue.
     extra_waiter: bool,
 }
 
@@ -79,8 +80,9 @@ impl IdleWait {
     }
 
     /// Returns whether the task should fetch again instead of waiting, because a ready message may
-    /// have been left to it. That happens once for each message it got. The second time, the ready
-    /// messages evidently cannot be taken, so the task waits and the loop is woken for them.
+    /// have been left for it. The task rechecks only once after each message that it received. If
+    /// ready messages remain after that, it cannot take them, so it waits and the scheduler is
+    /// woken to handle them.
     fn should_recheck(&mut self, session: &LiveSession) -> bool {
         if session.queue_state.wakeups().ready() <= 0 {
             return false;
@@ -100,9 +102,10 @@ fn uncommitted_wait(session: &LiveSession) -> Option<CountedWait<'_>> {
     may_take.then(|| wakeups.begin_uncommitted_wait())
 }
 
-/// Returns whether the next message would start a task at once, as far as the task can tell: the
-/// trigger is `first` at any priority, no application consumes the queue, and no other queue needs
-/// this task's slot. A task that has not settled a message yet does not wait.
+/// Returns whether the task may wait for the next message instead of ending. It may if that message
+/// would start a new task immediately. This requires a `first` trigger at any priority, no external
+/// consumer on the queue, and no other queue waiting for this task's slot. A task that has not
+/// settled a message yet does not wait.
 fn may_idle_wait(session: &LiveSession) -> bool {
     let attributes = session.queue_state.attributes.load();
     attributes.trigger == TriggerType::First

@@ -147,8 +147,8 @@ impl Mode for LiveSession {
     }
 }
 
-/// Runs `live` and records its result. The call is recorded first, because the deadline may end the
-/// guest while it waits.
+/// Runs the operation `live` and adds its result to the recording. The operation is recorded before
+/// it runs, because the deadline may terminate the handler while it waits.
 async fn recorded<T>(
     task: &Task,
     call: Call,
@@ -169,7 +169,7 @@ fn answer_of<T>(result: &Result<T, PortError>, answer: impl FnOnce(&T) -> Answer
         .map_or_else(|error| Answer::Refused(error.clone()), answer)
 }
 
-/// Returns a browsed message as it is recorded: without its body, which the guest does not see.
+/// Returns a browsed message as it is recorded: without its body, which the handler does not see.
 fn browsed(queue: &QueueName, message: &Message) -> RecordedMessage {
     RecordedMessage(Arc::new(Delivered {
         queue: queue.clone(),

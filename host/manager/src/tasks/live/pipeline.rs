@@ -32,18 +32,19 @@ use crate::tasks::open_unit::{OpenUnit, TakenMessage};
 use crate::tasks::progress::count_puts;
 use crate::tasks::task::Task;
 
-/// The most units of one task that may wait for their sync. It must cover what a fast handler does
-/// during one sync. It also bounds the work that is repeated after a refusal, and the number of
-/// suspects after a crash.
+/// The maximum number of units of work per task that may be waiting to become durable. It must
+/// exceed the number that a fast handler completes during one disk sync. It also bounds the work
+/// that is repeated after a refused commit, and the number of suspect messages after a crash.
 pub const PIPELINE_UNITS: usize = 256;
 
-/// The most bytes of puts in those units.
+/// The maximum total size of the puts in a task's pending commits, in bytes.
 const PIPELINE_BYTES: u64 = 4 << 20;
 
-/// Consecutive state conflicts after which a unit gets exclusive use of its namespace.
+/// The number of consecutive state conflicts after which a unit of work gets exclusive use of its
+/// state namespace.
 const CONFLICTS_BEFORE_LOCK: u32 = 3;
 
-/// A unit that was submitted.
+/// A unit of work that was submitted to the store and whose commit is pending.
 #[derive(Debug)]
 struct Submitted {
     commit: Commit,
@@ -51,18 +52,20 @@ struct Submitted {
     /// The unit's messages. Those without a disposition are released once it is durable.
     taken: Vec<TakenMessage>,
     puts: Vec<PutCount>,
-    /// The total number of puts, including those to queues that `puts` has no room for.
+    /// The total number of puts, including puts to queues beyond the capacity of the `puts` list.
     put: u64,
     /// The number of puts that became dead letters because of the hop limit.
     dead: u64,
     bytes: u64,
-    /// The trace of the unit as a whole (trigger style).
+    /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     trace: Option<Box<CallTrace>>,
-    /// Held until the commit completes, so that no other unit locks the namespace meanwhile.
+    /// Held until the commit completes, so that no other unit of work locks the namespace
+    /// meanwhile.
     _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
 }
 
-/// The current chain of units.
+/// The state of a task's chain of pipelined commits, in which each unit of work depends on the
+/// previous units.
 #[derive(Debug)]
 struct ChainState {
     owner: OwnerId,
@@ -70,9 +73,9 @@ struct ChainState {
     submitted: VecDeque<Submitted>,
     bytes: u64,
     prefetched: VecDeque<Message>,
-    /// The error of the first unit of the chain that was refused.
+    /// The error of the first commit in the chain that the store refused.
     refusal: Option<CommitError>,
-    /// The handled messages of that unit, if it was refused as too large.
+    /// The handled messages of the refused unit of work, if the store refused it as too large.
     oversized: Vec<(QueueName, MessageId)>,
 }
 
@@ -89,7 +92,8 @@ impl ChainState {
         }
     }
 
-    /// Begins a new chain. The messages of an oversized unit are still to be dealt with.
+    /// Begins a new chain of pipelined commits. The messages in `oversized` are kept, because they
+    /// still have to be settled.
     fn restart(&mut self, owner: OwnerId) {
         *self = Self {
             oversized: std::mem::take(&mut self.oversized),
@@ -104,9 +108,9 @@ impl ChainState {
     }
 }
 
-/// Returns whether a task may submit a unit before the previous one is durable. A task with a
-/// network grant or a target may not, because its outside effects cannot be undone. A task of
-/// trigger type `every` has only one message.
+/// Returns whether a task may submit a unit of work before the previous one is durable. This is not
+/// allowed for a task with a network grant or a target, because its external effects cannot be
+/// undone. A task of trigger type `every` does not need it, because it handles only one message.
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
@@ -115,15 +119,17 @@ fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
         && shared.store.pipelines()
 }
 
-/// The submitted units and prefetched messages of one task.
+/// The submitted units of work and prefetched messages of one task.
 pub(crate) struct Pipeline {
-    /// Whether a unit may be submitted before the previous one is durable.
+    /// Whether a unit of work may be submitted before the previous one is durable.
     pub(crate) is_enabled: bool,
-    /// Counts the messages that submitted units have settled, for the task's quantum.
+    /// The number of messages settled by submitted units of work, which counts towards the task's
+    /// time slice.
     pub(crate) served: AtomicU32,
-    /// Locked after the open unit, never before it.
+    /// The state of the pipelined commits. If the open unit of work is also locked, lock that
+    /// first.
     state: Mutex<ChainState>,
-    /// Held while the task's unit has exclusive use of its state namespace.
+    /// Held while the task's unit of work has exclusive use of its state namespace.
     pub(super) exclusive: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
 }
 
@@ -138,12 +144,12 @@ impl Pipeline {
         }
     }
 
-    /// Returns the handled messages of the unit that was refused as too large.
+    /// Returns the handled messages of the unit of work that was refused as too large.
     pub(super) fn take_oversized(&self) -> Vec<(QueueName, MessageId)> {
         std::mem::take(&mut self.state.lock().oversized)
     }
 
-    /// Returns the owner that holds the messages of the open unit and of the submitted units.
+    /// Returns the owner id under which the task has claimed its messages in the store.
     pub(crate) fn owner(&self) -> OwnerId {
         self.state.lock().owner
     }
@@ -153,17 +159,17 @@ impl Pipeline {
         (state.owner, state.chain.clone())
     }
 
-    /// Returns whether the task may take messages that are not yet durable, in which case its chain
-    /// depends on their commit. Only trigger type `first` allows it, because the others count
-    /// messages.
+    /// Returns whether the task may take messages whose put is not yet durable. The task's commits
+    /// then depend on that put's commit. Only trigger type `first` allows this, because the other
+    /// types count messages.
     pub(crate) fn may_take_uncommitted(&self, task: &Task) -> bool {
         self.is_enabled
             && task.spec.queue_attributes.trigger == TriggerType::First
             && !task.queue_state.is_limited()
     }
 
-    /// Locks the state namespace for the next unit after repeated conflicts. Until that unit has
-    /// ended, no other unit that uses the namespace can commit.
+    /// Locks the state namespace for the next unit of work after repeated conflicts. Until that
+    /// unit has ended, no other unit that uses the namespace can commit.
     pub(crate) async fn lock_namespace_after(&self, task: &Task, conflicts: u32) {
         if conflicts >= CONFLICTS_BEFORE_LOCK && self.exclusive.lock().is_none() {
             let guard = task.shared.alone(task.namespace()).write_owned().await;
@@ -171,7 +177,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits while another task has locked the namespace, if the open unit uses state.
+    /// Waits while another task has locked the namespace, if the open unit of work uses state.
     async fn wait_for_namespace(&self, task: &Task) -> Option<OwnedRwLockReadGuard<()>> {
         let uses_state = {
             let unit = task.unit.lock();
@@ -184,18 +190,18 @@ impl Pipeline {
         Some(lock.read_owned().await)
     }
 
-    /// Commits the open unit, and waits until it and all earlier units are durable. Messages
-    /// without a disposition are released. The task then has a new, empty unit.
+    /// Commits the open unit of work, and waits until it and all earlier units are durable.
+    /// Messages without a disposition are released. The task then has a new, empty unit.
     ///
     /// # Errors
-    /// The store's refusal. All messages have then been released, and no attempt is counted.
+    /// The store's refusal. All messages have then been released, and no failed attempt is counted.
     pub(crate) async fn commit(&self, task: &Task) -> Result<(), CommitError> {
         self.submit(task).await;
         self.flush(task).await
     }
 
-    /// Submits the open unit and replaces it with an empty one. Waits only if the unit uses state
-    /// and another task has locked the namespace.
+    /// Submits the open unit of work and replaces it with an empty one. Waits only if the unit uses
+    /// state and another task has locked the namespace.
     pub(crate) async fn submit(&self, task: &Task) {
         let namespace_guard = self.wait_for_namespace(task).await;
         let (owner, chain) = self.owner_and_chain();
@@ -257,7 +263,7 @@ impl Pipeline {
         }
     }
 
-    /// Waits for the result of the oldest submitted unit. Returns false if there is none.
+    /// Waits for the result of the oldest submitted unit of work. Returns false if there is none.
     pub(crate) async fn wait_for_oldest(&self, task: &Task) -> bool {
         let answered = poll_fn(|context| {
             let mut state = self.state.lock();
@@ -279,11 +285,11 @@ impl Pipeline {
         }
     }
 
-    /// Waits for the results of all submitted units.
+    /// Waits for the results of all submitted units of work.
     ///
     /// # Errors
     /// The first refusal. The messages of that unit, of later units and of the open unit have then
-    /// been released with the prefetched ones, and no attempt is counted.
+    /// been released with the prefetched ones, and no failed attempt is counted.
     pub(crate) async fn flush(&self, task: &Task) -> Result<(), CommitError> {
         while self.wait_for_oldest(task).await {}
         let refusal = self.state.lock().refusal.take();
@@ -296,12 +302,13 @@ impl Pipeline {
         }
     }
 
-    /// Waits until the submitted units and the call's message are durable, and releases prefetched
-    /// messages. This is needed before a guest reads anything but its own message, or does
-    /// something that is visible before its commit.
+    /// Waits until the submitted units of work and the current call's message are durable, and
+    /// releases prefetched messages. This must happen before a handler reads anything other than
+    /// its own message, and before any operation that takes effect ahead of the commit.
     ///
     /// # Errors
-    /// [`PortError::Cancelled`] if a submitted unit was refused, which undoes the open unit too.
+    /// [`PortError::Cancelled`] if a submitted unit was refused, which rolls back the open unit
+    /// too.
     pub(crate) async fn flush_for_guest(&self, task: &Task) -> Result<(), PortError> {
         if !self.is_enabled {
             return Ok(());
@@ -314,10 +321,10 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Waits until every message in flight is durable.
+    /// Waits until the puts of all messages that the task is handling are durable.
     ///
     /// # Errors
-    /// The put of one of them was refused, which undoes the work on it.
+    /// The put of one of these messages was refused. The work done on that message is rolled back.
     pub(crate) async fn wait_for_inputs(&self, task: &Task) -> Result<(), CommitError> {
         let (owner, chain) = self.owner_and_chain();
         if task.shared.store.has_uncommitted(owner) {
@@ -335,12 +342,12 @@ impl Pipeline {
         }
     }
 
-    /// Returns whether a unit was refused and [`Self::flush`] has not reported it yet.
+    /// Returns whether a unit of work was refused and [`Self::flush`] has not reported it yet.
     pub(crate) fn was_refused(&self) -> bool {
         self.state.lock().refusal.is_some()
     }
 
-    /// Returns whether a unit must complete before another may be submitted.
+    /// Returns whether a unit of work must complete before another may be submitted.
     pub(crate) fn is_full(&self) -> bool {
         let state = self.state.lock();
         state.submitted.len() >= PIPELINE_UNITS || state.bytes >= PIPELINE_BYTES
@@ -421,8 +428,8 @@ impl Pipeline {
         }
     }
 
-    /// Passes the submitted units of a lost session to the loop. They may still become durable, and
-    /// the loop releases their messages if they are refused.
+    /// Passes the submitted units of work of a lost session to the scheduler. They may still become
+    /// durable, and the scheduler releases their messages if they are refused.
     pub(crate) fn hand_over(&self, task: &Task) {
         let mut state = self.state.lock();
         let submitted = std::mem::take(&mut state.submitted);
@@ -472,7 +479,7 @@ impl Pipeline {
     }
 
     /// Returns the next prefetched message. A message that has expired meanwhile is released, so
-    /// that the loop can expire it.
+    /// that the scheduler can expire it.
     pub(crate) fn next_prefetched(&self, task: &Task) -> Option<Message> {
         loop {
             let message = self.state.lock().prefetched.pop_front()?;
@@ -497,8 +504,8 @@ impl Pipeline {
         task.shared.store.release(owner, &places);
     }
 
-    /// Releases all messages without counting an attempt, and begins a new chain with an empty
-    /// unit. All submitted units must have completed or been handed over.
+    /// Releases all messages without counting a failed attempt, and begins a new, empty unit of
+    /// work. All submitted units must have completed or been passed to the scheduler.
     pub(crate) fn release_all(&self, task: &Task) {
         self.release_prefetched(task);
         task.memory.return_borrowed(&task.shared);
@@ -511,8 +518,8 @@ impl Pipeline {
     }
 }
 
-/// Returns the record of a task that has just failed, to be written by the failure's own commit.
-/// Later commits get `None`.
+/// Returns the record of a task that has just failed, so that it is written in the same commit as
+/// the failure. Returns `None` for later commits.
 fn failure_row(task: &Task) -> Option<TaskRow> {
     let mut progress = task.progress.lock();
     if !std::mem::take(&mut progress.unrecorded) {
@@ -529,8 +536,8 @@ fn failure_row(task: &Task) -> Option<TaskRow> {
     progress.recordings.row_with_last(&record)
 }
 
-/// Notes a success for each queue from which the unit completed a message. Under load, only the
-/// first unit after a sweep gets here.
+/// Records a success on each queue from which the unit of work completed a message. Under load,
+/// this is called only for the first unit after each sweep.
 #[cold]
 fn note_successes(task: &Task, submitted: &Submitted) {
     for taken in submitted.taken.iter().filter(|taken| taken.is_done) {
@@ -539,7 +546,7 @@ fn note_successes(task: &Task, submitted: &Submitted) {
     }
 }
 
-/// Adds a durable unit to the history of its messages.
+/// Adds a durable unit of work to the history of its messages.
 fn remember(task: &Task, submitted: &Submitted, receipt: &Receipt) {
     for put in &receipt.puts {
         task.shared.history.confirm(put.id);
@@ -555,7 +562,7 @@ fn remember(task: &Task, submitted: &Submitted, receipt: &Receipt) {
     }
 }
 
-/// Emits the spans of a durable unit.
+/// Emits the spans of a durable unit of work.
 fn emit_traces(task: &Task, submitted: &mut Submitted) {
     let calls = submitted.taken.iter_mut();
     let calls = calls.filter_map(|taken| taken.trace.take());

@@ -17,12 +17,14 @@ use oncue_core::message::Message;
 
 use crate::tasks::task::Task;
 
-/// Whether a task is about to poll. Only the task itself changes this.
+/// Tracks whether a task will soon poll its queue for the next message. Only the task itself
+/// changes this state.
 #[derive(Debug, Default)]
 pub(crate) struct Polling {
-    /// The task is counted as about to poll on its queue.
+    /// Whether the task is counted among the tasks that will soon poll the queue.
     is_polling: AtomicBool,
-    /// The task is suspended only until it is scheduled again or a message arrives.
+    /// Whether the task is suspended only briefly, until it is scheduled again or a message
+    /// arrives.
     stands_by: AtomicBool,
     /// The stopwatch time at which the last call began, in microseconds.
     call_began: AtomicU64,
@@ -31,14 +33,16 @@ pub(crate) struct Polling {
 }
 
 impl Polling {
-    /// Runs `drain`, and stops polling whenever it is suspended outside of [`Self::stand_by`]. The
-    /// future is passed pinned, so that the task's future does not contain it twice.
+    /// Runs the future `drain`. Whenever it is suspended outside of [`Self::stand_by`], the task
+    /// stops counting as about to poll its queue. The future is passed pinned, so that the task's
+    /// future does not contain it twice.
     pub(crate) async fn run<T>(
         &self,
         task: &Task,
         mut drain: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        /// Stops polling when the drain ends or is dropped.
+        /// A guard that stops counting the task as about to poll when its message loop ends or is
+        /// dropped.
         struct Over<'a>(&'a Polling, &'a Task);
         impl Drop for Over<'_> {
             fn drop(&mut self) {
@@ -56,7 +60,8 @@ impl Polling {
         .await
     }
 
-    /// Awaits a yield or the arrival of a message. The task remains about to poll meanwhile.
+    /// Awaits a yield or the arrival of a message. During this wait, the task still counts as about
+    /// to poll its queue.
     pub(crate) async fn stand_by<T>(&self, mut wait: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
@@ -72,8 +77,9 @@ impl Polling {
         self.call_began.store(micros, Ordering::Relaxed);
     }
 
-    /// Handles a guest's yield at a timer tick. The task remains about to poll unless the call has
-    /// already lasted longer than a new task needs to begin. Most calls that meet a tick are short.
+    /// Handles a handler that yields its thread at a timer tick. The task still counts as about to
+    /// poll its queue, because most interrupted calls are short. It stops counting if the call has
+    /// already run longer than it takes to start a new task.
     pub(crate) fn guest_yields(&self, task: &Task) {
         let began = self.call_began.load(Ordering::Relaxed);
         let lasts = task.shared.micros().saturating_sub(began);
@@ -82,8 +88,8 @@ impl Polling {
         }
     }
 
-    /// Records a call's duration as the estimate for the next call. The task is about to poll if
-    /// the call was short and the trigger type is `first`.
+    /// Records a handler call's duration as the estimate for the next call. If the call was short
+    /// and the trigger type is `first`, the task counts as about to poll its queue.
     pub(crate) fn call_took(&self, task: &Task, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.call_nanos.store(nanos, Ordering::Relaxed);
@@ -96,7 +102,8 @@ impl Polling {
         }
     }
 
-    /// Stops polling, and wakes the loop if messages were left to this task.
+    /// Stops counting the task as about to poll. Wakes the scheduler if new messages were left for
+    /// this task to take.
     fn stop(&self, task: &Task) {
         if self.is_polling.swap(false, Ordering::Relaxed) {
             task.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
@@ -106,7 +113,7 @@ impl Polling {
         }
     }
 
-    /// Calls `take`, then wakes the loop if the remaining backlog is too large for the polling
+    /// Calls `take`, then wakes the scheduler if the remaining backlog is too large for the polling
     /// tasks.
     pub(crate) fn take<E>(
         &self,
@@ -119,14 +126,15 @@ impl Polling {
         taken
     }
 
-    /// Checks the backlog as [`Self::take`] does, before the next of `taken` prefetched messages.
+    /// Checks the backlog as [`Self::take`] does, before the task handles its next prefetched
+    /// message. `taken` is the number of prefetched messages.
     pub(crate) fn check_backlog(&self, task: &Task, taken: usize) {
         self.wake_for_backlog(task, self.claim_backlog(task), taken);
     }
 
-    /// Clears the flag that says messages were left to polling tasks, and returns whether it was
-    /// set. It is cleared before the fetch, so that later arrivals set it again. A task that is not
-    /// polling leaves the flag to the others.
+    /// Clears and returns the flag that new messages were left for polling tasks. The flag is
+    /// cleared before the fetch, so that later arrivals set it again. A task that is not polling
+    /// does not touch the flag.
     fn claim_backlog(&self, task: &Task) -> bool {
         self.is_polling.load(Ordering::Relaxed)
             && task.queue_state.wakeups().is_left()
@@ -143,9 +151,10 @@ impl Polling {
         }
     }
 
-    /// Returns whether a new task would be of no use: either the polling tasks finish the backlog
-    /// before it would begin, or they already occupy all threads. The backlog includes the `taken`
-    /// messages except the first, which no other task could begin sooner.
+    /// Returns whether starting a new task would not help. That is the case if the polling tasks
+    /// will finish the backlog before a new task could begin, or if they already occupy all
+    /// threads. The backlog includes the `taken` messages except the first, which no other task
+    /// could begin sooner.
     fn will_drain_soon(&self, task: &Task, about_to_poll: u32, taken: usize) -> bool {
         let ready = u128::try_from(task.queue_state.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;

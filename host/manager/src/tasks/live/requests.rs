@@ -29,10 +29,12 @@ use crate::queues::{Phase, QueueState};
 use crate::tasks::puts::check_accepts;
 use crate::tasks::task::Task;
 
-/// How long a request's idempotency key is kept. Seven days is far beyond any retry of its input.
+/// How long a request's idempotency key is kept, in milliseconds. Seven days is far longer than any
+/// retry of the message that caused the request.
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
 
-/// The shortest pause between two searches for a reply among others with the same correlation id.
+/// The minimum interval between two searches for a reply, in milliseconds. A search is needed when
+/// several replies have the same correlation id.
 const SEARCH_PAUSE: Millis = 20;
 
 /// How many replies a search reads at a time.
@@ -48,7 +50,8 @@ struct Awaited<'a> {
 
 enum Search {
     Found(Arc<Delivered>),
-    /// Carries the number of replies that have the same correlation id but answer other requests.
+    /// No reply was found. The value is the number of replies that have the same correlation id but
+    /// answer other requests.
     Missing(u64),
 }
 
@@ -58,8 +61,8 @@ enum PreparedRequest {
     Known(MessageId),
 }
 
-/// Lends the task's slot to other tasks while a request waits. If the call is ended first, dropping
-/// this reclaims the slot without waiting.
+/// A guard that lends the task's slot to other tasks while a request waits for its reply. If the
+/// handler call is terminated during the wait, dropping the guard reclaims the slot immediately.
 struct LentSlot<'a>(Option<&'a LiveSession>);
 
 impl<'a> LentSlot<'a> {
@@ -189,7 +192,8 @@ impl LiveSession {
         Ok(id)
     }
 
-    /// Builds the put of a request, keyed by the message in flight and the request's ordinal.
+    /// Builds the put for a request. Its idempotency key is derived from the message being handled
+    /// and the request's sequence number within the call.
     fn build_request(
         &self,
         route: &Route,

@@ -21,10 +21,11 @@ use crate::tasks::progress::{backtrace, detail, is_guest_fault};
 use crate::tasks::rollout::Rollout;
 
 impl Rollout {
-    /// Calls one or both versions for a message, and returns the report that counts.
+    /// Calls the current version, the new version or both for a message during a rollout. Returns
+    /// the report that decides the message's outcome.
     ///
     /// # Errors
-    /// The unit was undone because an earlier unit was refused.
+    /// The unit of work was rolled back because an earlier commit was refused.
     pub(super) async fn call<H: Handler>(
         &self,
         session: &LiveSession,
@@ -96,7 +97,8 @@ impl Rollout {
         side
     }
 
-    /// Records a failed call of the next version, and rolls the unit back to before the call.
+    /// Records a failed call of the next version, and rolls the unit of work back to before the
+    /// call.
     fn undo(
         &self,
         session: &LiveSession,

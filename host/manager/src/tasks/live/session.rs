@@ -14,10 +14,12 @@ use crate::queues::event::Event;
 use crate::tasks::task::Task;
 use crate::tasks::worker_session::WorkerSession;
 
-/// A task ends after this many messages if other queues are waiting for resources.
+/// A task's time slice in messages. The task ends after this many messages if other queues are
+/// waiting for resources.
 const QUANTUM_MESSAGES: u32 = 256;
 
-/// The same limit in milliseconds.
+/// A task's time slice in milliseconds. The task ends after this time if other queues are waiting
+/// for resources.
 const QUANTUM_MILLIS: u64 = 100;
 
 /// A task whose gets, puts and state go to the store.
@@ -25,13 +27,14 @@ pub(crate) struct LiveSession {
     task: Task,
     pub(crate) pipeline: Pipeline,
     pub(crate) polling: Polling,
-    /// Whether the loop has been notified of the task's first get.
+    /// Whether the scheduler has been notified of the task's first get.
     first_get_reported: AtomicBool,
-    /// Counts the requests that the task made with no message in flight, over all its units.
+    /// The number of requests that the task made while it was handling no message, over all its
+    /// units of work.
     pub(super) requests: AtomicU32,
-    /// The worker that runs the guest, if the host does not. Set before the task starts.
+    /// The worker that runs the handler, if the host does not. Set before the task starts.
     pub(crate) worker: OnceLock<Arc<WorkerSession>>,
-    /// The id that this worker has already given its guest for the next put.
+    /// The message id that the worker has already returned to its handler for the next put.
     pub(crate) promised_id: OnceLock<Box<Mutex<Option<MessageId>>>>,
 }
 
@@ -58,9 +61,13 @@ impl LiveSession {
         }
     }
 
-    /// Returns whether no further unit should begin: the loop has asked the task to end, the host
-    /// is stopping or may have lost the store, the task deadline has passed, or the quantum is used
-    /// up while another queue waits for resources.
+    /// Returns whether the task should end instead of beginning another unit of work. It should end
+    /// in these cases:
+    ///
+    /// - The scheduler has asked it to end.
+    /// - The host is stopping or may have lost the store.
+    /// - The task deadline has passed.
+    /// - Its time slice is used up while another queue waits for resources.
     pub(crate) fn should_end(&self) -> bool {
         if self.signals.stop_at_boundary.load(Ordering::SeqCst)
             || self.shared.phase() != Phase::Running

@@ -20,8 +20,8 @@ use crate::tasks::progress::{backtrace, bare_report, detail, is_guest_fault, out
 use crate::tasks::target::TargetGate;
 
 impl LiveSession {
-    /// Decides where messages of one queue go after they failed together. `None` releases a
-    /// message.
+    /// Decides how to settle messages of one queue that failed in the same unit of work. A result
+    /// of `None` releases the message unchanged.
     pub(crate) fn after_failure(
         &self,
         members: &[Arc<Delivered>],
@@ -110,8 +110,9 @@ impl LiveSession {
         self.shared.metrics.called(outcome, time);
     }
 
-    /// Turns a failed call into a failure of the host, and ends the task, if the store's lease
-    /// lapsed while it ran. The handler may have timed out waiting for a commit or a reply.
+    /// Blames the host instead of the handler for a failed call, if the host's lease on the store
+    /// expired during the call. The task then ends. The handler may only have timed out waiting for
+    /// a commit or a reply.
     pub(super) fn excuse_after_lapse(&self, report: &CallReport) -> Option<CallReport> {
         let lapsed = self.met_lapse.load(Ordering::SeqCst) || self.shared.is_lease_lapsed();
         if !(lapsed && is_guest_fault(&report.end)) {
@@ -137,9 +138,9 @@ impl LiveSession {
             .fail(id, outcome(end), detail(end), backtrace(end));
     }
 
-    /// Backs out the open unit after a failure. A single message gets a failed attempt. Of several,
-    /// none does, and they are tried one by one from now on. With trigger type `depth`, all of them
-    /// do.
+    /// Backs out the open unit of work after a failure. If the unit has one message, that message
+    /// gets a failed attempt. If it has several, no attempt is counted and the messages are retried
+    /// one at a time. With trigger type `depth`, every message gets a failed attempt.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
         let excuse_after_lapse = self.excuse_after_lapse(report);
         let report = excuse_after_lapse.as_ref().unwrap_or(report);
@@ -147,8 +148,9 @@ impl LiveSession {
         self.back_out(report).await;
     }
 
-    /// Counts a failed attempt for a unit that the store has refused as too large, because it would
-    /// refuse every retry too. The refusal has released the messages, so they are taken again.
+    /// Counts a failed attempt for a unit of work that the store refused as too large, because
+    /// every retry would be refused too. The refusal released the messages, so they are claimed
+    /// again first.
     pub(super) async fn fail_oversized(&self, error: &CommitError) {
         let handled = self.pipeline.take_oversized();
         if handled.len() > 1 && !self.spec.component.style.works_the_queue() {

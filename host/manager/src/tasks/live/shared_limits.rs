@@ -13,7 +13,8 @@ use crate::tasks::state::MAX_KEYS;
 /// A batch is committed early once its puts and state writes have this many bytes.
 const BATCH_BYTES: u64 = 16 << 20;
 
-/// Returns whether the open unit lacks room for another call of the average size of its `calls`.
+/// Returns whether the open unit of work lacks room for the output of another handler call, based
+/// on the average of the `calls` made so far.
 pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
     let unit = session.unit.lock();
     let would_pass = |used: usize, max: usize| used + used / calls > max;
@@ -22,9 +23,9 @@ pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
         || would_pass(unit.reads.len() + unit.writes.len(), MAX_KEYS)
 }
 
-/// Returns the reason if the call at `index` of its batch may have failed because earlier calls
-/// used up a limit. It is then repeated first in a new task. Must be called before the call is
-/// undone.
+/// Checks whether the handler call at `index` in a batch may have failed only because earlier calls
+/// used up a shared limit, and returns the reason if so. The message is then retried as the first
+/// message of a new task. Call this before the failed call is rolled back.
 #[cold]
 pub(super) fn limit_used_by_earlier_calls(
     session: &LiveSession,

@@ -25,7 +25,7 @@ impl LiveSession {
         })
     }
 
-    /// Commits the open unit, removing every message that has no disposition yet.
+    /// Commits the open unit of work, removing every message that has no disposition yet.
     async fn commit_rest(&self) -> Result<(), CommitError> {
         {
             let mut unit = self.unit.lock();
@@ -53,7 +53,7 @@ impl LiveSession {
     }
 }
 
-/// Commits the open unit if the call succeeded, and backs it out otherwise.
+/// Commits the open unit of work if the call succeeded, and backs it out otherwise.
 pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
     session.report_first_get();
     session.fuel.fetch_add(report.fuel, Ordering::Relaxed);

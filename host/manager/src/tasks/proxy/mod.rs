@@ -37,14 +37,14 @@ pub(crate) struct ProxySession {
     pub(super) round_trips: Arc<RoundTrips>,
 }
 
-/// Where the worker's connection leaves the owner's commands for one task.
+/// The mailbox in which a worker's connection stores the host's commands for one task.
 #[derive(Default)]
 pub(crate) struct Inbox {
     received: Mutex<Received>,
     arrived: Notify,
 }
 
-/// What the owner has sent and the task has not yet taken.
+/// The commands that the host has sent and the task has not processed yet.
 #[derive(Default)]
 struct Received {
     pieces: Vec<u8>,
@@ -58,16 +58,17 @@ struct Received {
 struct Running {
     call: u64,
     question: u64,
-    /// The messages that follow the current call.
+    /// The messages to handle after the current call.
     window: Window,
     speculation: Speculation,
     max_output: Option<u64>,
-    /// How long the link had been silent when the guest's last wait for the owner ended.
+    /// How long the host had been silent when the handler last stopped waiting for it, in
+    /// milliseconds.
     unanswered: Millis,
 }
 
 impl Inbox {
-    /// Stores a command from the owner that arrived at `now`.
+    /// Stores a command from the host that arrived at `now`.
     pub(crate) fn receive(&self, order: Order, now: Timestamp) {
         let mut inbox = self.received.lock();
         let mut complete = |parcel: &mut Parcel| {
@@ -132,8 +133,9 @@ impl ProxySession {
         }
     }
 
-    /// Returns whether the guest must be ended. It checks the lease itself, because a process that
-    /// was frozen resumes its tasks before the connection notices the lapse.
+    /// Returns whether the handler must be terminated. This checks the worker's lease directly,
+    /// because a frozen process resumes its tasks before the connection notices that the lease has
+    /// expired.
     fn is_stopped(&self) -> bool {
         self.inbox.received.lock().has_ended || self.uplink.has_lapsed()
     }

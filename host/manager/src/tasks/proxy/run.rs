@@ -22,7 +22,7 @@ struct NextCall {
 }
 
 impl ProxySession {
-    /// Calls the handler until the owner ends the task.
+    /// Calls the handler until the host ends the task.
     pub(super) async fn run_calls(&self, handler: &mut impl Handler) {
         let next = || match self.is_stopped() {
             true => Some(None),
@@ -78,8 +78,8 @@ impl ProxySession {
         self.report(report, self.task.shared.micros().saturating_sub(begun));
     }
 
-    /// Reports the end of a call. After a failure the rest of the window is dropped, because the
-    /// owner takes it back.
+    /// Reports the outcome of a handler call to the host. After a failure, the remaining prefetched
+    /// messages are dropped, because the host takes them back.
     pub(super) fn report(&self, mut report: CallReport, micros: u64) {
         let has_failed = report.end != CallEnd::Ok;
         let mut running = self.running.lock();
@@ -116,7 +116,8 @@ impl ProxySession {
     }
 }
 
-/// Takes the refusals and notes that the task has collected, and its recorded inputs if asked to.
+/// Removes and returns the refusals and notes that the task has collected. Includes the recorded
+/// handler inputs if `with_inputs` is true.
 fn observed(task: &Task, with_inputs: bool) -> Option<Observed> {
     let refusals = std::mem::take(&mut *task.notes.refusals.lock());
     let noticed = std::mem::take(&mut *task.notes.noticed.lock());

@@ -14,15 +14,17 @@ use crate::contract::port::PortError;
 use crate::contract::waiting::until;
 use crate::tasks::task::Task;
 
-/// The most state keys that are cached, and the most bytes of one key with its value.
+/// The maximum number of cached state keys, and the maximum size of one key with its value, in
+/// bytes.
 const MAX_KNOWN: usize = 256;
 const MAX_KNOWN_BYTES: usize = 4096;
 
-/// What the worker knows during one window to predict results.
+/// The data from which a worker predicts the results of operations instead of waiting for the host.
+/// It is valid for one window of prefetched messages.
 #[derive(Default)]
 pub(super) struct Speculation {
     ids: Option<Ids>,
-    /// The bytes that may still be sent without waiting for the owner.
+    /// The bytes that may still be sent without waiting for the host.
     bytes_left: u64,
     /// The value that was last read or written for each state key.
     known: BTreeMap<StateKey, Option<Bytes>>,
@@ -64,7 +66,8 @@ impl Speculation {
     }
 }
 
-/// Records the end of a wait for the owner, even if the guest is ended during it.
+/// A guard that records the end of a wait for the host, even if the handler is terminated during
+/// the wait.
 struct Wait<'a>(&'a ProxySession);
 
 impl Drop for Wait<'_> {
@@ -75,7 +78,7 @@ impl Drop for Wait<'_> {
 }
 
 impl ProxySession {
-    /// Returns the result of an operation, predicted if possible and otherwise from the owner.
+    /// Returns the result of an operation, predicted if possible and otherwise from the host.
     pub(super) async fn ask(&self, operation: Operation) -> Result<Value, PortError> {
         let (bytes, limit) = (operation.bytes(), self.task.byte_limit());
         if bytes > limit + WINDOW_BYTES {

@@ -12,7 +12,8 @@ use crate::contract::clock::Clock;
 use crate::contract::exchange::frames::Up;
 use crate::contract::exchange::stream::Stream;
 
-/// How long a frame that no guest waits for is delayed, so that others can be sent with it.
+/// How long a frame may be delayed in order to batch it with later frames, in milliseconds. A frame
+/// that a handler is waiting on is not delayed.
 const GATHER: Millis = 20;
 
 pub(crate) struct Uplink {
@@ -20,16 +21,17 @@ pub(crate) struct Uplink {
     pub(crate) state: Mutex<Outbox>,
     /// Notified when `send_at` becomes earlier.
     pub(crate) changed: Notify,
-    /// The time, by `Clock::ran`, until which the owner does not reassign these tasks' messages.
+    /// The expiry of the worker's lease, as a reading of `Clock::ran`. Until then, the host does
+    /// not reassign the messages of this worker's tasks.
     lease: AtomicU64,
-    /// When the owner last responded.
+    /// When the host last responded.
     heard: AtomicU64,
 }
 
 #[derive(Default)]
 pub(crate) struct Outbox {
     pub(crate) stream: Stream,
-    /// When the bytes that no request has carried yet should be sent.
+    /// The time at which the buffered, unsent bytes should be sent.
     pub(crate) send_at: Option<Millis>,
 }
 
@@ -58,7 +60,7 @@ impl Uplink {
         }
     }
 
-    /// Extends the lease after the owner has responded to a request that was sent at `sent`. The
+    /// Extends the lease after the host has responded to a request that was sent at `sent`. The
     /// lease ends a fifth of the timeout early, which leaves calls time to stop.
     pub(crate) fn renew(&self, sent: Millis, timeout: Millis) {
         let mut length = timeout - timeout / 5;
@@ -70,7 +72,7 @@ impl Uplink {
         self.heard.store(self.clock.ran(), Ordering::Relaxed);
     }
 
-    /// Returns the time since the owner last responded.
+    /// Returns the time since the host last responded.
     pub(super) fn silence(&self) -> Millis {
         let heard = self.heard.load(Ordering::Relaxed);
         self.clock.ran().saturating_sub(heard)

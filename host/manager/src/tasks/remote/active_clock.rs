@@ -10,7 +10,8 @@ use crate::contract::clock::Clock;
 
 pub(super) struct ActiveClock {
     clock: Arc<dyn Clock>,
-    /// An owner that is running reads the clock at least this often.
+    /// The maximum interval between clock readings while the host is running, in milliseconds. A
+    /// longer gap counts as a pause.
     period: Millis,
     times: Mutex<Times>,
 }
@@ -34,7 +35,7 @@ impl ActiveClock {
         }
     }
 
-    /// Returns how long the owner has been running, without its long pauses.
+    /// Returns how long the host has been running, without its long pauses.
     pub(super) fn now(&self) -> Millis {
         let mut times = self.times.lock();
         let ran = self.clock.ran();

@@ -14,10 +14,10 @@ use crate::contract::port::{Got, PortError};
 use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::mode::Mode as _;
 
-/// The most HTTP requests whose position is tracked. A recording has no room for more.
+/// The maximum number of HTTP requests whose position is tracked. A recording has no room for more.
 const MAX_REQUESTS: usize = 8192;
 
-/// The most bytes of a refusal's description.
+/// The maximum length of the description of a refused operation, in bytes.
 const MAX_REFUSAL: u64 = 1024;
 
 impl RemoteTask<'_> {
@@ -176,8 +176,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Awaits `wait` for as long as the guest does. A further step means that the guest's deadline
-    /// has ended its call.
+    /// Awaits `wait` for as long as the handler on the worker is still waiting. If the worker sends
+    /// another step, the handler's deadline has ended the call, and the wait is abandoned.
     async fn while_awaited<T>(
         &self,
         wait: impl Future<Output = Result<T, PortError>>,

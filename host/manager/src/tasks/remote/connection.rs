@@ -24,7 +24,7 @@ use crate::tasks::host::{StartError, TaskHost};
 use crate::tasks::seats::WorkerSeat;
 use crate::tasks::session::TaskSession;
 
-/// How a worker was lost.
+/// The way in which the host lost a worker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
     /// The worker fell silent, so a message may have crashed it.
@@ -57,14 +57,15 @@ struct State {
     /// `None` once the connection is closed.
     registration: Option<Arc<WorkerSeat>>,
     is_leaving: bool,
-    /// The highest request number so far. `heard` is when that request arrived.
+    /// The highest request number received so far. `heard` is the time at which that request
+    /// arrived.
     number: u64,
     heard: Millis,
-    /// When a segment, in either direction, was last too short for the data that was waiting.
+    /// The last time that more data was waiting, in either direction, than fitted in one segment.
     congested: Option<Millis>,
     tasks: BTreeMap<TaskId, Arc<Mailbox>>,
     waiting: BTreeSet<TaskId>,
-    /// The longest frame that any of its tasks could need, in bytes.
+    /// The size of the largest frame that any task on this connection could need, in bytes.
     max_frame: u64,
 }
 
@@ -94,8 +95,8 @@ impl Connection {
         }
     }
 
-    /// Attaches the worker's registration. Returns a future that forwards the loop's commands and
-    /// watches for silence, until the worker is lost or has left.
+    /// Attaches the worker's registration. Returns a future that forwards the scheduler's commands
+    /// and watches for silence, until the worker is lost or has left.
     pub(crate) fn attach(
         self: &Arc<Self>,
         registration: WorkerSeat,
@@ -247,12 +248,14 @@ impl Connection {
         self.active_clock.now()
     }
 
-    /// Returns when data last had to wait for the link.
+    /// Returns the last time that the connection was congested, meaning that data had to wait to be
+    /// sent.
     pub(super) fn congested(&self) -> Option<Millis> {
         self.state.lock().congested
     }
 
-    /// Returns how late a step may arrive. The link may stall once in each direction.
+    /// Returns the extra time allowed for a worker's next step to arrive. It covers one network
+    /// stall in each direction.
     pub(super) fn grace(&self) -> Millis {
         self.timeout.saturating_mul(2)
     }
@@ -289,8 +292,8 @@ impl Connection {
         (!self.is_lost()).then_some(left)
     }
 
-    /// Closes the connection after a protocol violation. Its tasks are given up only after the
-    /// timeout, when the worker must have stopped their calls.
+    /// Closes the connection after a protocol violation. The worker's tasks are abandoned only
+    /// after the worker timeout, by which time the worker must have stopped their handler calls.
     pub(super) fn evict(&self, violation: &Violation) {
         self.close(&mut self.state.lock(), violation.0, None);
     }
@@ -345,11 +348,11 @@ impl Connection {
     }
 }
 
-/// The [`TaskHost`] through which the loop starts tasks on a worker.
+/// The [`TaskHost`] through which the scheduler starts tasks on a worker.
 pub(crate) struct RemoteHost {
     pub(crate) entrance: Option<Arc<dyn Entrance>>,
     pub(crate) connection: Arc<Connection>,
-    /// Runs the owner's side of the worker's tasks.
+    /// Runs the host's side of the worker's tasks.
     pub(crate) futures: Weak<FutureSet>,
 }
 

@@ -17,8 +17,8 @@ use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
 
 impl RemoteTask<'_> {
-    /// Undoes the open unit. Messages that get no disposition here are released when the session
-    /// finishes.
+    /// Undoes the open unit of work. Messages that get no disposition here are released when the
+    /// session finishes.
     pub(super) async fn handle_loss(&mut self, loss: Loss, why: &str) {
         let session = self.session;
         self.cost.fuel = session.fuel.load(Ordering::Relaxed);
@@ -56,8 +56,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Reduces the open unit to its messages and the prefetched ones. Returns those that the worker
-    /// had received.
+    /// Discards the work of the open unit of work, keeping only its messages and the prefetched
+    /// messages. Returns the messages that the worker had received.
     fn undo_all(&self) -> Vec<Arc<Delivered>> {
         let session = self.session;
         let mut unit = session.unit.lock();

@@ -33,7 +33,8 @@ mod window;
 
 pub(crate) use connection::{Connection, RemoteHost};
 
-/// The most bytes of a reason or a backtrace. A log may exceed its limit by as much.
+/// The maximum size of an error message or a backtrace from a worker, in bytes. A log may exceed
+/// its own limit by the same amount.
 const MAX_TEXT: u64 = 64 << 10;
 
 /// A task on a worker.
@@ -44,18 +45,18 @@ struct RemoteTask<'a> {
     /// Notified when the worker ends the task during a call.
     aborted: &'a Notify,
     has_started: bool,
-    /// The number of the call that is being applied.
+    /// The number of the worker's handler call whose operations the host is currently applying.
     call: u64,
-    /// When that call is overdue, by [`Connection::now`].
+    /// The deadline of the current handler call, by [`Connection::now`].
     due: Millis,
-    /// Whether the worker has sent a question during that call, which proves that it began the
-    /// call.
+    /// Whether the worker has requested an operation during the current handler call, which proves
+    /// that the call began.
     has_asked: bool,
-    /// Whether the owner has cancelled that call for a reason of its own.
+    /// Whether the host itself has cancelled the current handler call.
     was_cancelled: bool,
     /// Why the last call failed, if the worker or its link was the cause.
     worker_error: Option<String>,
-    /// For each HTTP request of the guest, how many recorded calls came before it.
+    /// For each HTTP request of the handler, how many recorded calls came before it.
     request_positions: Vec<usize>,
     prefetch: Prefetch,
     cost: TaskCost,
@@ -123,8 +124,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Starts the task on the worker, unless that was done. It is sent with the first message, so a
-    /// task that finds no message causes no traffic.
+    /// Starts the task on the worker, unless it is already started. The start frame is sent with
+    /// the first message, so a task that finds no message causes no network traffic.
     fn start(&mut self) {
         if std::mem::replace(&mut self.has_started, true) {
             return;
@@ -224,7 +225,8 @@ impl RemoteTask<'_> {
         self.cost = cost;
     }
 
-    /// Returns the most bytes of a log tail. Each byte that is not UTF-8 becomes three.
+    /// Returns the maximum size of a log tail from a worker, in bytes. It allows for each invalid
+    /// UTF-8 byte being replaced by a three-byte character.
     fn max_log(&self) -> u64 {
         3 * self.session.spec.attributes.log_limit + MAX_TEXT
     }

@@ -20,38 +20,44 @@ use crate::tasks::handler::Handler;
 use crate::tasks::live::call::{begin_call, undo_call};
 use crate::tasks::progress::bare_report;
 
-/// The target time for the calls of a window. Other tasks cannot get its messages for that long.
+/// The target time for handling one window of prefetched messages, in microseconds. Other tasks
+/// cannot get these messages during that time.
 const WINDOW_MICROS: u64 = 50_000;
 
-/// After this time the remaining messages of a window are released.
+/// The time after which the unhandled messages of a window are released, in microseconds.
 const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
 
-/// The factor by which the window and the supply of ids grow after a successful window.
+/// The factor by which the window size and the number of reserved message ids grow after a
+/// successful window.
 pub(super) const GROWTH: usize = 4;
 
-/// The number of ids that are sent beyond the expected need, and the most that are sent at once.
+/// The number of message ids that are reserved beyond the expected need, and the maximum number
+/// sent at once.
 const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
-/// After a wrong prediction, speculation is off for this many calls and questions.
+/// The number of handler calls and operations for which speculation is disabled after a wrong
+/// prediction.
 const SPECULATION_PAUSE: u32 = 64;
 
-/// A larger body is sent in pieces of this size.
+/// The chunk size in bytes. A larger message body is sent to the worker in chunks of this size.
 const PIECE_BYTES: u64 = SEGMENT_BYTES as u64;
 
 /// How long a task that has emptied its queue waits for the next message.
 const IDLE_WAIT: Duration = Duration::from_millis(10);
 
-/// The current window, and the measurements that size the next one.
+/// The window of messages that were sent ahead to a worker, and the measurements that determine the
+/// size of the next window.
 #[derive(Default)]
 pub(super) struct Prefetch {
     /// The message of the call that is being applied.
     pub(super) current: Option<MessageId>,
-    /// The messages of the calls after it.
+    /// The messages that were sent ahead for the following handler calls.
     pub(super) sent: VecDeque<MessageId>,
     /// The ids that the worker may use for puts. `None` while it must not speculate.
     pub(super) ids: Option<Ids>,
-    /// The number of puts in this call. `recent_puts` counts those since ids were last sent.
+    /// The number of puts in the current handler call. `recent_puts` counts the puts since message
+    /// ids were last sent to the worker.
     pub(super) call_puts: usize,
     pub(super) recent_puts: usize,
     /// Whether this call has done something that cannot be undone.
@@ -59,9 +65,10 @@ pub(super) struct Prefetch {
     side: Option<Side>,
     /// The highest call number so far.
     last_number: u64,
-    /// The most messages of the next window. It shrinks when work is wasted.
+    /// The maximum number of messages in the next window. It shrinks when prefetched work is
+    /// discarded.
     size: usize,
-    /// The remaining steps of [`SPECULATION_PAUSE`].
+    /// The number of calls and operations until speculation resumes (see [`SPECULATION_PAUSE`]).
     pub(super) speculation_pause: u32,
     /// Whether this call is a repeat, which must not speculate again.
     is_repeat: bool,
@@ -74,7 +81,8 @@ pub(super) struct Prefetch {
 }
 
 impl Prefetch {
-    /// Drops the rest of the window, which the worker will not call, and halves the next window.
+    /// Drops the rest of the prefetched messages, which the worker will not handle, and halves the
+    /// size of the next window.
     pub(super) fn cut(&mut self) {
         self.sent.clear();
         self.size /= 2 * GROWTH;
@@ -159,7 +167,7 @@ fn host_failure(why: String) -> CallReport {
     bare_report(CallEnd::HostFailed(why))
 }
 
-/// Returns the bytes of all parts of a message that can be long.
+/// Returns the total size of a message's variable-length parts, in bytes.
 fn parcel_bytes(message: &Message) -> u64 {
     let record = message.dead_letter.as_ref().map_or(0, |record| {
         let texts = record.backtrace.iter().chain(&record.log_tail);
@@ -169,7 +177,8 @@ fn parcel_bytes(message: &Message) -> u64 {
 }
 
 impl RemoteTask<'_> {
-    /// Returns the largest window. It is 1 during a rollout, where each call depends on the last.
+    /// Returns the maximum number of messages per window. It is 1 during a rollout, where each call
+    /// depends on the previous call's outcome.
     fn max_window(&self) -> usize {
         let session = self.session;
         match session.pipeline.is_enabled && session.rollout.get().is_none() {
@@ -178,8 +187,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Returns whether a call may have timed out only because its question had to wait until the
-    /// earlier calls of the window were settled.
+    /// Returns whether prefetching may have caused a handler call to time out. This can happen when
+    /// the call's operation has to wait until earlier calls of the window are settled.
     fn may_have_timed_out_in_window(&self, report: &CallReport) -> bool {
         let is_late = self.session.outcome(&report.end) == Outcome::PastDeadline;
         is_late && self.has_asked && !self.prefetch.is_final
@@ -198,7 +207,7 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Sends a message together with those that will be called after it.
+    /// Sends a message to the worker, together with the messages to handle after it.
     async fn send_window(&mut self, first: &Delivered) -> Result<(), PortError> {
         self.start();
         self.prefetch.void();
@@ -278,9 +287,9 @@ impl RemoteTask<'_> {
         })
     }
 
-    /// Draws new ids if the worker may speculate. An id also sets a message's position in its
-    /// queue, so it must be drawn after everything that can cause its put: the window's messages
-    /// and the last answer.
+    /// Reserves new message ids for the worker's puts, if the worker may speculate. An id also
+    /// determines a message's position in its queue. It must therefore be allocated after every
+    /// event that can cause the put, namely the window's messages and the host's last reply.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
         let (spec, prefetch) = (&self.session.spec, &mut self.prefetch);
         let left = prefetch.ids.take();

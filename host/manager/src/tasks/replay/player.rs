@@ -18,10 +18,10 @@ use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
 use crate::contract::task::TaskCost;
 use crate::tasks::progress::{backtrace, detail, outcome};
 
-/// The most puts that a replay reports.
+/// The maximum number of puts that a replay reports.
 const MAX_PUTS: usize = 100;
 
-/// The most bytes that it reports of each.
+/// The maximum number of body bytes that a replay reports for each put.
 const MAX_PUT_BYTES: usize = 4 << 10;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
@@ -42,9 +42,10 @@ pub(super) struct Player {
     first_unused: usize,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
-    /// Random bytes that the handler has drawn.
+    /// The number of random bytes that the handler has read.
     drawn: usize,
-    /// Whether a call that was allowed to wait has returned at once.
+    /// Whether an operation that may have waited in the original call returned immediately in the
+    /// replay.
     pub(super) has_skipped_wait: bool,
     /// The state as the replay has seen or committed it, by stored key.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
@@ -86,7 +87,7 @@ impl Player {
         }
     }
 
-    /// Returns the index of the first unused result of an equal call.
+    /// Returns the index of the first unused recorded result for a call equal to `call`.
     pub(super) fn find(&self, call: &Call) -> Option<usize> {
         (self.first_unused..self.used.len())
             .find(|at| !self.used[*at] && self.recording.calls[*at].call == *call)
@@ -195,8 +196,9 @@ impl Player {
         altered
     }
 
-    /// Records the end of the call. A success counts as diverged if the handler never got a message
-    /// of the failed unit, because it then proves nothing.
+    /// Records the outcome of the replayed call. If the handler succeeded without getting any
+    /// message of the failed unit of work, the success proves nothing, so the replay counts as
+    /// diverged.
     pub(super) fn ended(&mut self, end: &CallEnd) {
         self.differs(None);
         let entries = || self.recording.calls.iter().zip(&self.used);

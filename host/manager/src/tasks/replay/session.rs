@@ -45,7 +45,7 @@ impl ReplaySession {
         Self { task, player }
     }
 
-    /// Returns the next recorded result of an equal call.
+    /// Returns the next recorded result for a call equal to `call`.
     pub(crate) fn recorded_answer(&self, call: &Call) -> Option<Answer> {
         let mut call = call.clone();
         if let Call::Http { url, .. } = &mut call {
@@ -65,7 +65,7 @@ impl ReplaySession {
         self.diverge(&format!("an answer to this {call}{hint}"))
     }
 
-    /// Ends the replay because the guest needs `what`, which the recording lacks.
+    /// Ends the replay because the handler needs `what`, which the recording lacks.
     pub(crate) fn diverge(&self, what: &str) -> PortError {
         let reason = format!("the recording does not have {what}");
         let end = ReplayEnd::Diverged(reason.clone());
@@ -93,7 +93,7 @@ impl ReplaySession {
         }
     }
 
-    /// Replaces the open unit with an empty one, and returns it. It is never committed.
+    /// Replaces the open unit of work with an empty one, and returns it. It is never committed.
     fn take_unit(&self) -> OpenUnit {
         let mut unit = self.task.unit.lock();
         let next = OpenUnit::new(unit.owner);
