@@ -237,8 +237,8 @@ impl<'a> Arrivals<'a> {
         let target = &put.queue;
         if !self.rights.queues.has(target) {
             let why = format!(
-                "the token of \"{}\" may not transfer to queue \"{target}\"; give it that right \
-                 [not-permitted]",
+                "the token of \"{}\" may not transfer to queue \"{target}\"; give the token the \
+                 transfer right on that queue [not-permitted]",
                 self.from
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
@@ -326,8 +326,8 @@ impl<'a> Arrivals<'a> {
             return Ok(());
         };
         let why = format!(
-            "it must follow message {} of its group, which is a dead letter; redrive or discard \
-             the group's dead letters",
+            "the message must follow message {} of its group, which is a dead letter; redrive or \
+             discard the group's dead letters",
             blocker.id
         );
         // Use the blocker's reason, so that one redrive selects both messages.

@@ -74,7 +74,7 @@ impl Workers<'_> {
         }
         if request.len() > MAX_EXCHANGE_BYTES {
             return Err(invalid(format!(
-                "it has more than {MAX_EXCHANGE_BYTES} bytes"
+                "its size exceeds {MAX_EXCHANGE_BYTES} bytes"
             )));
         }
         let response = match link::decode(&request).map_err(invalid)? {
@@ -121,7 +121,7 @@ impl Workers<'_> {
             }
             earlier
                 .connection
-                .release("it lost contact with the host and rejoined");
+                .release("the worker lost contact with the host and rejoined");
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());

@@ -159,9 +159,9 @@ impl Homes<'_> {
         let turn = match call(self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
             HomeAnswer::Fits(_) if precautions.are_essential() => {
                 return Err(format!(
-                    "it is paused, turned off, disabled or kept at an earlier plugin version here, \
-                     and \"{to}\" runs an older release that cannot confirm the same; upgrade \
-                     \"{to}\", or end that state here"
+                    "the queue is paused, turned off, disabled or kept at an earlier plugin \
+                     version here, and \"{to}\" runs an older release that cannot confirm the \
+                     same restriction; upgrade \"{to}\", or lift the restriction here"
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,
@@ -206,7 +206,7 @@ impl Homes<'_> {
             HomeRequest::Check(queue, _) if !rights.forwards.has(&queue) => {
                 Ok(HomeAnswer::Refused(format!(
                     "give the token of \"{from}\" the rights \"put\", \"get\" and \"browse\" on \
-                     the queue, with which its clients are forwarded"
+                     the queue, so that it can forward its clients' requests"
                 )))
             }
             HomeRequest::Check(queue, needs) => {

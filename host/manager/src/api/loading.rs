@@ -39,7 +39,7 @@ impl Plugins<'_> {
         };
         while client.changed().await.is_ok() {}
         not_yet(
-            "the client left while a plugin was being replaced",
+            "the client disconnected while a plugin was being replaced",
             "it is ready",
         )
     }
@@ -142,7 +142,7 @@ fn still_loading(plugin: &PluginName, stage: LoadStage) -> ApiError {
     let (fact, when) = match stage {
         LoadStage::Writing => (
             "has a file that is still being written",
-            "its writer has closed it",
+            "the file is completely written and closed",
         ),
         LoadStage::Compiling => ("is still being compiled", "it is ready"),
     };

@@ -132,7 +132,7 @@ impl Channels<'_> {
         }
         Err(ApiError::new(
             Code::StoreBusy,
-            "the batch's queues keep changing; send it again",
+            "the batch kept conflicting with changes to its destination queues; send it again",
         ))
     }
 
@@ -244,7 +244,9 @@ impl Channels<'_> {
         let store = self.shared.store.as_ref();
         let (mut row, revision) =
             read_row::<Received>(store, RECEIVED, name)?.ok_or_else(|| {
-                let text = format!("\"{name}\" has sent nothing here; see \"oncue channel list\"");
+                let text = format!(
+                    "queue manager \"{name}\" has sent nothing here; see \"oncue channel list\""
+                );
                 ApiError::new(Code::UnknownChannel, text)
             })?;
         row.identity = None;

@@ -43,7 +43,8 @@ impl Handle {
             let window = hidden.as_ref().map_or(of_queue, |_| request.window);
             let age = request.in_doubt_for;
             if age.is_some_and(|age| age.saturating_add(MARGIN) >= window) {
-                let message = "an earlier attempt may have put the message; its key has expired";
+                let message = "an earlier attempt may have put the message, but that cannot \
+                               be checked because its idempotency key has expired";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
             added.push(hidden.is_some());

@@ -79,7 +79,7 @@ fn summarise(view: &HostsView) -> String {
     };
     let apart = match view.unreached.len() {
         0 => "",
-        _ => "; not all hosts reach each other",
+        _ => "; not all hosts can reach each other",
     };
     format!("{owner} owns the store; {followers} can take over{silent}{apart}")
 }

@@ -40,8 +40,8 @@ impl std::fmt::Display for AlteredInput {
                  may have worked with other random numbers"
             ),
             Self::SkippedWait => formatter.write_str(
-                "a get or request returned at once, because the time that it waited is not \
-                 recorded; the failure may depend on that time",
+                "a get or request returned at once in the replay, because its original wait is \
+                 not recorded; the failure may depend on that wait",
             ),
         }
     }

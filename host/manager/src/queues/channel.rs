@@ -251,8 +251,12 @@ impl Channel {
             format!("the channel is not used, because \"{own}\" is this queue manager's own name")
         });
         let hold = facts.hold.map(|hold| hold.to_string());
-        let is_held = (depth > 0 && !status.may_send)
-            .then(|| format!("its queue is held; see \"oncue explain {}\"", self.queue));
+        let is_held = (depth > 0 && !status.may_send).then(|| {
+            format!(
+                "the channel's transmission queue is held; see \"oncue explain {}\"",
+                self.queue
+            )
+        });
         let names = CHANNEL_ATTRIBUTES.iter().map(|attribute| attribute.name);
         ChannelView {
             name: self.name.clone(),

@@ -63,8 +63,8 @@ impl Homes {
 #[cold]
 pub(crate) fn moving(queue: &QueueName) -> ApiError {
     let text = format!(
-        "queue \"{queue}\" is moving to another home, and nothing was done; try again, or see \
-         \"oncue queue home {queue}\" at its home"
+        "queue \"{queue}\" is moving to another queue manager, so the request had no effect; try \
+         again, or run \"oncue queue home {queue}\" on its home queue manager"
     );
     ApiError::new(Code::QueueMoving, text)
 }
@@ -193,7 +193,7 @@ impl ManagerState {
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
             (None, Some(other)) if queue.depth() > 0 => format!(
-                "its home is \"{home}\", but it has {} here, which will be forwarded once they \
+                "its home is \"{home}\", but it has {} here; messages are forwarded once they \
                  are not leased and the disk has room; {}",
                 number_of(queue.depth(), "message"),
                 self.describe_route(other)

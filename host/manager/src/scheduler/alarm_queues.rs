@@ -194,7 +194,10 @@ impl Receiver {
             let fits = notice.body.len() as u64 <= attributes.max_message_length;
             if !fits {
                 let queue = &self.queue.name;
-                tracing::warn!(%queue, "an alarm is too long to be put; raise max-message-length");
+                tracing::warn!(
+                    %queue,
+                    "an alarm message is too large for the alarm queue; raise max-message-length"
+                );
                 self.outbox.omitted += 1;
                 self.blocked_since.get_or_insert(now);
             }
@@ -247,7 +250,7 @@ impl Receiver {
                 self.blocked_since = None;
             }
             Poll::Ready(Err(error)) => {
-                tracing::warn!(queue = %self.queue.name, %error, "alarms could not be put");
+                tracing::warn!(queue = %self.queue.name, %error, "cannot put alarm messages");
                 self.outbox.put_back(notices);
                 self.not_before = now.after(AGAIN);
             }

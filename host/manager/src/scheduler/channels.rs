@@ -224,8 +224,8 @@ impl ChannelTable {
             let latest = status.progress.last_dead_letter?;
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
-                    "queue manager \"{}\" could not deliver messages from here to their queues: {} \
-                     in all, the latest within the last hour",
+                    "queue manager \"{}\" could not deliver messages from this manager to their \
+                     destination queues: {} in all, the latest within the last hour",
                     channel.name,
                     number_of(status.progress.dead_letters, "dead letter")
                 )

@@ -85,7 +85,7 @@ impl DueMessages {
                 Ok(dues) if dues.is_empty() => return next,
                 Ok(dues) => dues,
                 Err(error) => {
-                    tracing::error!(%error, "due messages cannot be read");
+                    tracing::error!(%error, "cannot read the messages whose timers have expired");
                     return next;
                 }
             };

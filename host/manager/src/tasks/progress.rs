@@ -247,7 +247,7 @@ pub(crate) fn backtrace(end: &CallEnd) -> Option<String> {
 pub(crate) fn backed_out() -> CallEnd {
     CallEnd::Stopped {
         outcome: Outcome::BackedOut,
-        detail: "the handler backed its unit of work out".to_owned(),
+        detail: "the handler backed out its unit of work".to_owned(),
         backtrace: None,
     }
 }

@@ -168,13 +168,13 @@ pub(crate) fn check_channels<'a>(
             (Some(queue), Some(known)) => (queue != known.queue)
                 .then(|| "cannot be changed; delete the channel and define it again".to_owned()),
             (Some(queue), None) if usage(&queue) != Some(Usage::Transmission) => Some(format!(
-                "is \"{queue}\", whose usage is normal; name another"
+                "is \"{queue}\", whose usage is normal; name another queue"
             )),
             (Some(_), None) if used.len() >= MAX_CHANNELS => Some(format!(
                 "cannot be created: the maximum of {MAX_CHANNELS} channels is reached; delete one"
             )),
             (Some(queue), None) => (!used.insert(queue.clone()))
-                .then(|| format!("is \"{queue}\", which another channel uses; name another")),
+                .then(|| format!("is \"{queue}\", which another channel uses; name another queue")),
         };
         found.extend(fault.map(|fault| Fault::new("transmission-queue", fault)));
         if let Err(error) = ManagerName::new(&catalog.shared.name) {

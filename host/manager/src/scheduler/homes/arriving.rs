@@ -24,7 +24,7 @@ fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
         "its home is already \"{home}\", which may have handled the messages that \"{from}\" \
          still has; at \"{from}\" run \"oncue queue move {queue} --to {home} --force\", which \
-         sends them again unless you stop the channel first and remove them"
+         sends those messages again; to avoid duplicates, first stop the channel and remove them"
     )
 }
 
@@ -91,8 +91,9 @@ impl HomeTable {
                 return Ok(HomeAnswer::Done);
             }
             let (own, state) = (&shared.name, channel.status.lock().word());
-            let why =
-                format!("it waits for the channel from \"{own}\" to \"{from}\", which is {state}");
+            let why = format!(
+                "the move waits for the channel from \"{own}\" to \"{from}\", which is {state}"
+            );
             return Ok(HomeAnswer::Waits(why));
         }
         Ok(HomeAnswer::Done)
@@ -125,7 +126,9 @@ impl Manager {
                     HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
-                _ => HomeAnswer::Refused("this move is not known; cancel it".to_owned()),
+                _ => HomeAnswer::Refused(
+                    "the receiving queue manager does not know this move; cancel it".to_owned(),
+                ),
             });
         };
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
@@ -183,7 +186,9 @@ impl Manager {
                 phase: MovePhase::Flushing,
                 ..mine
             });
-            let waits = HomeAnswer::Waits("the new home is pausing its puts".to_owned());
+            let waits = HomeAnswer::Waits(
+                "the queue's new home is pausing its puts to the queue".to_owned(),
+            );
             let staged = self.stage_move(&queue, row, None, now);
             return staged.then(|_, _| Ok(waits));
         }

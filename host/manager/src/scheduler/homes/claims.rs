@@ -135,7 +135,10 @@ impl HomeTable {
             let dispute = disputes.find(|(_, queues)| queues.contains(queue));
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
                 None => {
-                    format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
+                    format!(
+                        "queue \"{queue}\" has its home here, but \"{by}\" also claims to be its \
+                         home"
+                    )
                 }
                 Some(_) => format!(
                     "queue \"{queue}\" was given to \"{by}\", which names this manager as its \

@@ -72,10 +72,15 @@ pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     let phase = cx.shared.homes.move_of(queue)?.phase;
     let (mut running, own) = (cx.tasks.running.iter(), &cx.shared.name);
     if let Some((task, _)) = running.find(|(_, task)| uses(task, queue, phase)) {
-        return Some(format!("it waits for task {task} of \"{own}\""));
+        return Some(format!("the move waits for task {task} of \"{own}\""));
     }
     let leased = cx.catalog.queues.get(queue)?.counts.leased;
-    (leased > 0).then(|| format!("it waits for {}", number_of(leased.unsigned_abs(), "lease")))
+    (leased > 0).then(|| {
+        format!(
+            "the move waits for {}",
+            number_of(leased.unsigned_abs(), "lease")
+        )
+    })
 }
 
 /// Returns the reason why the queue's `home` attribute cannot be set to the value in the

@@ -34,7 +34,10 @@ impl Manager {
     ) -> Result<Staged<Option<Needs>>, ApiError> {
         let entry = self.cx.catalog.queue(queue)?;
         if queue.is_reserved() || entry.attributes.usage != Usage::Normal {
-            return Err(refused(queue, "it belongs to this queue manager"));
+            return Err(refused(
+                queue,
+                "it is a reserved or transmission queue, which belongs to this queue manager",
+            ));
         }
         let own = ManagerName::new(&self.shared.name).map_err(|error| refused(queue, error))?;
         if order.to != own {
@@ -57,7 +60,8 @@ impl Manager {
             }
             Some(it) => {
                 let why = format!(
-                    "its move to \"{}\" must end first; if it cannot, use --force at both",
+                    "its move to \"{}\" must end first; if that move cannot finish, use --force \
+                     at both queue managers",
                     it.other
                 );
                 return Err(refused(queue, why));

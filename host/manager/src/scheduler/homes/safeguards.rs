@@ -50,8 +50,8 @@ impl HomeTable {
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
-                "an operator has stopped it here since the move began; {} at \"{}\" instead, and \
-                 undo that here",
+                "an operator has stopped the queue here since the move began; {} at \"{}\" \
+                 instead, and undo the stop here",
                 brake.instruction(),
                 record.other
             );
@@ -67,7 +67,9 @@ impl HomeTable {
         let waiting = channels_with_outputs(&cx.catalog, entry, end)?;
         Ok(waiting.first().map(|channel| {
             let (name, state) = (&channel.name, channel.status.lock().word());
-            format!("its handler's outputs wait for channel \"{name}\", which is {state}")
+            format!(
+                "the outputs of the queue's handler wait for channel \"{name}\", which is {state}"
+            )
         }))
     }
 }
@@ -136,7 +138,7 @@ pub(super) fn precautions_of(
     {
         let why = format!(
             "the circuit of target \"{0}\" is open, and would be closed at the new home; wait \
-             for it, or run \"oncue target close {0}\"",
+             for the circuit to close, or run \"oncue target close {0}\"",
             target.name()
         );
         return Err(refused(queue, why));
@@ -148,7 +150,7 @@ pub(super) fn precautions_of(
         if matches!(state, "stopped" | "retrying") {
             let why = format!(
                 "its handler's outputs may wait for channel \"{0}\", which is {state}, and \
-                 those of the new home would overtake them; see \"oncue channel show {0}\"",
+                 outputs from the new home would overtake them; see \"oncue channel show {0}\"",
                 channel.name
             );
             return Err(refused(queue, why));

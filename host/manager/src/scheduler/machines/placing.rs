@@ -301,8 +301,8 @@ impl Machines {
             && (attributes.must_fit_host() || self.ignores_runs_on)
         {
             let text = format!(
-                "process \"{name}\" can never start here: {}; lower it, or send it to larger \
-                     workers with runs-on",
+                "process \"{name}\" can never start here: {}; lower the process's limit, or run \
+                 it on larger workers with runs-on",
                 HoldReason::from(refusal)
             );
             return Err(ApiError::new(Code::OverCapacity, text));

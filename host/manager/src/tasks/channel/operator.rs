@@ -34,8 +34,8 @@ impl Sender<'_> {
             }
             (ChannelAction::Reset(_), None) => {
                 let text = format!(
-                    "channel \"{name}\" is not stopped and needs no reset; to take a batch in \
-                     doubt out of it, stop it first"
+                    "channel \"{name}\" is not stopped and needs no reset; to remove an \
+                     unconfirmed batch, stop the channel first"
                 );
                 return Err(ApiError::new(Code::ChannelNotStopped, text));
             }
@@ -123,7 +123,7 @@ impl Sender<'_> {
             let to = envelope::open(&mut put.header).map_or(channel.queue.clone(), |it| it.to);
             let detail = format!(
                 "channel \"{}\" was reset ({}), and message {} may have arrived, under another \
-                 id; look for its content or its effect there before you redrive it",
+                 id; look for its content or its effect at the receiver before you redrive it",
                 channel.name,
                 stop.cause.as_str(),
                 message.header.id

@@ -350,7 +350,7 @@ impl<H: Handler> Drain<'_, H> {
                 progress.conflicts += 1;
                 tracing::debug!(
                     task = %session.spec.id, %what,
-                    "state conflict: the unit runs again"
+                    "state conflict: retrying the unit of work"
                 );
                 Next::Again
             }

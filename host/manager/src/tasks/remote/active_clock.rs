@@ -10,8 +10,7 @@ use crate::contract::clock::Clock;
 
 pub(super) struct ActiveClock {
     clock: Arc<dyn Clock>,
-    /// The maximum interval between clock readings while the host is running, in milliseconds. A
-    /// longer gap counts as a pause.
+    /// The maximum interval between clock readings while the host is running, in milliseconds.
     period: Millis,
     times: Mutex<Times>,
 }

@@ -36,13 +36,20 @@ impl RemoteTask<'_> {
             }
             match step {
                 Step::Finished(cost, failure) => {
-                    self.fail(Outcome::Released, "the task ended before its call did");
+                    self.fail(
+                        Outcome::Released,
+                        "the worker ended the task during a handler call",
+                    );
                     self.finished(*cost, failure);
                     self.aborted.notify_one();
                     return pending().await;
                 }
                 _ if is_void => {}
-                _ if call > self.call => return self.evict("it made a call out of order").await,
+                _ if call > self.call => {
+                    return self
+                        .evict("the worker made a handler call out of order")
+                        .await;
+                }
                 Step::Ask {
                     question,
                     operation,
@@ -108,7 +115,7 @@ impl RemoteTask<'_> {
             (Some(ids), Operation::Put(_), Value::Id(id)) => {
                 if ids.pop() != Some(*id) {
                     return self
-                        .evict("it used a message id that it was not given")
+                        .evict("the worker used a message id that it was not given")
                         .await;
                 }
                 Some(*id)
@@ -116,7 +123,10 @@ impl RemoteTask<'_> {
             (Some(_), Operation::Read(_) | Operation::Write(..), _) => None,
             _ => {
                 return self
-                    .evict("it continued instead of waiting for the host's response")
+                    .evict(
+                        "the worker continued a handler call instead of waiting for the host's \
+                         response",
+                    )
                     .await;
             }
         };

@@ -182,7 +182,7 @@ impl Connection {
                     // The worker gets the reason when it joins again.
                     registration
                         .update(offer, rights.clone())
-                        .or(Err(Violation("its offer is not valid")))?;
+                        .or(Err(Violation("the worker's capacity offer is not valid")))?;
                     self.changed.notify_waiters();
                 }
                 Up::Waiting(mut tasks) => {
@@ -238,7 +238,9 @@ impl Connection {
             if acknowledged() != before {
                 (before, since) = (acknowledged(), self.now());
             } else if self.now() - since >= self.grace() {
-                self.evict(&Violation("it is not acknowledging the data sent to it"));
+                self.evict(&Violation(
+                    "the worker is not acknowledging the data sent to it",
+                ));
             }
         }
     }
@@ -382,7 +384,8 @@ impl TaskHost for RemoteHost {
             .filter(|_| !self.connection.is_closed())
         else {
             return Err(StartError(format!(
-                "worker \"{}\" has just disconnected; the start will be retried [start-failed]",
+                "worker \"{}\" has just disconnected; the task start will be retried \
+                 [start-failed]",
                 self.connection.name
             )));
         };

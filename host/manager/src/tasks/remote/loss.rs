@@ -52,7 +52,10 @@ impl RemoteTask<'_> {
             session.unit.lock().decide(suspect, disposition);
         }
         if let Err(error) = session.pipeline.commit(session).await {
-            tracing::warn!(task = %session.spec.id, %error, "a lost worker could not be recorded");
+            tracing::warn!(
+                task = %session.spec.id, %error,
+                "the interrupted messages of a lost worker could not be recorded"
+            );
         }
     }
 

@@ -43,7 +43,7 @@ impl Mailbox {
         steps.bytes += bytes;
         if steps.bytes > self.max_bytes {
             return Err(Violation(
-                "it sent more data for one task than a unit of work can hold",
+                "the worker sent more data for one task than a unit of work can hold",
             ));
         }
         steps.queue.push_back((call, step, bytes));

@@ -99,7 +99,7 @@ async fn run(session: Arc<TaskSession>, connection: Arc<Connection>, mailbox: Ar
     let cancelled = tokio::select! {
         biased;
         () = session.stopped() => Some("the host is stopping"),
-        () = mailbox.cut_off.notified() => Some("its token does not cover the task any more"),
+        () = mailbox.cut_off.notified() => Some("the worker's token no longer covers the task"),
         () = task.supervise() => None,
     };
     if let Some(why) = cancelled {
@@ -201,7 +201,9 @@ impl RemoteTask<'_> {
                 return step;
             }
             if self.step_timeout().is_zero() {
-                return self.evict("it did not end a call at its deadline").await;
+                return self
+                    .evict("the worker did not end a handler call at its deadline")
+                    .await;
             }
         }
     }

@@ -215,7 +215,7 @@ fn the_switch_waits_for_handlers_that_put_and_then_the_new_home_triggers() {
         assert!(
             net.home(A)
                 .sentence
-                .contains("1 message moved, 0 left; it waits for task")
+                .contains("1 message moved, 0 left; the move waits for task")
         );
         net.at[site].end(&task, CallEnd::Ok);
         assert_eq!(net.at[A].waiting() + net.at[B].waiting(), 0);
@@ -262,7 +262,7 @@ fn everything_that_the_new_home_lacks_is_said_before_the_move() {
                  install its plugin";
     refused(net.order(A, order.clone()), cures);
     net.rights.forwards = VisibleQueues::by(|_| false);
-    refused(net.order(A, order.clone()), "its clients are forwarded");
+    refused(net.order(A, order.clone()), "forward its clients");
     net.rights.queues = VisibleQueues::by(|_| false);
     refused(net.order(A, order), "the right \"transfer\"");
     assert_eq!(net.phase(A), None);
