@@ -34,6 +34,18 @@ fn shown_fuel(fuel: u64) -> String {
     format_count(fuel / unit * unit)
 }
 
+fn fmt_consumer(f: &mut fmt::Formatter<'_>, waiting: u32, leases: u64) -> fmt::Result {
+    if waiting == 0 && leases == 0 {
+        return f.write_str("an external consumer was reading from the queue a moment ago");
+    }
+    write!(
+        f,
+        "an external consumer is reading from the queue: {}, {}",
+        number_of(u64::from(waiting), "waiting get"),
+        number_of(leases, "unsettled lease")
+    )
+}
+
 impl HoldReason {
     fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -216,16 +228,7 @@ impl fmt::Display for HoldReason {
             ),
             Self::Paused(by) => write!(f, "the {} is paused; resume it", by.as_str()),
             Self::GetDisabled => f.write_str("get is disabled; enable it"),
-            Self::ConsumerOpen {
-                waiting: 0,
-                leases: 0,
-            } => f.write_str("an external consumer was reading from the queue a moment ago"),
-            Self::ConsumerOpen { waiting, leases } => write!(
-                f,
-                "an external consumer is reading from the queue: {}, {}",
-                number_of(u64::from(*waiting), "waiting get"),
-                number_of(*leases, "unsettled lease")
-            ),
+            Self::ConsumerOpen { waiting, leases } => fmt_consumer(f, *waiting, *leases),
             Self::AtMaxTasks { running, max } => {
                 let are = if *running == 1 { "is" } else { "are" };
                 let tasks = number_of(u64::from(*running), "task");
