@@ -167,6 +167,10 @@ static const char *read_body(handle_t incoming, http_response_t *response) {
 
 const char *http_send(const http_request_t *request, http_response_t *response) {
     *response = (http_response_t){0};
+    // A forgotten length would otherwise send an empty body without any error.
+    if (request->body != NULL && request->length == 0 && *(const char *)request->body != '\0') {
+        return "the request has a body but its length is 0; set .length, or use \"\" for none";
+    }
     handle_t outgoing;
     if (!make(request, &outgoing)) {
         wasi_drop_request(outgoing);

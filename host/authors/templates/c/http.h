@@ -12,6 +12,7 @@ typedef struct {
     const char *const *headers;
     // NULL for none.
     const void *body;
+    // The size of the body in bytes. It is required for text too, unless the body is "".
     size_t length;
 } http_request_t;
 
