@@ -138,6 +138,10 @@ fn a_project_is_built_served_and_built_again_when_it_changes() {
     says(&host, "plugin work: quarantined");
     put(&host, "three");
     says(&host, "put settled: three");
+    // `dev` has printed the failed task and the quarantine, so the log does not repeat them.
+    let log = host.log();
+    assert!(!log.contains("a task failed"), "{log}");
+    assert!(!log.contains("plugin quarantined"), "{log}");
     interrupt(host);
 
     // What was there is there again.

@@ -23,7 +23,7 @@ serving. Press Ctrl-C to stop.";
 /// The default log filter. It hides warnings about failed tasks and rejected plugins, because `dev`
 /// prints those events itself.
 const QUIET_LOG: &str =
-    "warn,oncue_manager::scheduler::main_loop=error,oncue_manager::scheduler::plugins=error";
+    "warn,oncue_manager::scheduler::task_ends=error,oncue_manager::scheduler::plugins=error";
 
 /// Arguments of `dev`.
 #[derive(Args, Clone, Debug)]
