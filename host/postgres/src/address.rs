@@ -259,8 +259,8 @@ fn take_timeouts(parameters: &mut Parameters, config: &mut Config) -> io::Result
     Ok(())
 }
 
-/// Removes the `host`, `hostaddr` and `port` lists, and returns one server for each position in
-/// them.
+/// Removes the `host`, `hostaddr` and `port` parameters, and returns the servers that they list.
+/// Each is a comma-separated list, and entries at the same index describe the same server.
 fn take_servers(
     parameters: &mut Parameters,
     common: &Config,

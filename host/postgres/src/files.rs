@@ -7,8 +7,8 @@ use std::io;
 
 use crate::{Postgres, Session};
 
-/// The size of the parts in which a file's contents are stored and transferred, in bytes. The last
-/// part is always shorter.
+/// The size of the parts in which a file is stored and transferred, in bytes. The last part is
+/// always shorter, even if that makes it empty, and so marks the end of the file.
 const PART: usize = 1 << 20;
 
 /// The maximum size of a shared document, in bytes.
@@ -24,10 +24,11 @@ pub struct Document<'a> {
     pub needs: &'a [&'a str],
     /// The revision that the stored document must currently have.
     pub replaces: &'a str,
-    /// The digests of files whose upload must be recent for the write to succeed. A recent upload
-    /// cannot be deleted by concurrent pruning.
+    /// The digests of files that must have been uploaded recently, or else the write fails. Pruning
+    /// never deletes recent uploads, so these files cannot disappear during the write.
     pub uploaded: &'a [&'a str],
-    /// If set, the id of the process that must hold the store's lease.
+    /// If set, the write succeeds only if the process with this id holds the store's ownership
+    /// lease.
     pub owner: Option<u64>,
 }
 
@@ -121,7 +122,8 @@ impl Files {
         Ok(all)
     }
 
-    /// Deletes some parts of uploaded files that no document refers to.
+    /// Deletes up to 32 parts of files that were uploaded over an hour ago and that no document
+    /// refers to.
     pub fn prune(&mut self) -> io::Result<()> {
         // PostgreSQL rechecks the outer condition for a part that is uploaded concurrently.
         let sql = "DELETE FROM contents WHERE uploaded < now() - interval '1 hour'

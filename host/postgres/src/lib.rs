@@ -108,7 +108,8 @@ impl Postgres {
         )
     }
 
-    /// Returns a session with a longer timeout, for work that does not lock the lease.
+    /// Returns a session with a timeout of at least 10 seconds. Use it only for statements that do
+    /// not lock the lease row, because holding that lock for long would delay a failover.
     fn long_timeout_session(&self) -> Session {
         Session::new(
             self.address.clone(),

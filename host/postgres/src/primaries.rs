@@ -30,7 +30,7 @@ const TIMELINE: &str = "
 pub struct Survey {
     /// A warning about a server that still accepts writes although another has superseded it.
     pub conflict: Option<String>,
-    /// The store's lease as each writable server reports it.
+    /// The store's ownership lease, as read from each database server that accepts writes.
     pub leases: Vec<Lease>,
 }
 
@@ -47,7 +47,8 @@ struct ServerStatus {
     started: i64,
     is_writable: bool,
     lease: Lease,
-    /// The cluster's identifier and its timeline, which increases with each promotion.
+    /// The PostgreSQL cluster's identifier and its timeline number. The timeline increases each
+    /// time a standby is promoted.
     timeline: Option<(i64, i32)>,
 }
 
@@ -67,13 +68,14 @@ impl Ranking {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Makes the next statement fail on each connection to a superseded server.
+    /// Makes the next statement fail on every connection to an old primary that a newer one has
+    /// replaced.
     pub(crate) fn leave_superseded(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Queries all servers concurrently and records which are superseded. It does nothing if only
-    /// one server is listed.
+    /// Queries all database servers concurrently, and records which are old primaries that a newer
+    /// one has replaced. Does nothing if only one server is listed.
     pub(crate) fn survey(&self, address: &Arc<Address>) -> Survey {
         let servers = &address.servers;
         if servers.len() == 1 {
@@ -125,8 +127,9 @@ impl ServerStatus {
         })
     }
 
-    /// Returns whether this server is a newer primary than `other`. A standby that is merely ahead
-    /// does not count, because it may hold unacknowledged commits of a dead primary.
+    /// Returns whether this server has replaced `other` as the primary. It is not enough for a
+    /// standby to have newer data, because that data may be commits that a failed primary never
+    /// acknowledged.
     fn supersedes(&self, other: &Self) -> bool {
         let progress = |it: &Self| (it.lease.epoch, it.lease.beat, -it.started);
         match (self.timeline, other.timeline) {

@@ -61,10 +61,11 @@ pub struct Session {
     connection: Option<OpenConnection>,
     /// The index of the server that the session is connected to, or will try first.
     server: usize,
-    /// The shared record of superseded servers. `None` pins the session to `server`, even if that
-    /// is a standby.
+    /// The shared record of which servers are replaced primaries and must be avoided. If this is
+    /// `None`, the session always uses `server`, even if that is a standby.
     ranking: Option<Arc<Ranking>>,
-    /// The value of the ranking's change counter when the connection was opened.
+    /// The value of `Ranking::generation` when the connection was opened. A different value means
+    /// that the primary may have changed.
     generation: u64,
     runtime: Option<Runtime>,
 }
@@ -134,11 +135,12 @@ impl Session {
         )
     }
 
-    /// Runs a large query that does not lock the lease. If it is slow, the next such query gets a
-    /// longer timeout.
+    /// Runs a query that transfers a lot of data. The query must not lock the lease row. If it is
+    /// slow, the next bulk query gets a longer timeout.
     ///
-    /// The server's timeout covers sending results but not receiving parameters. With a fixed
-    /// timeout, a batch could therefore be written but be too slow to read back.
+    /// The timeout adapts because the server counts the time to send results, but not the time to
+    /// receive parameters. With a fixed timeout, a slow link could write a batch that it can never
+    /// read back.
     pub fn bulk(
         &mut self,
         bytes: usize,
@@ -344,8 +346,8 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
     })
 }
 
-/// Drives the connection's I/O until `request` completes. A warning that puts the commit in doubt
-/// is returned as an error.
+/// Drives the connection's I/O until `request` completes. Returns an error if the server warns that
+/// the commit may not have reached the synchronous standby.
 async fn drive<T>(
     driver: &mut Driver,
     request: impl Future<Output = Result<T, Error>>,

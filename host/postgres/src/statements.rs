@@ -15,8 +15,8 @@ use tokio_postgres::Row;
 use crate::roster;
 use crate::session::Session;
 
-/// The number of bytes assumed when computing the timeout for reading log entries or a snapshot
-/// part. A single batch can be this large.
+/// The amount of data that a read of log entries or of a snapshot part is assumed to return, in
+/// bytes. It determines the read's timeout. A single log entry can be this large.
 const READ_BYTES: usize = 16 * 1024 * 1024;
 
 const LOOK: &str = "
@@ -75,8 +75,8 @@ const PUBLISH: &str = "
             OR EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE))
     RETURNING true";
 
-/// The statement that deletes obsolete data: at most 4,096 log entries or 8 MiB of them, and two
-/// snapshot parts.
+/// The statement that deletes obsolete log entries and snapshot parts. Each run deletes at most
+/// 4,096 entries, about 8 MiB of entries, and two snapshot parts.
 const PRUNE: &str = "
     WITH first AS (SELECT number, start FROM log ORDER BY number LIMIT 1), entries AS (
         DELETE FROM log WHERE (SELECT start FROM first) < $1
@@ -90,8 +90,9 @@ const PRUNE: &str = "
         ) RETURNING true
     ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
 
-/// The statement that records that commits were lost. It also revokes the lease, to stop an owner
-/// that is unaware of the loss and any takeover in progress.
+/// The statement that marks the database as having lost committed data. It also revokes the store's
+/// ownership lease. That stops an owner that has not noticed the data loss, and any failover in
+/// progress.
 const RECORD_LOSS: &str = "
     WITH marked AS (
         INSERT INTO documents (name, body) SELECT 'loss', $1::bytea WHERE NOT EXISTS (

@@ -119,7 +119,8 @@ impl TlsSettings {
         !matches!(self.roots, Roots::Unchecked)
     }
 
-    /// Sets the client's TLS mode, which determines when it passes a socket to [`Self::connector`].
+    /// Sets the PostgreSQL client's TLS mode. The mode decides whether the client hands the socket
+    /// to [`Self::connector`], and whether it asks the server for TLS first.
     pub(crate) fn configure(&self, config: &mut Config, is_socket: bool) -> io::Result<()> {
         let checks_auth = self.required_auth.is_some();
         if is_socket && checks_auth {

@@ -14,8 +14,9 @@ const VACUUM_BYTES: i64 = 16 << 20;
 /// The minimum size of deleted rows that is reported as bloat, in bytes.
 const BLOAT_BYTES: i64 = 64 << 20;
 
-/// The query that estimates the size of dead and live rows from their counts. It assumes that a
-/// TOAST row holds 2,000 bytes, and that no row exceeds a page or its share of the file.
+/// The query that estimates the total size of dead rows and of live rows by multiplying their
+/// counts by a row size. That size is the file size divided by the row count, capped at one page,
+/// or at 2,000 bytes for a TOAST row.
 const USAGE: &str = "
     SELECT coalesce(sum(dead * width), 0)::bigint, coalesce(sum(live * width), 0)::bigint
     FROM pg_class,

@@ -29,8 +29,8 @@ use crate::measure::finish;
 /// The message id that the stub returns from every put. It has the length of a real id.
 const ID: &str = "000000000000000000000000";
 
-/// An epoch deadline so distant that it is never reached. It is used for guests that run on their
-/// own thread and so never need to yield.
+/// A deadline, in wasmtime epoch ticks, that is too distant ever to be reached. It is used for
+/// guests that run on their own thread and so never need to yield.
 const NEVER: u64 = 1 << 40;
 
 /// Whether the benchmark calls the guest asynchronously or synchronously.

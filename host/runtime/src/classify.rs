@@ -197,7 +197,8 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
     }
 }
 
-/// Returns whether the environment overflowed the fixed buffer of the WASI preview 1 adapter.
+/// Returns whether the guest trapped because its environment variables did not fit in the WASI
+/// preview 1 adapter's fixed-size buffer.
 fn environment_overflowed(backtrace: &WasmBacktrace) -> bool {
     let names = backtrace.frames().iter().filter_map(|it| it.func_name());
     names

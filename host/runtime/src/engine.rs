@@ -43,8 +43,9 @@ pub struct SandboxConfig {
     /// The maximum number of concurrent instances. `None` or a larger value means the system's
     /// maximum.
     pub slots: Option<u32>,
-    /// The number of instance pools (see [`pools`]); 0 means 1. It is capped at
-    /// [`crate::pool::MAX_POOLS`], and reduced if there are few slots.
+    /// The number of instance pools (see [`pools`]). A value of 0 is treated as 1. The sandbox uses
+    /// at most [`crate::pool::MAX_POOLS`] pools, and fewer if it allows only a few concurrent
+    /// instances.
     pub pools: usize,
 }
 
@@ -72,8 +73,8 @@ pub struct InstantiationCost {
     pub memory: u64,
 }
 
-/// The WebAssembly runtime in which guests run. It holds the instance pools and the thread that
-/// advances their epochs. A process creates one sandbox, and clones share it.
+/// The WebAssembly runtime in which guests run. It holds the instance pools and the timer thread
+/// that makes running guests yield. A process creates one sandbox, and clones share it.
 #[derive(Clone)]
 pub struct Sandbox(Arc<Inner>);
 

@@ -5,7 +5,8 @@
 
 use wasmtime::ResourceLimiter;
 
-/// The maximum number of core instances in one component. An interpreter needs about twenty.
+/// The maximum number of core WebAssembly instances in one component. A component that embeds a
+/// language interpreter needs about twenty.
 const MAX_INSTANCES: usize = 64;
 /// The maximum number of linear memories in one component, which matches the pool's setting.
 pub(crate) const MAX_MEMORIES: usize = 4;

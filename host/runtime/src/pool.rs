@@ -27,7 +27,7 @@ pub const MAX_POOLS: usize = 4;
 
 /// The maximum number of concurrent instances, even if the system would allow more.
 const MAX_SLOTS: u32 = 10_000;
-/// The smallest number of slots for which a pool is worthwhile.
+/// The minimum size of an instance pool, in instances. A smaller pool is not worth creating.
 const MIN_SLOTS: u32 = 16;
 /// The number of memory mappings that one live instance uses.
 const MAPS_PER_SLOT: u64 = 6;
@@ -47,13 +47,14 @@ const ALL_TABLES: u32 = 4 * MAX_SLOTS;
 
 /// The maximum number of core instances in one component. Python needs about thirty.
 const CORE_INSTANCES: u32 = 64;
-/// The maximum size of a core instance without its memory and tables, in bytes. Interpreters need
-/// more than 1 MiB.
+/// The maximum size of a core WebAssembly instance's runtime data, excluding its memory and tables,
+/// in bytes. Components that embed a language interpreter need more than 1 MiB.
 const CORE_INSTANCE_BYTES: usize = 4 << 20;
 /// The number of elements that the pool reserves for each table.
 pub(crate) const TABLE_ELEMENTS: usize = 1_000_000;
-/// The bytes of linear memory that stay resident when a slot is freed, enough for the pages that an
-/// interpreter touches. Only used if the kernel supports `PAGEMAP_SCAN`.
+/// How many bytes of an instance's linear memory stay resident for reuse after the instance is
+/// dropped. This covers the pages that a language interpreter typically touches. It applies only if
+/// the kernel supports `PAGEMAP_SCAN`.
 const KEEP_MEMORY: usize = 2 << 20;
 /// The bytes of table memory that stay resident when a slot is freed.
 const KEEP_TABLE: usize = 64 << 10;
@@ -61,9 +62,11 @@ const KEEP_TABLE: usize = 64 << 10;
 const WARM_SLOTS: u32 = 100;
 /// The number of freed slots that are decommitted in one batch if `PAGEMAP_SCAN` is unavailable.
 const DECOMMIT_BATCH: usize = 16;
-/// The size of the native stack that a guest may use, in bytes. A guest also has a 1 MiB stack in
-/// linear memory, and interpreters size their recursion limits for that. This value is large enough
-/// that the linear-memory stack overflows first.
+/// The size of the native stack that a guest may use, in bytes.
+///
+/// A guest also has a second, 1 MiB stack in its linear memory, on which language interpreters base
+/// their recursion limits. The native stack is large enough that it does not overflow before that
+/// one.
 const GUEST_STACK: usize = 4 << 20;
 /// The extra native stack reserved for host functions, in bytes. It lets them run even if the guest
 /// has used all of its own stack.
@@ -85,11 +88,14 @@ pub fn slots(configured: Option<u32>) -> u32 {
     configured.unwrap_or(most).clamp(1, most)
 }
 
-/// Returns every WebAssembly proposal that plugins may not use.
+/// Returns the WebAssembly proposals that plugins may not use.
 ///
-/// The set is computed from an allowlist, so a proposal stays off even if a newer wasmtime enables
-/// it by default. Disabling wasmtime's `gc` crate feature is not enough. The GC proposal's
-/// subtyping would still validate, and a call through a parent type would abort the process.
+/// The set is everything outside an allowlist, so a proposal stays off even if a newer wasmtime
+/// enables it by default.
+///
+/// The GC proposal must be refused here, although wasmtime's `gc` crate feature is off. Otherwise a
+/// module that uses GC subtyping would pass validation, and could abort the process by calling a
+/// function through its supertype.
 fn refused_proposals() -> WasmFeatures {
     let allowed = WasmFeatures::WASM2
         | WasmFeatures::TAIL_CALL
@@ -149,7 +155,8 @@ pub(crate) fn worker_number() -> usize {
     WORKER_NUMBER.get()
 }
 
-/// Returns the allocator settings for one of `pools` pools with `slots` slots each.
+/// Returns the settings for wasmtime's pooling allocator. `slots` is the number of instances in
+/// this pool, and `pools` is the total number of pools.
 fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     let count = |limit: usize| u32::try_from(limit).unwrap_or(u32::MAX);
     let mut pool = PoolingAllocationConfig::new();
@@ -288,8 +295,9 @@ impl Pools {
         self.all.first().expect("there is always one")
     }
 
-    /// Reserves a slot in the pool of executor thread `worker`, or in another pool if that one is
-    /// full. If all are full, takes a spare slot. Once those run out, instantiation fails.
+    /// Reserves room for one instance, preferably in the pool that belongs to executor thread
+    /// `worker`. Tries the other pools if that one is full. If all are full, uses one of the few
+    /// spare slots. If those are taken too, creating the instance will fail.
     pub(crate) fn reserve_slot(&self, worker: usize) -> PoolSlot<'_> {
         let (from, to) = self.all.split_at(worker % self.all.len());
         let (from, to) = (from.iter().enumerate(), to.iter().enumerate());
@@ -311,7 +319,8 @@ impl Pools {
 pub(crate) struct PoolSlot<'a> {
     number: usize,
     pool: &'a InstancePool,
-    /// The number of slots in use in the pool just after this one was reserved.
+    /// The number of slots that were in use in the pool when this slot was reserved, including this
+    /// slot.
     taken: u32,
 }
 

@@ -21,7 +21,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// avoids parking and waking the thread for each short pause between messages.
 const IDLE_TICKS: u32 = 20;
 
-/// The handle of the thread that advances the epochs. Dropping it stops the thread.
+/// The handle of the timer thread that advances wasmtime's epoch counters, which makes running
+/// guests yield. Dropping the handle stops the thread.
 #[derive(Debug)]
 pub(crate) struct Ticker {
     state: Arc<TickerState>,
@@ -51,8 +52,9 @@ pub(crate) struct IdleTimeout {
 }
 
 impl IdleTimeout {
-    /// Waits for `ticks` ticks, including the current one. The first poll must happen on an
-    /// executor thread, because that guarantees that the ticker is not parked.
+    /// Waits for `ticks` timer ticks, counting the one in progress. The future must first be polled
+    /// on an executor thread, because the timer thread may be asleep when no executor thread is
+    /// running a task.
     pub(crate) fn wait(&mut self, ticks: u64) -> impl Future<Output = ()> + Send + '_ {
         let until = self.state.ticks.load(Ordering::SeqCst) + ticks;
         poll_fn(move |context| {

@@ -52,9 +52,11 @@ fn is_own(file: &str) -> bool {
     !NOT_OWN.iter().any(|folder| file.starts_with(folder))
 }
 
-/// Parses a Python exception, which is the first unindented line after the last traceback. One
-/// panic from the interpreter always follows the traceback. If a second panic follows, the
-/// traceback came from an earlier message and is ignored.
+/// Extracts a Python exception from standard error. The exception is the first unindented line
+/// after the last traceback.
+///
+/// A fatal exception is followed by exactly one panic message from the interpreter. If there are
+/// more, the traceback belongs to an earlier message and is ignored.
 fn python(text: &str) -> Option<Cause> {
     let (_, traceback) = text.rsplit_once(TRACEBACK)?;
     if traceback.matches(PANIC).count() > 1 {

@@ -89,7 +89,8 @@ impl App {
 impl FromRequestParts<App> for Session {
     type Rejection = Problem;
 
-    /// Returns the caller's session, which the guard authenticated before the route ran.
+    /// Returns the caller's session. The request was already authenticated before it reached the
+    /// route.
     async fn from_request_parts(parts: &mut Parts, _: &App) -> Result<Self, Problem> {
         parts
             .extensions

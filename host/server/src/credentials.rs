@@ -6,8 +6,8 @@ use oncue_access::{Credential, SESSION_LIFETIME};
 /// The header that carries a console session's CSRF token.
 const CSRF: &str = "oncue-csrf";
 
-/// The URL path at which a follower asks the store's owner for the identity behind a session
-/// cookie.
+/// The URL path at which one host asks the host that owns the shared store which user a session
+/// cookie belongs to.
 pub const SESSION: &str = "/session";
 
 /// The response header of [`SESSION`] that carries the identity's name.

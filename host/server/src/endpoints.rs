@@ -18,12 +18,14 @@ pub(crate) struct Endpoint {
     pub(crate) operation: Operation,
     /// Whether the route belongs to the console and responds with HTML.
     pub(crate) is_page: bool,
-    /// The positions of the path segments that name the object and the message.
+    /// The indexes of the URL path segments that hold the object's name (such as a queue) and the
+    /// message id, if the path has them.
     segments: [Option<u8>; 2],
 }
 
 impl Endpoint {
-    /// The endpoint for puts that bypass the router.
+    /// The endpoint for putting a message. It is a constant because puts take a fast path that
+    /// skips the router.
     pub(crate) const PUT: Self = Self {
         operation: Operation::PutMessage,
         is_page: false,
@@ -33,8 +35,8 @@ impl Endpoint {
     /// Returns the operation's [`Effect`], which decides whether a forwarded request may be
     /// retried.
     ///
-    /// A put from a console form is never retried. An owner that runs an earlier release would not
-    /// recognise the retry, and would put the message twice.
+    /// A put from a console form is never retried. If the host that receives it runs an earlier
+    /// release, that host would not recognise the retry and would put the message twice.
     pub(crate) fn effect(self) -> Effect {
         match self.operation.effect() {
             Effect::Put if self.is_page => Effect::Change,
@@ -50,7 +52,8 @@ impl Endpoint {
         })
     }
 
-    /// Returns the method and path for the audit log, without the token of a lease.
+    /// Returns the request's method and path for the audit log. A message lease token in the path
+    /// is left out.
     pub(crate) fn describe(self, method: &Method, path: &str) -> String {
         if self.operation.effect() == Effect::Settle {
             let verb = path.rsplit('/').next().unwrap_or_default();

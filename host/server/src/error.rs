@@ -16,8 +16,8 @@ use utoipa::ToSchema;
 /// The media type of an error response (RFC 9457).
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// The number of validation errors that a problem's `detail` repeats. Its `faults` list has all of
-/// them.
+/// The maximum number of validation errors that are quoted in an error response's `detail` text.
+/// The response's `faults` list has all of them.
 const MAX_QUOTED_FAULTS: usize = 3;
 
 /// The `Retry-After` value for a request that was rejected because of load, in seconds.

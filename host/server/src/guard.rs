@@ -275,8 +275,8 @@ fn refusal(app: &App, endpoint: Endpoint, request: &Request, problem: Problem) -
     }
 }
 
-/// Asks the service to admit a request. Also returns a connection permit if the request may run for
-/// a long time.
+/// Checks the request's origin, credentials and permissions. If the request may run for a long
+/// time, also acquires and returns a connection permit.
 fn admit(
     api: &Api,
     endpoint: Endpoint,

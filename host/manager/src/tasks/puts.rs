@@ -31,10 +31,11 @@ pub struct OutputRoom {
 }
 
 impl Task {
-    /// Checks that the handler may put to a queue, and returns the route. Every queue needs a
-    /// grant, including the task's own queue, with two exceptions. One is the process definition's
-    /// `output` queue. The other is a manager's reply queue that a message in the unit of work
-    /// names as its reply-to.
+    /// Checks that the handler may put messages to a queue, and returns the route to that queue.
+    ///
+    /// The handler needs a grant for every queue, even the one it consumes, except for:
+    /// - the `output` queue in its process definition;
+    /// - a queue manager's reply queue, if a message in the unit of work names it as its reply-to.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
@@ -156,8 +157,9 @@ impl Task {
         Ok((put, sending))
     }
 
-    /// Tags a put with the id of its originating request, if the put is a reply or asks for a reply
-    /// on `oncue.replies`. `own_id` is set if the put is the request itself.
+    /// Tags an outgoing message with the id of the request that it belongs to. This applies only to
+    /// replies, and to messages that ask for a reply on `oncue.replies`. `own_id` is set if the
+    /// message is itself the request.
     fn link_to_request(
         &self,
         unit: &OpenUnit,
@@ -274,8 +276,8 @@ impl Task {
         wanted.or(message.message.header.reply_to.as_ref()).cloned()
     }
 
-    /// Returns the output queue of a message and its size limit. `fallback` returns the limit of a
-    /// queue that is not defined here.
+    /// Returns the queue that receives the handler's output for a message, with that queue's
+    /// message size limit. If the queue is not defined on this host, `fallback` supplies the limit.
     pub(super) fn room_for_output(
         &self,
         message: &Delivered,
@@ -327,15 +329,17 @@ impl Task {
     }
 }
 
-/// Returns whether a put can continue a loop: its queue has a handler, or belongs to another queue
-/// manager whose handlers are not known here. The hop limit applies only to such puts.
+/// Returns whether a message put to this queue could be part of an endless loop of handlers. That
+/// is possible if the queue has a handler, or belongs to another queue manager (which may have
+/// one). The hop limit applies only to such puts.
 #[cold]
 fn may_loop(route: &Route) -> bool {
     route.attributes.process.is_some() || route.remote().is_some()
 }
 
-/// Returns whether `expires` is just the reply queue's default expiry, which exists to remove
-/// unclaimed replies. A forwarded reply has been claimed, so its copy must not inherit that expiry.
+/// Returns whether the message's expiry time is only the reply queue's default. That default
+/// removes replies that no client collects. When a handler forwards a reply, the copy must not
+/// inherit it.
 fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
     /// The allowed clock difference in milliseconds. A reply from another queue manager has its put
     /// time set by that manager's clock.
@@ -374,8 +378,8 @@ pub(crate) fn check_accepts(
     Ok(())
 }
 
-/// Returns the error for a put to a queue whose `depth` includes `own` puts of the open unit of
-/// work.
+/// Returns the error for a put to a full queue. `own` is how many of the `depth` messages are
+/// uncommitted puts of the current unit of work.
 #[cold]
 fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
     let fix = if own > 0 && own >= max {

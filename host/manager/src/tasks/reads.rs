@@ -12,7 +12,7 @@ use oncue_core::names::QueueName;
 
 use crate::contract::task::Delivered;
 
-/// The maximum size of state values that are kept for one call, in bytes.
+/// The maximum total size of the state values that are recorded for one handler call, in bytes.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
 
 /// The result of reading a state key.
@@ -22,16 +22,17 @@ pub(crate) enum KeyRead {
     Value(Option<Bytes>),
     /// The length of a value that was too long to keep.
     Long(usize),
-    /// The call wrote the key before reading it, so the value is not an input.
+    /// The handler call wrote the key before reading it, so the value is not an input of the call.
     Own,
 }
 
 /// The state values, replies and other inputs that one handler call has read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallReads {
-    /// The first read of each key.
+    /// The result of the first read of each state key.
     pub(crate) state: BTreeMap<String, KeyRead>,
-    /// The replies to the call's requests, each with the queue to which the request was put.
+    /// The replies that the handler call received to its requests. Each is paired with the queue
+    /// that the request was sent to.
     pub(crate) replies: Vec<(QueueName, Arc<Delivered>)>,
     /// Whether the call listed state keys.
     pub(crate) listed_keys: bool,
@@ -44,8 +45,8 @@ pub(crate) struct CallReads {
 }
 
 impl CallReads {
-    /// Creates an empty record. `is_later` says whether the unit of work has writes of earlier
-    /// calls.
+    /// Creates an empty record. `is_later` is true if earlier handler calls in the same unit of
+    /// work have written state.
     pub(crate) fn new(is_later: bool) -> Self {
         Self {
             is_later,
@@ -68,13 +69,14 @@ impl CallReads {
         self.state.insert(key.to_owned(), read);
     }
 
-    /// Returns whether a key in the unit's writes was written by an earlier call, and this call has
-    /// not used it yet.
+    /// Returns whether the uncommitted value of `key` comes from an earlier handler call in the
+    /// same batch, and the current call has not yet read or written the key.
     pub(crate) fn is_inherited(&self, key: &str) -> bool {
         self.is_later && !self.state.contains_key(key)
     }
 
-    /// Records a read of a key that this call or an earlier call of the unit of work has written.
+    /// Records that the handler read a state key with an uncommitted value. The value counts as an
+    /// input only if an earlier handler call in the same unit of work wrote it.
     pub(crate) fn record_read_of_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {
             self.record_read(key, value);

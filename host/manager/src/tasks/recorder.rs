@@ -17,8 +17,8 @@ pub(super) const MAX_BYTES: usize = 1 << 20;
 /// The estimated overhead of an entry, a message or a response chunk in a recording, in bytes.
 const OVERHEAD: usize = 128;
 
-/// The maximum size of a message body in a recording, in bytes. A longer one is read from its queue
-/// later.
+/// The size of the largest message body that is copied into a replay recording, in bytes. A larger
+/// body is read from its queue later.
 pub(super) const MAX_BODY: u64 = 32 << 10;
 
 /// The maximum number of readings of each clock in one recording.
@@ -27,7 +27,7 @@ const MAX_READINGS: usize = 4096;
 /// The maximum number of random bytes in one recording.
 const MAX_RANDOM: usize = 32 << 10;
 
-/// Identifies a recorded call whose result will be added later.
+/// Identifies an operation in a replay recording, so that its result can be added later.
 #[derive(Clone, Copy, Debug)]
 pub struct Slot {
     generation: u64,
@@ -47,7 +47,8 @@ pub(crate) struct Recorder {
     /// The number of times that the recorder was reset. It identifies HTTP responses that arrive
     /// after their handler call has ended.
     generation: u64,
-    /// Whether a recorded message has a body that cannot be read once its unit of work commits.
+    /// Whether the recording refers to a message body that is only in the store. Such a body is
+    /// gone once the message's unit of work commits.
     needs_store: bool,
     /// Whether an input was dropped because the recording reached its size limit.
     pub(super) is_cut: bool,
@@ -76,9 +77,11 @@ impl Recorder {
         (self.needs_store, self.is_cut, self.is_reused) = (false, false, false);
     }
 
-    /// Handles the end of a unit of work in a trigger-style handler call. The inputs of earlier
-    /// units affect the instance's state, so they stay in the recording as long as half of its
-    /// capacity remains free for the next unit.
+    /// Clears the recording, if necessary, when a trigger-style handler ends a unit of work and
+    /// keeps running.
+    ///
+    /// A replay needs the inputs of earlier units, because they shaped the handler's memory. They
+    /// are therefore kept, unless they are incomplete or fill more than half of the recording.
     pub(super) fn unit_ended(&mut self) {
         let Readings {
             wall,
@@ -104,7 +107,8 @@ impl Recorder {
         usize::from(self.first.is_some()) + self.rest.len()
     }
 
-    /// Takes the inputs from a worker's recorder, which has only clocks, random bytes and HTTP.
+    /// Removes and returns the inputs that were recorded on a remote worker: clock readings, random
+    /// bytes and HTTP requests. The host records all other inputs.
     pub(crate) fn take_inputs(&mut self) -> Inputs {
         let inputs = Inputs {
             requests: self.entries().cloned().collect(),
@@ -117,8 +121,9 @@ impl Recorder {
         inputs
     }
 
-    /// Merges a worker's inputs into the owner's recorder. For each HTTP request, `places` has the
-    /// number of the owner's recorded calls that preceded it.
+    /// Merges the inputs recorded on a remote worker into the host's recording. `places` keeps them
+    /// in order: for each HTTP request, it gives the number of operations that the host had
+    /// recorded before that request.
     pub(crate) fn merge(&mut self, mut inputs: Inputs, places: &[usize]) {
         let mut all: Vec<_> = self
             .first
@@ -160,7 +165,7 @@ impl Recorder {
         self.is_reused |= inputs.is_reused;
     }
 
-    /// Reserves `bytes` of the recording's limit. Returns false if they do not fit.
+    /// Counts `bytes` against the recording's size limit. Returns false if they do not fit.
     fn reserve(&mut self, bytes: usize) -> bool {
         let fits = bytes <= MAX_BYTES - self.bytes;
         self.bytes += if fits { bytes } else { 0 };

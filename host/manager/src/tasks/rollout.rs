@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use crate::contract::task::ComponentVersion;
 
-/// A rollout, shared between the scheduler and the plugin's tasks.
+/// The gradual rollout of a new plugin version. The scheduler and the plugin's tasks share it.
 #[derive(Debug)]
 pub(crate) struct Rollout {
     pub(crate) next: ComponentVersion,
@@ -23,7 +23,7 @@ pub(crate) struct RolloutState {
 }
 
 impl RolloutState {
-    /// Returns the percentage of messages that the next version gets now.
+    /// Returns the percentage of messages that currently go to the new plugin version.
     pub(crate) fn share(&self) -> u8 {
         if self.taken_back.is_some() {
             0

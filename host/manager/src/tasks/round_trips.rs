@@ -19,7 +19,8 @@ pub struct RoundTrips {
 #[derive(Debug, Default)]
 struct Waits {
     ended: Millis,
-    /// The time from which the current wait for the host is counted, as a reading of `Clock::ran`.
+    /// The time at which the handler's current wait for the host starts to count, measured with
+    /// `Clock::ran`. `None` if the handler is not waiting.
     due: Option<Millis>,
 }
 

@@ -16,17 +16,18 @@ use crate::contract::error::ApiError;
 use crate::contract::worker::{MAX_WORKERS, Offer, Orders, WorkerRights};
 use crate::queues::ManagerState;
 
-/// A worker session that the scheduler has not seen yet, and the host that runs its tasks.
+/// A newly joined worker that the scheduler has not seen yet, with the handle for starting tasks on
+/// it.
 type Arrival = (Arc<WorkerSession>, Arc<dyn TaskHost>);
 
-/// The worker sessions of one manager.
+/// The registry of the workers that are connected to one queue manager.
 #[derive(Default)]
 pub(crate) struct Seats {
     list: Mutex<SessionList>,
     /// The names of the drained machines, which the scheduler publishes.
     pub(crate) drained: watch::Sender<BTreeSet<String>>,
-    /// Whether a worker has joined, left, or changed its offer or rights since the scheduler last
-    /// checked.
+    /// Whether a worker has joined, left, or changed its capabilities or access rights since the
+    /// scheduler last checked.
     has_news: Arc<AtomicBool>,
 }
 
@@ -95,7 +96,8 @@ impl Seats {
         self.has_news.load(Ordering::SeqCst)
     }
 
-    /// Takes the new sessions. The scheduler checks the existing ones for changes afterwards.
+    /// Removes and returns the workers that have joined since the last call, and clears the change
+    /// flag. The scheduler must then check the known workers for changes.
     pub(crate) fn take_news(&self) -> Vec<Arrival> {
         self.has_news.store(false, Ordering::SeqCst);
         std::mem::take(&mut self.list.lock().arrivals)
@@ -117,8 +119,9 @@ pub struct WorkerSeat {
 }
 
 impl WorkerSeat {
-    /// Updates the worker's offer and its token's rights, and wakes the scheduler if they changed.
-    /// Tasks that the rights no longer cover are [cut off](TaskHost::cut_off).
+    /// Updates the worker's offer (what it announces that it can run) and the rights of its token.
+    /// Wakes the scheduler if either changed. Tasks that the new rights do not permit are [cut
+    /// off](TaskHost::cut_off).
     ///
     /// # Errors
     /// `invalid-worker` for an invalid offer. The rights are updated even then.
@@ -129,7 +132,7 @@ impl WorkerSeat {
         Ok(())
     }
 
-    /// Updates only the rights.
+    /// Updates the rights of the worker's token, and nothing else.
     pub fn set_rights(&self, rights: &WorkerRights) {
         let terms = self.session.terms.load();
         if terms.rights != *rights {
@@ -168,21 +171,23 @@ impl WorkerSeat {
         }
     }
 
-    /// Counts an exchange, and records that the worker is alive.
+    /// Counts a request from the worker, and records that the worker is alive.
     pub fn count_exchange(&self) {
         self.session.exchanges.fetch_add(1, Ordering::Relaxed);
         let now = self.shared.now();
         self.session.heard.store(now.0, Ordering::Relaxed);
     }
 
-    /// Counts calls that the worker has reported.
+    /// Adds to the count of messages that the worker has reported as handled.
     pub fn count_messages(&self, messages: u64) {
         self.session.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Unregisters the worker, which frees its name immediately. `why` is shown to operators, for
-    /// example "it was silent for 10s". End the worker's tasks only after this call, so that their
-    /// queues do not back off.
+    /// Unregisters the worker, so that another worker can use its name immediately. `why` is shown
+    /// to operators, for example "it was silent for 10s".
+    ///
+    /// Call this before ending the worker's tasks. Otherwise their queues would delay their next
+    /// tasks, as they do after a failure.
     pub fn close(&self, why: &str) {
         if self.session.closed.set(why.to_owned()).is_ok() {
             self.wake_loop();

@@ -46,8 +46,9 @@ pub(super) enum Kind {
     Proxy(Box<ProxySession>),
 }
 
-/// Dispatches a `Mode` method to the live, proxy or replay session. The proxy and replay futures
-/// are boxed, so that they do not enlarge the future of a live task.
+/// Calls a `Mode` method on whichever kind of session the task has: live (local), proxy (on a
+/// worker) or replay. The proxy and replay futures are boxed, so that they do not enlarge the
+/// future of a live task.
 macro_rules! dispatch {
     ($session:expr, $method:ident($($argument:expr),*).await) => {{
         use $crate::tasks::session::Kind;
@@ -83,7 +84,7 @@ impl std::fmt::Debug for TaskSession {
 }
 
 impl TaskSession {
-    /// Creates the session of a task that is about to start and works on the store.
+    /// Creates the session for a new task that reads and writes the store directly.
     #[must_use]
     pub fn new(
         shared: Arc<ManagerState>,
@@ -137,7 +138,7 @@ impl TaskSession {
         self.live().is_some_and(LiveSession::should_end)
     }
 
-    /// Records that the handler yields to other tasks at a tick of the timer.
+    /// Records that a timer tick made the running handler yield its thread to other tasks.
     pub fn gives_way(&self) {
         if let Some(live) = self.live() {
             live.polling.guest_yields(live);
@@ -179,7 +180,8 @@ impl TaskSession {
         dispatch!(self, depth(queue).await)
     }
 
-    /// Puts a request at once and waits for its reply.
+    /// Sends a request message immediately, without waiting for the commit, and waits for its
+    /// reply.
     ///
     /// # Errors
     /// See [`PortError`].
@@ -411,7 +413,7 @@ impl TaskSession {
         }
     }
 
-    /// Ends a replay at a call for which no result was recorded.
+    /// Ends a replay because the handler attempted an operation that is not in the recording.
     pub fn unanswered(&self, call: &Call) {
         if let Kind::Replay(replay) = &self.kind {
             replay.unanswered(call);
@@ -450,7 +452,8 @@ impl TaskSession {
         }
     }
 
-    /// Finishes a task that its host accepted but cannot run. No failed attempt is counted.
+    /// Finishes a task that was accepted for execution but cannot run. No message has a failed
+    /// attempt counted against it.
     pub fn fail_start(&self, why: String) {
         self.progress
             .lock()
@@ -458,7 +461,7 @@ impl TaskSession {
         self.finish(TaskCost::default());
     }
 
-    /// Finishes a task that its host refused to start, without reporting an end.
+    /// Marks a task as finished after its start was refused. The scheduler is not notified.
     pub(crate) fn abandon(&self) {
         self.mark_finished();
     }

@@ -11,7 +11,7 @@ use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
 use crate::contract::recording::{Answer, Blob, Call};
 
-/// Separates the bucket from the key in a stored key.
+/// The character between the bucket name and the key, when both are stored as one string.
 const SEPARATOR: char = '\u{1f}';
 
 /// The maximum size of a state key, including its bucket, in bytes.
@@ -29,7 +29,7 @@ pub(super) const KEY_PAGE: usize = 1000;
 /// A page of keys, and the cursor of the next page.
 pub type KeyPage = (Vec<String>, Option<String>);
 
-/// Splits a stored key into its bucket and its key.
+/// Splits a state key as it is stored into the bucket name and the key within that bucket.
 pub(crate) fn split_key(stored: &str) -> (String, String) {
     let (bucket, key) = stored.split_once(SEPARATOR).unwrap_or(("", stored));
     (bucket.to_owned(), key.to_owned())
@@ -139,8 +139,8 @@ impl Task {
         Ok(())
     }
 
-    /// Returns a page of a bucket's keys, merged with the open unit's writes. `read` returns the
-    /// stored keys that follow the key that it is given.
+    /// Returns a page of a bucket's keys, including the uncommitted writes of the open unit of
+    /// work. `read` takes a key and returns the stored keys that sort after it.
     pub(super) fn list_state(
         &self,
         bucket: &str,

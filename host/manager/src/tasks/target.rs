@@ -22,7 +22,8 @@ use crate::queues::event::Event;
 /// never held during a call to the store.
 pub(crate) type SharedTarget = Arc<Mutex<Target>>;
 
-/// A task's access to the target of its queue.
+/// Applies the limits and the circuit breaker of a target (the external service that a queue's
+/// handler calls) to one task.
 #[derive(Clone, Copy)]
 pub(super) struct TargetGate<'a> {
     task: &'a Task,
@@ -30,14 +31,15 @@ pub(super) struct TargetGate<'a> {
 }
 
 impl<'a> TargetGate<'a> {
-    /// Returns `None` if the task's queue has no target.
+    /// Returns the gate for a task, or `None` if the task's queue names no target (external
+    /// service).
     #[inline]
     pub(super) fn of(task: &'a Task) -> Option<Self> {
         task.target.get().map(|target| Self { task, target })
     }
 
-    /// Takes a message of the task's own queue for a trigger-style handler. Returns `None` if the
-    /// target allows no more.
+    /// Takes a message from the task's own queue for a trigger-style handler. Returns `None` if the
+    /// limits of the queue's target (an external service) allow no more messages.
     pub(super) fn take_for_get(
         self,
         unit: &OpenUnit,
@@ -56,8 +58,9 @@ impl<'a> TargetGate<'a> {
             && self.task.spec.queue_attributes.trigger == TriggerType::Depth
     }
 
-    /// Takes as many of the wanted messages as the limits of the queue's target allow. If they
-    /// allow no message, asks the task to end and returns `None`.
+    /// Takes up to the wanted number of messages, within the limits of the queue's target (the
+    /// external service that its handler calls). If the limits allow no message, asks the task to
+    /// end and returns `None`.
     pub(super) fn take_allowed(
         self,
         owner: OwnerId,
@@ -112,8 +115,9 @@ impl<'a> TargetGate<'a> {
         });
     }
 
-    /// Reports that the handler failed on these messages. If the target's outage is the cause,
-    /// returns dispositions that count no attempt.
+    /// Reports that the handler failed on these messages. If an outage of the external service is
+    /// the cause, returns for each message a decision to retry it without counting a failed
+    /// attempt.
     pub(super) fn failed(
         self,
         members: &[Arc<Delivered>],
@@ -143,7 +147,8 @@ impl<'a> TargetGate<'a> {
         });
     }
 
-    /// Updates the target, and notifies the scheduler if that opens or closes its circuit.
+    /// Applies `news` to the external service's state. Notifies the scheduler if this opens or
+    /// closes the service's circuit breaker.
     fn report<T>(self, news: impl FnOnce(&mut Target) -> T) -> T {
         let mut target = self.target.lock();
         let was_open = target.circuit.outage().is_some();

@@ -40,9 +40,10 @@ pub struct Task {
     pub(crate) progress: Mutex<Progress>,
     /// Fuel consumed so far, for fair scheduling.
     pub(crate) fuel: AtomicU64,
-    /// Whether the lease on a shared store lapsed while the task ran.
+    /// Whether this host's ownership lease on a shared store expired while the task was running.
     pub(crate) met_lapse: AtomicBool,
-    /// The target of the task's queue, if it has one. Set before the task starts.
+    /// The state of the external service that the queue's handler calls, if the queue names one. It
+    /// is set before the task starts.
     pub(crate) target: OnceLock<Arc<Mutex<Target>>>,
     /// The rollout that the task takes part in. Set before the task starts.
     pub(crate) rollout: OnceLock<Arc<Rollout>>,
@@ -59,8 +60,8 @@ pub struct Task {
 pub(super) struct Signals {
     /// Whether the scheduler has asked the task to end after its current unit of work.
     pub(super) stop_at_boundary: AtomicBool,
-    /// Whether the task's pending request was cancelled, because the replying queue cannot start a
-    /// task while this task runs.
+    /// Whether the task's wait for a reply was cancelled to avoid a deadlock. That happens if the
+    /// handler that would reply cannot start until this task ends.
     request_cancelled: AtomicBool,
     /// Whether the task has tried to take a message at least once.
     pub(super) tried: AtomicBool,
@@ -104,7 +105,8 @@ impl Task {
         &self.spec
     }
 
-    /// Returns the version that gets a share of this task's messages during a rollout.
+    /// Returns the new plugin version that handles some of this task's messages, if a rollout is in
+    /// progress.
     #[must_use]
     pub fn next_version(&self) -> Option<&ComponentVersion> {
         self.rollout.get().map(|rollout| &rollout.next)
@@ -126,7 +128,8 @@ impl Task {
         self.traces.guest_begins(&self.shared);
     }
 
-    /// Records that the handler is about to be called for a message, and notifies the probe.
+    /// Records that the handler is about to be called for a message. Also notifies the probe (a
+    /// test hook), if one is installed.
     pub fn entered(&self, message: &Delivered) {
         self.guest_begins();
         if let Some(probe) = &self.shared.probe {
@@ -134,7 +137,7 @@ impl Task {
         }
     }
 
-    /// Lets the probe, if there is one, observe or refuse a call.
+    /// Lets the probe (an optional test hook) observe or refuse an operation of the handler.
     pub(crate) fn probe(&self, call: SessionCall<'_>) -> Result<(), PortError> {
         match &self.shared.probe {
             None => Ok(()),
@@ -155,8 +158,8 @@ impl Task {
         self.signals.changed.notify_waiters();
     }
 
-    /// Cancels a waiting request, because the queue that would reply cannot start while this task
-    /// runs.
+    /// Cancels the task's wait for a reply. This breaks a deadlock in which the handler that would
+    /// reply cannot start until this task ends.
     pub(crate) fn cancel_request(&self) {
         self.signals.request_cancelled.store(true, Ordering::SeqCst);
         self.signals.changed.notify_waiters();
@@ -173,8 +176,8 @@ impl Task {
         self.shared.phase() == Phase::Cancelling
     }
 
-    /// Returns the outcome of a call. A failure of the host counts as cancelled if the task was
-    /// told to stop.
+    /// Returns the outcome of a handler call. A failure on the host's side is reported as a
+    /// cancellation if the task had been asked to stop.
     pub(crate) fn outcome(&self, end: &CallEnd) -> Outcome {
         let cut_off = self.is_request_cancelled() || self.stop_requested();
         match end {
@@ -213,7 +216,7 @@ impl Task {
         }
     }
 
-    /// Frees the in-flight slots of messages, and returns the messages to their queues.
+    /// Returns messages to their queues, and removes them from the record of messages in flight.
     pub(super) fn release(&self, owner: OwnerId, messages: &[TakenMessage]) {
         for taken in messages {
             self.shared.in_flight.clear(taken.in_flight);
@@ -236,24 +239,26 @@ impl Task {
             .read_body(&message.message.body, offset, length)?)
     }
 
-    /// Returns the size limit in bytes that applies separately to a unit of work's output, to its
-    /// input, and to the handler's resource handles.
+    /// Returns the task's size limit in bytes. It applies separately to the messages that a unit of
+    /// work takes, to the data that the unit writes, and to the handler's resource handles.
     #[must_use]
     pub fn byte_limit(&self) -> u64 {
         self.memory.byte_limit()
     }
 
-    /// Accounts for the bytes that the sandbox uses for the handler's memory and handles.
+    /// Records how many bytes the sandbox uses for the handler's memory and handles.
     ///
     /// # Errors
-    /// [`PortError::Cancelled`] if they exceed the grant and other tasks have used up the reserve.
+    /// [`PortError::Cancelled`] if the task needs more memory than it was allotted, and other tasks
+    /// have used up the shared reserve.
     pub fn sandbox_holds(&self, bytes: u64) -> Result<(), PortError> {
         self.memory.sandbox.store(bytes, Ordering::Relaxed);
         let unit = self.unit.lock().bytes();
         self.memory.cover(&self.shared, unit)
     }
 
-    /// Gives the task its secrets, as names and values. They are masked in its record.
+    /// Gives the task its secrets, as names and values. The values are masked in the task's history
+    /// record.
     pub fn hide(&self, secrets: Vec<(String, String)>) {
         self.notes.set_secrets(secrets);
     }
@@ -278,7 +283,8 @@ impl Task {
         self.recorder.lock().is_reused = true;
     }
 
-    /// Records a call whose result comes later. Returns `None` if the call is not recorded.
+    /// Adds an operation to the replay recording before its result is known. Returns `None` if the
+    /// operation is not recorded.
     pub fn record_call(&self, call: Call) -> Option<Slot> {
         self.recorder.lock().add(call, Answer::Pending)
     }
@@ -293,7 +299,7 @@ impl Task {
         self.recorder.lock().add_body(slot, piece, end)
     }
 
-    /// Emits the spans of work whose result is durable.
+    /// Emits the tracing spans of a handler call, once its result has been written durably.
     pub(super) fn emit_trace(&self, trace: CallTrace) {
         if let Some(tracer) = &self.shared.tracer {
             let spans = trace.spans(&self.spec);

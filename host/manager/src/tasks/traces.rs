@@ -12,14 +12,16 @@ use crate::observe::traces::call::{Begin, CallTrace, TriggerTrace};
 use crate::observe::traces::{Tracer, new_span};
 use crate::queues::{ManagerState, Moment};
 
-/// The trigger of a task, as metrics and traces report it.
+/// Data about the event that triggered a task, kept for latency metrics and tracing.
 #[derive(Default)]
 pub(super) struct TaskTraces {
-    /// The stopwatch time of the change that triggered the task, or 0 if there was none.
+    /// The monotonic time of the event that triggered the task, in microseconds, or 0 if no event
+    /// did.
     event_began: AtomicU64,
     /// A copy of `event_began` that is reset to 0 once the start latency has been recorded.
     event_micros: AtomicU64,
-    /// The trigger's span, which belongs to the trace of the first sampled message.
+    /// The tracing span for the task's start. It is added to the trace of the first sampled message
+    /// that the task handles.
     pub(super) trigger: Mutex<Option<TriggerTrace>>,
 }
 

@@ -13,7 +13,7 @@ use crate::contract::worker::{Offer, Orders, WorkerRights};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WorkerSessionId(pub(super) u64);
 
-/// A worker's latest offer, and the rights of its token.
+/// What a worker last announced that it can run, and what its access token permits.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) offer: Offer,
@@ -33,9 +33,10 @@ pub(crate) struct WorkerSession {
     pub(crate) starved: AtomicBool,
     pub(crate) exchanges: AtomicU64,
     pub(crate) messages: AtomicU64,
-    /// When the worker last sent a request, in steady time.
+    /// When the worker last sent a request, according to the manager's steady clock.
     pub(crate) heard: AtomicU64,
-    /// When another worker last tried to join under this name, in steady time, or 0 if none has.
+    /// When another worker last tried to join under this worker's name, according to the manager's
+    /// steady clock. It is 0 if none has tried.
     pub(crate) contested: AtomicU64,
     pub(crate) orders: ArcSwap<Orders>,
     pub(super) has_unread_orders: AtomicBool,

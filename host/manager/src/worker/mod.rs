@@ -30,9 +30,11 @@ const JOIN_TIMEOUT: Millis = 5_000;
 const FIRST_PAUSE: Millis = 20;
 const LONGEST_PAUSE: Millis = 1_000;
 
-/// Carries a request to the host's `Workers::exchange`, and the response back.
+/// The transport between a worker and its host. It delivers a request to the host's
+/// `Workers::exchange` and returns the response.
 pub trait OwnerLink: Send + Sync + 'static {
-    /// Sends a request. Two may be open at a time. The future is dropped when it times out.
+    /// Sends a request to the host. Up to two requests may be in flight at once. The caller drops
+    /// the future on a timeout.
     fn exchange(&self, request: Bytes) -> Reply<'_>;
 }
 
@@ -54,8 +56,8 @@ pub enum JoinState {
 pub struct Worker {
     host: Arc<dyn TaskHost>,
     link: Arc<dyn OwnerLink>,
-    /// A minimal manager state, which task sessions require. Its store stays empty and it has no
-    /// scheduler.
+    /// A placeholder queue manager state, which exists only because task sessions require one. Its
+    /// store stays empty and it has no scheduler.
     shared: Arc<ManagerState>,
     offer: watch::Sender<Offer>,
     orders: watch::Sender<Orders>,

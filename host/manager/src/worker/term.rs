@@ -18,20 +18,22 @@ use crate::contract::task::TaskId;
 use crate::tasks::TaskSession;
 use crate::tasks::proxy::{Inbox, ProxySession, Uplink};
 
-/// The maximum number of concurrent requests. One is a long poll, and the second ends that poll.
+/// The maximum number of concurrent requests to the host. One is a long poll. The worker sends a
+/// second when it has new data, and the host then answers the first.
 const MAX_OPEN: usize = 2;
 
 /// A request with more bytes than this is [large](is_large).
 const LARGE_BYTES: usize = 64 << 10;
 
-/// The maximum factor by which the segment size grows in one step.
+/// The maximum factor by which the size limit of a request or response grows in one adjustment.
 const MAX_GROWTH: usize = 4;
 
-/// How long the next request is delayed after work has arrived, in milliseconds, so that the
-/// request can carry the result.
+/// How long the worker delays its next request after it receives work, in milliseconds. If the work
+/// finishes in that time, the same request can carry the result.
 const LINGER: Millis = 2;
 
-/// The shortest interval between reports of which tasks are waiting.
+/// The minimum interval at which the worker tells the host which tasks are waiting, in
+/// milliseconds.
 const WAITING_PERIOD: Millis = 1_000;
 
 /// The maximum size of a frame from the host, in bytes.
@@ -43,20 +45,22 @@ type Outcome = Result<Response, LinkError>;
 struct Open<'a> {
     number: u64,
     sent: Millis,
-    /// The maximum segment size in both directions, in bytes. `bytes` is the length of this
-    /// request's segment.
+    /// The maximum payload size of this request and of its response, in bytes. `bytes` is the
+    /// request's actual payload size.
     max_bytes: usize,
     bytes: usize,
     response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
 }
 
-/// Returns whether a request counts as large. The host responds to a large request immediately. No
-/// other request is sent in the meantime, because it would repeat the same bytes.
+/// Returns whether a request is large. The host answers a large request immediately instead of
+/// treating it as a long poll. The worker sends no second request meanwhile, because that would
+/// resend the same unacknowledged bytes.
 fn is_large(bytes: usize, max_bytes: usize) -> bool {
     bytes > LARGE_BYTES || bytes == max_bytes
 }
 
-/// The state of one session. Times are by `Clock::ran`. Dropping it stops its tasks.
+/// The worker's state for one session with the host, from joining until the connection is lost. All
+/// timestamps come from `Clock::ran`. Dropping this value stops the session's tasks.
 pub(super) struct Term<'a> {
     worker: &'a Worker,
     seat: u64,
@@ -65,12 +69,13 @@ pub(super) struct Term<'a> {
     tasks: BTreeMap<TaskId, Arc<Inbox>>,
     open: Vec<Open<'a>>,
     number: u64,
-    /// When to send a request even if there is no data. `None` while the latest request is open.
+    /// When to poll the host even if there is no data to send. `None` while the latest request
+    /// awaits its response.
     poll_at: Option<Millis>,
     /// The number of consecutive failed requests.
     failures: u32,
-    /// The maximum segment size in bytes. It is limited because a segment that takes longer to send
-    /// than the request timeout would never arrive.
+    /// The maximum payload size of a request or response, in bytes. On a slow link, a payload that
+    /// is too large would time out on every attempt.
     max_bytes: usize,
     waiting: BTreeSet<TaskId>,
     waiting_at: Millis,
@@ -223,8 +228,8 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Grows the segment size while a segment would arrive within half of the request's timeout. A
-    /// failure resets it.
+    /// Adapts the payload size limit to the measured speed of the link. The limit grows as long as
+    /// a full payload would arrive within half of the request timeout. A failed request resets it.
     fn resize_segments(&mut self, request: &Open<'_>, outcome: &Outcome) {
         let Ok(Response::Segment(segment)) = outcome else {
             self.max_bytes = FIRST_SEGMENT_BYTES;

@@ -23,7 +23,7 @@ pub struct Attempt<'a> {
 }
 
 impl Failover {
-    /// Creates a failover list that tries the host at index `first` first.
+    /// Creates a failover list that starts with `hosts[first]`.
     #[must_use]
     pub fn new(hosts: Vec<Peer>, first: usize) -> Self {
         let current = first.into();

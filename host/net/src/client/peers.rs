@@ -20,7 +20,7 @@ use tokio_rustls::rustls::RootCertStore;
 use super::failover::Failover;
 use super::peer::Peer;
 
-/// The route at which a queue manager receives the batches of a channel.
+/// The URL path at which a queue manager receives batches of messages from other queue managers.
 pub const TRANSFERS_PATH: &str = "/v1/transfers";
 
 /// How long a channel's CA certificates are cached. A connection failure makes them reload sooner.
@@ -180,8 +180,8 @@ async fn transfer(to: &ManagerName, reach: Reach, batch: Bytes) -> Result<Bytes,
     reach.ask(post).await
 }
 
-/// Adds the remote host's URL to its error message. Otherwise a local reader would take phrases
-/// such as "this host" to mean the local host.
+/// Adds the remote host's URL to an error message that came from that host. Without it, an operator
+/// would think that "this host" in the message means the local host.
 fn attribute_to_remote(error: LinkError, url: &str, to: &ManagerName, secret: &str) -> LinkError {
     let LinkError::Refused { code, message } = error else {
         return error;

@@ -26,7 +26,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 const MAX_SILENT: usize = 256;
 
 /// The addresses whose last connection closed without receiving any data, most recent last. The
-/// list is process-wide because clients are replaced after a failure.
+/// list is global so that it outlives a client, which is replaced after a failure.
 static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
 /// Races staggered connection attempts to several addresses. Returns the first success, or the last

@@ -19,8 +19,9 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Creates a counter that allows `limit` connections per address. Without a limit, each remote
-    /// address gets a quarter of `all` and loopback addresses are unlimited.
+    /// Creates a counter that allows `limit` connections per client address. If `limit` is `None`,
+    /// each remote address may use a quarter of the total limit `all`, and loopback addresses are
+    /// unlimited.
     pub(crate) fn new(limit: Option<usize>, all: usize) -> Self {
         Self {
             limit,

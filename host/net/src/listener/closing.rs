@@ -39,8 +39,8 @@ impl Closing {
         }
     }
 
-    /// Returns whether the limit on closing connections is reached. If so, another rejected
-    /// connection cannot be kept open until its request arrives.
+    /// Returns whether the maximum number of connections are already waiting to be closed. If so, a
+    /// newly rejected connection must be closed without waiting for its request.
     pub(crate) fn is_full(&self) -> bool {
         self.capacity > 0 && self.permits.available_permits() == 0
     }

@@ -23,15 +23,15 @@ use super::addresses::AddressPermit;
 use super::closing::Closing;
 use super::options::Limits;
 
-/// The maximum number of spare connections beyond `max-connections`. An eighth of that setting is
-/// used if it is smaller.
+/// The maximum number of extra connections that are accepted beyond `max-connections`. The actual
+/// number is the smaller of this value and `max-connections / 8`.
 const MAX_SPARE: usize = 32;
 
 /// How often a waiting new connection checks again for an idle connection to evict.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// The factor by which a new connection may stay idle longer before eviction, while evicting it
-/// would close it without a proper rejection response.
+/// The multiplier for the idle time after which a brand-new connection may be evicted. It applies
+/// while evicting the connection would close it without sending the client an error response.
 const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
@@ -61,7 +61,8 @@ pub struct Activity {
     all: Arc<Connections>,
     /// The number of requests being processed on the connection.
     requests: AtomicUsize,
-    /// The permit of the event stream served on this connection, held until the connection closes.
+    /// The permit for an event stream, if this connection serves one. It is held until the
+    /// connection closes.
     stream: OnceLock<Box<dyn Send + Sync>>,
     silence: Mutex<Silence>,
     /// Whether the client may still be sending the body of a request that has been answered.

@@ -18,7 +18,8 @@ pub struct Limits {
     pub max_closing: usize,
     /// How long a connection may go without a request in progress and without sending a byte.
     pub idle_time: Duration,
-    /// How long a connection may be idle while a new one waits for its slot.
+    /// How long a connection may be idle before it is closed to make room for a new one, when the
+    /// listener is at its connection limit.
     pub crowded_idle_time: Duration,
     /// How long the TLS handshake may take.
     pub handshake_time: Duration,

@@ -45,7 +45,7 @@ thread_local! {
 pub(crate) struct VersionTag(u64);
 
 impl VersionTag {
-    /// The tag for code that belongs to no plugin version. Its crashes are not recorded.
+    /// The tag for code that does not belong to any plugin. A crash in such code is not recorded.
     pub(crate) const NONE: Self = Self(0);
 
     /// Returns the tag of a hexadecimal digest.
@@ -75,10 +75,10 @@ impl VersionTag {
         })
     }
 
-    /// Writes the name of this version's file into `buffer`, without allocating.
+    /// Writes the name of this plugin version's crash file into `buffer`, without allocating.
     ///
-    /// The name includes wasmtime's version, so an upgrade that may fix the crash lifts the
-    /// quarantine.
+    /// The name includes wasmtime's version. Upgrading wasmtime may fix the crash, so an upgrade
+    /// resets the crash count and lets the plugin run again.
     fn file_name(self, buffer: &mut [u8; 64]) -> &[u8] {
         let mut rest = &mut buffer[..];
         // The buffer is longer than any name.

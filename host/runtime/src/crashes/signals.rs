@@ -12,8 +12,8 @@ use rustix::fs::{CWD, Mode, OFlags, mkdir, openat};
 
 use super::{DIRECTORY, RECORD, RUNNING, VersionTag};
 
-/// The signals that count as a crash. `SIGBUS` is left out because it reports a full disk or a
-/// truncated file behind a memory mapping, which a plugin does not cause.
+/// The signals that count as a crash caused by a plugin. `SIGBUS` is left out, because it means
+/// that a memory-mapped file was truncated or its disk is full.
 const SIGNALS: [c_int; 4] = [libc::SIGABRT, libc::SIGSEGV, libc::SIGILL, libc::SIGFPE];
 
 /// The handlers that were installed before ours, in the order of [`SIGNALS`].

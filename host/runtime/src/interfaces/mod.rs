@@ -56,7 +56,7 @@ pub(crate) struct Guest {
     pub(crate) deadline: Arc<Deadline>,
     /// The fuel allowance for one message or unit of work.
     pub(crate) fuel: u64,
-    /// The fuel consumed before the last refill.
+    /// The fuel that the guest had consumed before its fuel allowance was last reset.
     pub(crate) burnt_before: u64,
     /// Whether the fuel and the deadline are reset when the guest gets a new message. This is true
     /// for trigger-style handlers.

@@ -107,16 +107,17 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
     wasi
 }
 
-/// Returns whether a socket operation is the implicit bind to the wildcard address that precedes a
-/// connect. That bind is harmless, so it is allowed. The connect is checked next, with its real
-/// address.
+/// Returns whether a socket operation is the implicit bind to the wildcard address that happens
+/// before a TCP connect. That bind is harmless and is allowed. The connect that follows is checked
+/// separately.
 fn is_first_step(address: SocketAddr, wanted: SocketAddrUse) -> bool {
     let nowhere = address.ip().is_unspecified() && address.port() == 0;
     nowhere && matches!(wanted, SocketAddrUse::TcpBind)
 }
 
-/// Returns the verb with which a denied socket operation is reported. Returns `None` if an earlier
-/// operation must have been denied and reported already.
+/// Returns the word, such as "connect", that names a denied socket operation in a report. Returns
+/// `None` for accept and receive, because the listen or bind before them was already denied and
+/// reported.
 fn verb(wanted: SocketAddrUse) -> Option<&'static str> {
     match wanted {
         SocketAddrUse::TcpConnect => Some("connect"),

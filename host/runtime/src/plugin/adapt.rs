@@ -146,7 +146,8 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
     )))
 }
 
-/// Returns advice for removing unknown imports from the module called `from`.
+/// Returns advice on how to rebuild a plugin so that it no longer has unsupported imports. `from`
+/// is the name of the module that they are imported from.
 fn fix(from: &str) -> &'static str {
     match from {
         PREVIEW_1 => "build it against WASI preview 1 without extensions",

@@ -38,14 +38,15 @@ pub(crate) struct ArchivedVersion {
     pub(crate) embedded: Option<String>,
 }
 
-/// An override that keeps an archived plugin version running instead of the version in the plugins
-/// directory. It is set by a rollback or during a rollout.
+/// A version pin, which keeps an older, archived plugin version running in place of the version in
+/// the plugins directory. A rollback sets a pin, and so does a gradual rollout while it is in
+/// progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
     /// The digest of the pinned version, which runs the plugin's tasks.
     pub(crate) component: Digest,
-    /// The digest of the component file when the pin was set. The pin is removed if the file
-    /// changes.
+    /// The digest of the component file in the plugins directory that this pin overrides. Replacing
+    /// that file removes the pin.
     pub(crate) instead_of: Digest,
     /// The progress of the rollout that set this pin, or `None` if a rollback set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -220,9 +221,9 @@ impl VersionArchive {
         records
     }
 
-    /// Logs that a version history file is unreadable. After an I/O error, which may be temporary,
-    /// this also disables the deletion of unused components. Deletion stays enabled if the file is
-    /// corrupt.
+    /// Logs that a plugin's version history file is unreadable. If the cause is an I/O error, the
+    /// file may become readable again, so archived components are no longer deleted in case it
+    /// refers to them. A corrupt file does not have this effect.
     fn skip(&mut self, path: &Path, error: &io::Error) {
         warn!(
             "\"{}\" cannot be read and is ignored ({error})",
@@ -278,8 +279,9 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Returns whether the stored signature is valid for one of `keys`. A component in memory
-    /// counts as signed, because it was verified on arrival.
+    /// Returns whether the component's stored signature is valid for one of `keys`. A component
+    /// that is held only in memory counts as signed, because its signature was verified when it was
+    /// first read.
     pub(crate) fn is_signed(&self, bytes: &[u8], keys: &PluginKeys) -> bool {
         let Self::File(path) = self else {
             return true;

@@ -34,12 +34,13 @@ pub(crate) struct Cache {
     full: bool,
 }
 
-/// A verified or freshly written compiler output file that may be loaded.
+/// A file of compiler output that is safe to load, because it was just written or its checksum was
+/// verified.
 #[derive(Debug)]
 pub(crate) struct Compiled {
     path: PathBuf,
-    /// A guard that deletes the file on drop, set only if the file is outside the cache. Code that
-    /// was loaded from the file stays mapped.
+    /// Deletes the file on drop, if it is a temporary file outside the cache. Code that was loaded
+    /// from the file stays mapped after the deletion.
     _temporary: Option<NamedTempFile>,
 }
 
@@ -291,8 +292,8 @@ fn verify(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Makes the cache's path absolute. Temporary files always have absolute paths, so with a relative
-/// cache path they would appear to be outside the cache.
+/// Makes the cache's path absolute. The cache compares this path with the paths of its temporary
+/// files, which are always absolute.
 fn whole(folder: PathBuf) -> PathBuf {
     std::path::absolute(&folder).unwrap_or(folder)
 }

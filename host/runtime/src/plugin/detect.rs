@@ -79,8 +79,8 @@ pub(crate) fn detect_style(
     })
 }
 
-/// Returns advice for a component that exports both a supported handler and a handler of an
-/// unsupported version.
+/// Returns advice for a component that exports two handler interfaces, one that the host supports
+/// and one in a version that it does not.
 pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     let mut styles = STYLES.iter();
     let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
@@ -94,9 +94,9 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     ))
 }
 
-/// Finds an export that belongs to a known handler package but has an unsupported version.
-/// Interface names are not compared, because they can change: `incoming-handler` in `wasi:http` 0.2
-/// is `handler` in 0.3.
+/// Finds an export that belongs to a known handler package but has an unsupported version. Only
+/// package names are compared, because interface names can change between versions. For example,
+/// `incoming-handler` in `wasi:http` 0.2 became `handler` in 0.3.
 fn of_another_version(
     interfaces: &Interfaces,
 ) -> Option<(&'static StyleDef, &'static HandlerExport, &Export)> {
@@ -336,7 +336,8 @@ fn likeness(export: &Export, wanted: &HandlerExport) -> (bool, bool) {
     (is_same_type, behind(&export.name) == behind(wanted.name))
 }
 
-/// Describes how an export differs from the handler export that it resembles, with advice.
+/// Describes how a component's export differs from the handler interface that it most resembles,
+/// and how to fix it.
 fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     let (name, ours) = (Name::of(&export.name), Name::of(wanted.name));
     let build = format!("build it against {}", against(wanted));

@@ -502,8 +502,8 @@ impl Thread {
     }
 }
 
-/// Saves the plugin's version pin in the store so that backups include it, then passes the update
-/// to the manager.
+/// Saves the plugin's current rollback or rollout in the store, so that backups include it. Then
+/// passes the update to the manager.
 async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
     let pin = update.pin.as_ref();
     let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));

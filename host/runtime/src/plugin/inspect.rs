@@ -204,8 +204,8 @@ fn name_of(path: &Path) -> PluginName {
         .unwrap_or_else(|| PluginName::new("inspected").expect("a name"))
 }
 
-/// Returns definitions that keep the given process but have only one queue. That queue is named
-/// after the plugin and has default attributes.
+/// Replaces the queues in `definitions` with a single queue that is named after the plugin and has
+/// default attributes. The process definition is unchanged.
 fn alone(name: &PluginName, definitions: Definitions) -> PluginDefinitions {
     PluginDefinitions {
         process: definitions.process,

@@ -43,7 +43,7 @@ pub(crate) struct Reconciler<T> {
     /// Unloads a component, so that no new task can use it.
     unload: Box<dyn FnMut(&Digest) + Send>,
     jobs: VecDeque<CheckJob>,
-    /// The digests of the components that checks have loaded.
+    /// The digests of the components that are loaded in the sandbox.
     loaded: BTreeSet<Digest>,
     /// The digests of the components that the archive kept at the last cleanup, or `None` before
     /// the first cleanup.
@@ -229,7 +229,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         }
     }
 
-    /// Retries unreadable files, refused updates and deferred checks.
+    /// Retries everything that failed earlier: reading plugin files, sending updates to the
+    /// manager, and loading versions.
     pub(crate) async fn retry(&mut self, now: Moment) {
         for file in self.unreadable.clone() {
             self.read_again(&file, now);
@@ -245,7 +246,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         }
     }
 
-    /// Returns the earliest time at which a scan could find a changing file to be complete.
+    /// Returns the earliest time at which a file that is being written could count as complete.
+    /// Returns `None` if no file is being written.
     pub(crate) fn next_scan(&self) -> Option<Moment> {
         self.settler.next()
     }

@@ -55,8 +55,9 @@ impl Schedule {
         self.start.elapsed()
     }
 
-    /// Returns the time of the next scan. It is the earliest of three times: `settles`, the scan
-    /// requested by a change notification, and the periodic scan.
+    /// Returns the time of the next directory scan. This is the time of the periodic scan, unless a
+    /// change notification or `settles` requires an earlier one. `settles` is when a file that is
+    /// being written could count as complete.
     pub(crate) fn due(&self, settles: Option<Moment>) -> Instant {
         let settles = settles.map(|moment| self.start + moment);
         let others = [settles, self.hinted].into_iter().flatten();

@@ -61,8 +61,9 @@ impl PluginFiles {
         Ok(piece)
     }
 
-    /// Returns the candidate signatures for a plugin version. The signature in the plugins
-    /// directory is included, because a host without keys does not archive signatures.
+    /// Returns the signatures that might be valid for a plugin version, from both the archive and
+    /// the plugins directory. The archive alone is not enough, because a host that requires no
+    /// signatures does not archive them.
     #[must_use]
     pub fn signatures(&self, version: &ComponentVersion) -> Vec<String> {
         let read = |path: PathBuf| signatures::read(&signatures::beside(&path));

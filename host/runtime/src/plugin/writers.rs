@@ -27,9 +27,9 @@ const EVENT_BYTES: usize = 4096;
 /// The `fcntl` command that chooses a descriptor's signal; the libc crate lacks it.
 const F_SETSIG: libc::c_int = 10;
 
-/// The file systems on which a refused read lease proves that the file is open for writing: ext4,
-/// XFS, Btrfs, tmpfs, overlayfs, ZFS and F2FS. NFS and SMB are excluded because they also refuse a
-/// lease when the server has not delegated the file.
+/// The file systems on which a failure to take a read lease (`F_SETLEASE`) proves that the file is
+/// open for writing: ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS and F2FS. NFS and SMB are excluded,
+/// because a lease can fail there even if the file has no writer.
 const LOCAL_FILE_SYSTEMS: [u32; 7] = [
     0xEF53,
     0x5846_5342,
@@ -51,11 +51,13 @@ struct Usage {
 /// Tracks which files in one directory are open for writing.
 pub(crate) struct Writers {
     directory: PathBuf,
-    /// The inotify descriptor, or `None` if it could not be created. The `notify` watcher cannot be
-    /// used instead, because it omits closes by readers and may deliver events too late for a scan.
+    /// The inotify descriptor, or `None` if it could not be created. The `notify` crate is
+    /// unsuitable here: it does not report when a reader closes a file, and its events may arrive
+    /// after the scan that needs them.
     events: Option<OwnedFd>,
     watch: Option<i32>,
-    /// The watch on the target of each file that is a symbolic link, at most [`MAX_ENTRIES`].
+    /// For each file that is a symbolic link, the inotify watch descriptor of the link's target.
+    /// The map has at most [`MAX_ENTRIES`] entries.
     links: BTreeMap<String, i32>,
     /// The state of each file, by name or [`target_key`]. It has at most [`MAX_ENTRIES`] entries.
     files: BTreeMap<String, Usage>,
@@ -182,7 +184,8 @@ fn follow(
     }
 }
 
-/// Returns whether the file is open for writing, or `None` if a lease cannot determine that.
+/// Returns whether the file is open for writing, by trying to take a Linux read lease
+/// (`F_SETLEASE`) on it. Returns `None` if that test is unavailable or inconclusive.
 fn by_lease(path: &Path) -> Option<bool> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = rustix::fs::open(path, flags, Mode::empty()).ok()?;

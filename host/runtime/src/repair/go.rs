@@ -32,8 +32,8 @@ const MAX_DATA: usize = 256 << 20;
 /// The size of a Go pointer, in bytes.
 const WORD: usize = 8;
 
-/// The fields of Go's `runtime.moduledata` that hold the start and end addresses of the four data
-/// segments, as a range of word offsets.
+/// The range of words in Go's `runtime.moduledata` struct that holds the start and end addresses of
+/// the program's four data segments.
 const VARIABLES: std::ops::Range<usize> = 24..32;
 /// The word offset of the field `end` in Go's `runtime.moduledata`.
 const END: usize = 34;
@@ -104,8 +104,9 @@ fn version(program: &[u8]) -> Option<u8> {
         .max()
 }
 
-/// Returns whether [`confine`] has patched every function that grows an imported memory. Returns
-/// `None` if the module has no such function.
+/// Returns whether every allocator in the WASI adapter has been patched by [`confine`]. An
+/// allocator here is a function that grows an imported memory. Returns `None` if the module has no
+/// such function.
 fn are_allocators_confined(bytes: &[u8]) -> Option<bool> {
     let module = Binary::read(bytes)?;
     let imports = module.imports()?;
@@ -145,8 +146,9 @@ fn is_go(bytes: &[u8]) -> bool {
     })
 }
 
-/// Returns the position of the adapter's function that grows the memory. There is none if the
-/// program exports an allocator, or if [`confine`] has already patched the adapter.
+/// Returns the index of the WASI adapter's function that allocates by growing the memory. Returns
+/// `None` if the adapter uses the program's own allocator instead, or if [`confine`] has already
+/// patched it.
 fn growing_allocator(bytes: &[u8]) -> Option<usize> {
     let module = Binary::read(bytes)?;
     let exports: Vec<Export<'_>> = module.items(SectionId::Export)?;
@@ -226,7 +228,8 @@ fn end_of_data(image: &[u8], memory: u64) -> Option<(usize, u64)> {
     found.next().filter(|_| found.next().is_none())
 }
 
-/// Patches the adapter's allocator to return the pages in `room`, and to trap on any other request.
+/// Patches the WASI adapter's allocator so that it hands out single pages from the address range
+/// `room`. The patched allocator traps if the range is used up or another size is requested.
 fn confine(bytes: &[u8], allocator: usize, room: std::ops::Range<i32>) -> Option<Vec<u8>> {
     /// The index of the allocator's size parameter.
     const SIZE: u32 = 3;

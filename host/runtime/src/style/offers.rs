@@ -87,8 +87,9 @@ impl<'a> Name<'a> {
     }
 }
 
-/// Returns whether `version` matches `offered`. A `major.minor` offer such as `0.2` matches any
-/// patch release. Any other offer, including a draft or an empty one, must match exactly.
+/// Returns whether the `version` that a component asks for matches the version that the host has
+/// `offered`. An offered `major.minor` version, such as `0.2`, matches any patch release. Any
+/// other, including a draft or an empty string, must match exactly.
 pub(crate) fn version_fits(version: &str, offered: &str) -> bool {
     if offered.is_empty() || offered.contains('-') {
         return version == offered;

@@ -37,12 +37,12 @@ pub(super) async fn put(
     }
 }
 
-/// Completes a successful call that produced no output. If the destination is the message's
-/// `reply-to` queue, puts an empty reply, because the requester is waiting. Nothing is put to an
-/// `output` queue.
+/// Completes a successful handler call that produced no output. If output would have gone to the
+/// message's `reply-to` queue, puts an empty reply there, because the requester is waiting. If it
+/// would have gone to an `output` queue, puts nothing.
 ///
-/// A handler that never replies needs no grant for the reply queue, so a missing grant is only
-/// logged.
+/// A missing grant for the reply queue is only logged, because a handler that never replies should
+/// not need one.
 ///
 /// # Errors
 /// As [`put`].

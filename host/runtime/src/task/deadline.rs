@@ -69,8 +69,8 @@ impl Deadline {
         }
     }
 
-    /// Returns a copy with a later task deadline, if a call starting now would not get its full
-    /// per-message time. Otherwise returns `None`.
+    /// Returns an extended deadline if the task has too little time left to give a new handler call
+    /// its full per-message time limit. Otherwise returns `None`.
     pub(crate) fn prolonged(&self) -> Option<Self> {
         let is_short = self.task < Instant::now() + self.each;
         let longer = || Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter));
@@ -100,7 +100,8 @@ impl Deadline {
         self.ends().saturating_duration_since(Instant::now())
     }
 
-    /// Returns whether the task's deadline expires no later than that of the current message.
+    /// Returns whether the guest will be stopped by the deadline for the whole task, rather than by
+    /// the deadline for the current message.
     pub(crate) fn is_task(&self) -> bool {
         self.task <= self.unit_ends()
     }

@@ -21,8 +21,8 @@ use crate::pool::PoolSlot;
 use crate::style::{Bound, StyleDef};
 use crate::ticker::IdleTimeout;
 
-/// The time that a task waits for another message after emptying its queue, in ticks of one
-/// millisecond, including the current tick.
+/// How long a task waits for another message after emptying its queue, in one-millisecond timer
+/// ticks. The tick that is already in progress counts as one.
 const IDLE_WAIT_TICKS: u64 = 3;
 
 /// Calls a component's handler for one message after another, reusing the instance if allowed.
@@ -86,7 +86,8 @@ impl<'a> EachMessage<'a> {
         }
     }
 
-    /// Adds the next version of a rollout.
+    /// Adds the new plugin version that is being rolled out, so that it can handle some of the
+    /// messages.
     pub(super) fn add_next(&mut self, loaded: &'a Loaded, style: Style) {
         let bound = loaded.bound(style);
         self.other = bound.map(|(def, _)| Version::new(&self.run, loaded, def));

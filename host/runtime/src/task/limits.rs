@@ -54,8 +54,8 @@ impl Limits {
     }
 
     /// Returns the maximum number of bytes that the guest may pass in one host call. Any message
-    /// body fits within this limit. The limit exists because a list can refer to one string many
-    /// times, and so expand far beyond the guest's memory.
+    /// body fits within this limit. Without a limit, a guest could pass a list that refers to one
+    /// string many times, and make the host copy far more than the guest's own memory holds.
     pub(crate) fn host_call_bytes(&self) -> u64 {
         self.memory.saturating_add(HOST_CALL_SPARE)
     }

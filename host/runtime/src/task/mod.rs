@@ -32,7 +32,8 @@ pub(crate) mod instance;
 pub(crate) mod limits;
 mod whole_queue;
 
-/// Runs one task to its end and finishes its session. `next` is the next version of a rollout.
+/// Runs one task to its end and finishes its session. `next` is the new plugin version, if one is
+/// being rolled out.
 pub(crate) async fn run(
     sandbox: Sandbox,
     loaded: Arc<Loaded>,

@@ -16,7 +16,8 @@ const SHORT_MESSAGE: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(super) micros: AtomicU64,
-    /// The microseconds spent on the current message since it first yielded.
+    /// The time for which the task has run on its current message, in microseconds. It is counted
+    /// from the first time that the handler yielded.
     pub(super) message: AtomicU64,
     /// The number of messages that the task has started.
     pub(super) messages: AtomicU64,

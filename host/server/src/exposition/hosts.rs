@@ -20,8 +20,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Takes a snapshot of this host's role in a shared store. `member` is `None` for a host with a
-    /// local store.
+    /// Takes a snapshot of this host's role among the hosts that share a store. `member` is `None`
+    /// if the host has a local store instead.
     pub(crate) fn of(member: Option<&Member>) -> Self {
         let Some(member) = member else {
             let view = HostsView::alone("");

@@ -26,8 +26,8 @@ use crate::options::ServerOptions;
 /// The maximum ratio of a body's buffer capacity to the bytes received so far.
 const GROWTH: usize = 4;
 
-/// The size in bytes above which a body is not read until memory is available for it. A shorter
-/// body may already have arrived with the headers.
+/// The size in bytes above which the server waits for free memory before it reads a request body.
+/// Waiting saves nothing for a shorter body, which may already have arrived with the headers.
 const SHORT_BODY: usize = 8 << 10;
 
 /// A flag that is set once a request's body has been read to its end.

@@ -17,9 +17,9 @@ use crate::options::ServerOptions;
 /// The minimum rate at which a large batch must arrive, in bytes per second.
 const MIN_PACE: u64 = 256 << 10;
 
-/// The memory pool for channel batches larger than `body-limit`, separate from the pool for puts.
-/// The sending queue manager has already accepted these messages, so rejecting such a batch would
-/// block its channel permanently.
+/// The memory pool for message batches from other queue managers that exceed `body-limit`. It is
+/// separate from the pool for puts. The sender has already accepted these messages and cannot drop
+/// them, so rejecting such a batch would block its channel permanently.
 pub(crate) struct LargeBatches(Arc<Pool>);
 
 impl LargeBatches {
@@ -61,7 +61,8 @@ impl LargeBatches {
     }
 }
 
-/// The size of the memory pool for worker exchanges, as a multiple of the largest exchange.
+/// The size of the memory pool for requests from workers, as a multiple of the maximum size of one
+/// such request.
 const BODIES_AT_ONCE: usize = 64;
 
 /// The memory pool for requests from workers. It is separate from the pool for puts, because

@@ -20,8 +20,8 @@ use crate::error::Problem;
 /// The longest pause between two attempts to deliver a request to the store's owner.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long the owner remembers a forwarded put to detect duplicates, as a multiple of the time
-/// that a request may wait for an owner.
+/// How long the store's owner remembers a forwarded put in order to detect duplicates. The value is
+/// a multiple of the time that a request may wait for a failover.
 const DEDUP_WINDOW_FACTOR: u32 = 6;
 
 /// The outcome of one attempt to deliver a request to the owner.
@@ -30,7 +30,7 @@ pub(super) enum Outcome {
     Answered(Response),
     /// The request was definitely not carried out, for the given reason.
     NotDone(String),
-    /// A get was still waiting for a message when the owner's term ended.
+    /// A get request was still waiting for a message when its host stopped being the store's owner.
     Interrupted,
     /// The request was sent but no response arrived, so it may have been carried out.
     InDoubt(String),
@@ -40,8 +40,8 @@ pub(super) enum Outcome {
 #[derive(Default)]
 struct Attempts {
     id: Option<u128>,
-    /// The start time of the first attempt whose outcome is unknown, and which may therefore have
-    /// committed the request's puts.
+    /// When the first delivery attempt with an unknown outcome began, if there was one. That
+    /// attempt may have committed the request's puts.
     doubt: Option<Instant>,
     deadline: Option<Instant>,
     count: u32,
@@ -177,8 +177,9 @@ impl Front {
     }
 }
 
-/// Returns whether this response leaves it unknown if the put was committed. For example, a host
-/// that rejects a retry because of load has not checked the retry's idempotency key.
+/// Returns whether it is still unknown, after this response to a retry, if an earlier attempt
+/// committed the put. For example, an overloaded host rejects a retry without checking its
+/// idempotency key.
 fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {
     let status = response.status();
     match response.extensions().get::<Code>() {
@@ -213,14 +214,14 @@ fn unknown(why: &str) -> Problem {
     Problem::new(Code::CommitUnknown, detail)
 }
 
-/// Returns whether the owner reports that the lease is unknown. In that case the lease has expired,
-/// or an earlier attempt has settled it.
+/// Returns whether the response reports an unknown message lease. In that case the lease has
+/// expired, or an earlier attempt of this request has already ended it.
 fn lacks_lease(response: &Response) -> bool {
     response.extensions().get::<Code>() == Some(&Code::UnknownLease)
 }
 
-/// Attaches the permit to the connection if the response is an event stream, so that it is held
-/// until the connection closes.
+/// Attaches the permit to the connection if the response is an event stream. The permit is then
+/// held until the connection closes.
 fn occupying(response: Response, request: &Buffered, permit: Option<Share>) -> Response {
     match permit.filter(|_| body::is_event_stream(request, &response)) {
         Some(permit) => {

@@ -19,8 +19,8 @@ use super::process::Process;
 use super::proof::{FORWARDED, Forwarded, Greeting};
 use super::request::{Buffered, remove_hop_headers};
 
-/// The response header that tells the follower the outcome: an error code, or one of the values
-/// below.
+/// The response header that reports the outcome of a forwarded request to the host that forwarded
+/// it. Its value is an error code, or one of the constants below.
 const OUTCOME: &str = "oncue-outcome";
 const NOT_DONE: &str = "not-done";
 const INTERRUPTED: &str = "interrupted";
@@ -34,7 +34,8 @@ const LATE_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 const MAX_BUFFERED_RESPONSE: usize = 64 << 10;
 
 impl Front {
-    /// Handles a request that a follower has forwarded to this host.
+    /// Handles a request that a follower (a host that does not own the shared store) has forwarded
+    /// to this host.
     pub(super) async fn answer_follower(
         self: &Arc<Self>,
         request: &Buffered,

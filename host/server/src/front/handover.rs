@@ -37,11 +37,12 @@ impl Term {
 }
 
 impl Front {
-    /// Returns the best follower to take over from an owner that is stopping. Healthy followers are
-    /// preferred, then drained followers, and unfit followers come last.
+    /// Returns the name of the best host to take over the store when this host stops. Healthy hosts
+    /// are preferred. Next come hosts that an operator has drained, and last those that report
+    /// themselves unfit to own the store.
     ///
     /// # Errors
-    /// Returns a message that explains why no follower can take over.
+    /// Returns a message that explains why no host can take over.
     pub async fn choose_successor(&self, term: &Term) -> Result<String, String> {
         let drained = term.drained_hosts();
         let found = match self.find_successor(None, &drained).await {
@@ -59,8 +60,9 @@ impl Front {
         found
     }
 
-    /// Waits until this host should give up the store, because it is drained or unfit, and another
-    /// host can take over. Returns that host's name.
+    /// Waits until this host should hand the store over, and returns the name of the host that will
+    /// take it. A handover is due when this host is drained or unfit to own the store, and another
+    /// host is able to take over.
     pub async fn handover_due(&self, term: &Term) -> String {
         let name = &self.member.identity().name;
         let is_drained = || term.drained_hosts().contains(name);
@@ -88,7 +90,8 @@ impl Front {
         }
     }
 
-    /// Returns the best follower to take over, or the `wanted` follower if it can take over.
+    /// Returns the name of the best host to take over the store. If `wanted` is set, only that host
+    /// is considered.
     async fn find_successor(
         &self,
         wanted: Option<&str>,
@@ -199,9 +202,9 @@ impl Front {
         }
     }
 
-    /// Delays the exit of a host that has released the store. Waits until a new owner can take this
-    /// host's pending requests, and until followers would need a new handshake before they send
-    /// this host another request.
+    /// Delays the exit of a host that has released the store, so that no request is lost. It waits
+    /// until a new owner can take this host's pending requests. It also waits until other hosts
+    /// would no longer reuse a connection to this host without checking it first.
     pub async fn await_successor(&self) {
         let quiet = Instant::now() + FRESH * 2;
         let track = async {

@@ -20,8 +20,9 @@ use tokio_rustls::rustls::RootCertStore;
 use super::process::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
 
-/// How long after its last response a connection may be reused without a new handshake. This is
-/// shorter than the idle timeout that a host applies at its connection limit.
+/// How long after its last response a connection may be reused without a new handshake. It is short
+/// enough that the other host will not have closed the connection as idle, even when that host is
+/// at its connection limit.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
 
 /// How long an unused connection is kept.
@@ -33,7 +34,8 @@ const GREETING_TIME: Duration = Duration::from_secs(3);
 /// A connection to another host.
 pub(super) type Link = Connection<Remote>;
 
-/// The nonce and last reported status of the host process at the other end of a [`Link`].
+/// The identity (a random nonce) and last reported status of the host process at the other end of a
+/// [`Link`].
 pub(super) struct Remote {
     pub(super) greeting: Greeting,
     nonce: u64,
@@ -67,8 +69,9 @@ impl Links {
         Ok(greeting)
     }
 
-    /// Returns a connection to another host's process that is known to be responsive. A recently
-    /// used connection is reused without a handshake if its last greeting satisfies `accepts`.
+    /// Returns a connection to another host, after confirming with a handshake that the host
+    /// responds. The handshake is skipped if the connection was used very recently and `accepts`
+    /// approves the status that the host last reported.
     pub(super) async fn open(
         &self,
         to: &Process,

@@ -58,11 +58,11 @@ use crate::listener::{self, Stopped};
 use crate::options::ServerOptions;
 use crate::routing::Site;
 
-/// The minimum time that a request waits for an owner. It waits for two lease periods if that is
-/// longer.
+/// The minimum time that a request waits for some host to own the shared store. The actual timeout
+/// is the larger of this value and twice the ownership lease.
 const MIN_OWNER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The interval between checks of an owner that is not serving yet.
+/// How often to check whether the store's new owner has started serving requests.
 const RETRY: Duration = Duration::from_millis(25);
 
 /// The current destination of requests: this host's own routes, or another host.
@@ -74,7 +74,8 @@ struct Route {
     is_stopping: bool,
 }
 
-/// Accepts the HTTP requests of a shared store's host and routes them to the current owner.
+/// The HTTP entry point of a host that shares its store with other hosts. It routes each request to
+/// the host that currently owns the store.
 pub struct Front {
     member: Arc<Member>,
     options: ServerOptions,
@@ -219,8 +220,9 @@ impl Front {
         MIN_OWNER_TIMEOUT.max(self.member.lease() * 2)
     }
 
-    /// Returns the time at which a request stops waiting for an owner. The deadline moves whenever
-    /// an owner is seen serving.
+    /// Returns the time at which a request stops waiting for a host to own the store. The timeout
+    /// runs from the request's arrival or from the last time an owner was serving requests,
+    /// whichever is later.
     fn deadline(&self, arrived: Instant) -> Instant {
         self.last_served
             .lock()

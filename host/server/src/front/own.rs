@@ -76,9 +76,11 @@ impl Front {
         }
     }
 
-    /// Checks a follower's readiness. While the store has no owner, a follower stays ready for as
-    /// long as a request would wait for one. Otherwise the load balancer would drop every host
-    /// during a failover. The errors name no host, because the probe needs no token.
+    /// Answers the readiness probe on a follower (a host that does not own the store).
+    ///
+    /// During a failover, a follower stays ready for as long as a request would wait for a new
+    /// owner. Otherwise the load balancer would drop every host at once. The errors contain no host
+    /// names, because the probe is unauthenticated.
     fn check_follower_is_ready(&self, any_role: bool) -> Result<(), Problem> {
         let was_served_recently = self
             .last_served
@@ -95,7 +97,8 @@ impl Front {
         Err(Problem::new(Code::StoreMoved, detail))
     }
 
-    /// Returns whether this host can confirm by itself that the caller has the required right.
+    /// Returns whether this host can confirm, without asking the store's owner, that the caller is
+    /// authorised for the request.
     fn is_surely_allowed(&self, request: &Buffered) -> Result<bool, Problem> {
         let (security, parts) = (&self.options.security, &request.parts);
         security.reload_tokens(false);

@@ -13,7 +13,8 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use oncue_manager::api::Repeatable;
 use sha2::Sha256;
 
-/// The header that carries a hello handshake's challenge and response.
+/// The header that carries the challenge and the response of the handshake in which two hosts
+/// authenticate each other.
 pub(super) const HELLO: &str = "oncue-hello";
 
 /// The header that marks a forwarded request and names its original client.
@@ -63,7 +64,8 @@ impl Secret {
         verified.ok().map(|()| words)
     }
 
-    /// Returns a signed challenge for the process with nonce `to`.
+    /// Returns a signed handshake challenge for another host. `to` is the random id of that host's
+    /// process.
     pub(super) fn hello(&self, to: u64, challenge: &str) -> HeaderValue {
         self.sign(&format!("hello {to}"), challenge)
     }

@@ -12,8 +12,8 @@ use super::process::Process;
 /// used if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long the record that a host is unreachable is kept. The record is hidden once that host has
-/// left the store.
+/// How long this host remembers that another host was unreachable. The record is not shown once the
+/// other host no longer uses the shared store.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
 impl Front {

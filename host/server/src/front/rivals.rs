@@ -17,9 +17,9 @@ use super::process::Process;
 const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(1));
 
 impl Front {
-    /// Returns another host that reports being the store's confirmed owner, if one responds in
-    /// time. All known hosts are asked, not only the holders of `leases`, because a holder may have
-    /// handed the store over.
+    /// Asks the other hosts whether one of them currently owns the store, and returns the first
+    /// that says so in time. It asks every known host, not only those named in `leases`, because a
+    /// lease holder may have handed the store to another host.
     pub async fn find_rival(self: &Arc<Self>, leases: &[Lease]) -> Option<Identity> {
         let held = leases.iter().filter(|lease| lease.nonce != 0);
         let mut hosts: BTreeMap<_, _> = held.map(|it| (it.nonce, it.holder.clone())).collect();

@@ -191,9 +191,9 @@ impl FrontService {
         ))
     }
 
-    /// Returns the quota holder for a large console form, by asking the owner whose session sent
-    /// it. Only the owner knows the sessions. Without this, the form would compete for memory with
-    /// unauthenticated requests.
+    /// Returns the user whose memory quota a large console form counts against. Only the host that
+    /// owns the store knows the login sessions, so this asks that host. Otherwise the form would
+    /// compete for memory with unauthenticated requests.
     async fn session_holder(&self, parts: &Parts, kind: Effect, client: Peer) -> Option<Holder> {
         let is_form = kind != Effect::Read && !parts.headers.contains_key(header::AUTHORIZATION);
         if !is_form || Payload::is_short(parts) || !parts.headers.contains_key(header::COOKIE) {
@@ -261,7 +261,8 @@ impl Front {
             .ok_or(problem)
     }
 
-    /// Adds the request id and security headers to a response that did not pass through the guard.
+    /// Adds the request id and security headers to a response that bypassed the middleware that
+    /// normally adds them.
     fn finish(&self, asked: &HeaderMap, answer: Result<Response, Problem>) -> Response {
         let answer = match answer {
             Ok(response) if response.headers().contains_key(REQUEST_ID) => return response,

@@ -33,7 +33,8 @@ pub struct Term {
     pub(super) app: App,
     pub(super) backend: Backend,
     api: Api,
-    /// Tracks the requests in flight. Each holds a receiver of this sender or of `bulk_requests`.
+    /// A channel that is used only to count the requests in flight. Each request holds a receiver
+    /// of this channel or of `bulk_requests`.
     requests: watch::Sender<()>,
     bulk_requests: watch::Sender<()>,
     /// The name of the host to which the store is being handed over, if any.
@@ -49,7 +50,8 @@ pub(super) struct Admitted {
 }
 
 impl Term {
-    /// Resolves to the successor's name when a handover is requested.
+    /// Waits until a handover of the store is requested, and returns the name of the host that
+    /// should take over.
     pub async fn handover_asked(&self) -> String {
         let mut successor = self.successor.subscribe();
         let asked = successor.wait_for(Option::is_some).await;
@@ -86,7 +88,7 @@ impl Route {
 }
 
 impl Front {
-    /// Begins a term as owner, so that requests go to the given queue manager.
+    /// Marks this host as the store's owner, so that requests go to the given local queue manager.
     pub fn begin_term(&self, backend: impl Into<Backend>, doctor: Doctor) -> Arc<Term> {
         let backend = backend.into();
         let options = ServerOptions {
@@ -111,8 +113,8 @@ impl Front {
         term
     }
 
-    /// Ends a term, so that new requests wait for the next owner. Resolves when the requests in
-    /// flight have finished or timed out.
+    /// Ends this host's period as the store's owner, so that new requests wait for the next owner.
+    /// Resolves when the requests in flight have finished or timed out.
     pub async fn end_term(&self, term: Arc<Term>) {
         self.route.send_modify(|route| route.term = None);
         let deadline = Instant::now() + DRAIN_TIMEOUT;

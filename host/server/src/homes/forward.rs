@@ -28,8 +28,9 @@ use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
 use crate::wire::header::{EVENT_PREFIX, PREFIX};
 
-/// Forwards a put to the queue's home manager by building a new HTTP request. It serves front ends,
-/// such as the console, that have no API request to relay.
+/// Forwards a put to the queue's home (the queue manager that stores its messages) by building a
+/// new HTTP request. The console needs this, because it has no API request that could be passed on
+/// unchanged.
 pub(crate) struct Relay(pub(crate) Option<Peers>);
 
 impl HomeLink for Relay {
@@ -79,8 +80,8 @@ const PASSED: [&str; 7] = [
     "x-oncue-via",
 ];
 
-/// The headers that are copied from the home manager's response to the client, in addition to the
-/// message's fields.
+/// The response headers that are copied to the client from the remote queue manager that stores the
+/// queue. Headers that carry message fields are copied too.
 const RETURNED: [&str; 4] = [
     "content-type",
     "content-length",
@@ -88,11 +89,12 @@ const RETURNED: [&str; 4] = [
     "tracestate",
 ];
 
-/// Returns the headers to send to the client with a response from the queue's home manager.
+/// Returns the headers to send to the client with a response from the remote queue manager that
+/// stores the queue.
 ///
-/// The response is served from this host's origin, where an administrator may be logged in to the
-/// console. The home manager is not trusted with that origin. Headers that a browser would act on
-/// are therefore dropped, and the body is always sandboxed.
+/// A browser sees the response as coming from this host, where an administrator may be logged in to
+/// the console. The remote manager must not be able to exploit that. Headers that a browser would
+/// act on are therefore dropped, and the body is always sandboxed.
 fn returned_headers(theirs: &HeaderMap) -> HeaderMap {
     let is_returned = |name: &str, value: &HeaderValue| {
         name.starts_with(PREFIX)
@@ -151,8 +153,8 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Sends the request to the home and returns its response. `wait` is how long a get may wait
-    /// for a message.
+    /// Sends the request to the queue manager that stores the queue, and returns its response.
+    /// `wait` is how long a get may wait for a message.
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;

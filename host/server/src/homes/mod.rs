@@ -29,15 +29,16 @@ pub(crate) mod forward;
 /// The header that a forwarding manager sets if its client may read a handler's error message.
 const CAUSE: &str = "x-oncue-cause";
 
-/// The maximum size of an explanation from a queue's home, in bytes.
+/// The maximum size of a remote queue manager's response to an `explain` request, in bytes.
 const MAX_EXPLANATION: usize = 256 << 10;
 
-/// The timeout for an explanation from a queue's home. It is longer than the connect timeout and
-/// shorter than a client's timeout.
+/// The timeout for an `explain` request to the remote queue manager that stores the queue. It is
+/// longer than the connect timeout and shorter than a client's timeout.
 const EXPLAIN_TIME: Duration = Duration::from_secs(8);
 
-/// Returns whether another manager forwarded the request for a client whose rights are unknown
-/// here. The header needs no authentication, because it only restricts the response.
+/// Returns whether another queue manager forwarded the request. In that case the original client's
+/// rights are unknown here. Forging the header gains nothing, because it can only restrict the
+/// response.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
@@ -56,15 +57,15 @@ pub(crate) fn name_reply_for(session: &Session, request: &HeaderMap, header: &mu
     }
 }
 
-/// Returns whether an explanation may include a handler's error message. A forwarding queue manager
-/// must request the message explicitly, because older versions would pass it to their clients
-/// without redacting it.
+/// Returns whether the response to an `explain` request may include a handler's error message. A
+/// forwarding queue manager must ask for the message explicitly, because older versions would pass
+/// it to their clients without redacting it.
 pub(crate) fn wants_cause(headers: &HeaderMap) -> bool {
     !is_forwarded(headers) || headers.contains_key(CAUSE)
 }
 
-/// Returns the queue manager to which the request must be forwarded, if the queue's home is not
-/// this manager.
+/// Returns the remote queue manager that stores the request's queue, or `None` if the request
+/// should be handled locally.
 pub(crate) async fn route(
     session: &Session,
     endpoint: Endpoint,
@@ -88,7 +89,8 @@ pub(crate) async fn route(
     }
 }
 
-/// Forwards a request unchanged to the queue's home manager, and returns that manager's response.
+/// Forwards a request unchanged to the remote queue manager that stores the queue, and returns that
+/// manager's response.
 pub(crate) async fn pass_on(
     app: &App,
     session: &Session,
@@ -109,8 +111,8 @@ pub(crate) async fn pass_on(
     answer.unwrap_or_else(|| Ok(StatusCode::NO_CONTENT.into_response()))
 }
 
-/// Forwards a put to the queue's home manager and returns the response. Returns `None` if this
-/// manager must store the message itself.
+/// Forwards a put to the remote queue manager that stores the queue, and returns the response.
+/// Returns `None` if this manager must store the message itself.
 pub(crate) async fn put(
     app: &App,
     session: &Session,
@@ -133,9 +135,9 @@ pub(crate) async fn put(
     forward.send(body, 0).await.map(Some)
 }
 
-/// Fetches a queue's trigger explanation from its home manager, and adds a condition that shows
-/// whether the home is reachable. If the home does not respond, returns the local explanation `own`
-/// with the error.
+/// Asks the remote queue manager that stores a queue to explain why the queue does or does not
+/// start tasks. Adds to the explanation whether that manager is reachable. If it does not respond,
+/// returns the local explanation `own` with the error.
 pub(crate) async fn explain(
     app: &App,
     session: &Session,

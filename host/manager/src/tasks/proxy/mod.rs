@@ -28,7 +28,8 @@ mod uplink;
 
 pub(crate) use uplink::Uplink;
 
-/// A task on a worker.
+/// The session of a task that runs on a worker (a remote machine). It passes the handler's
+/// operations to the host that has the queues.
 pub(crate) struct ProxySession {
     task: Task,
     uplink: Arc<Uplink>,
@@ -58,7 +59,7 @@ struct Received {
 struct Running {
     call: u64,
     question: u64,
-    /// The messages to handle after the current call.
+    /// The prefetched messages that the task handles after the current handler call.
     window: Window,
     speculation: Speculation,
     max_output: Option<u64>,

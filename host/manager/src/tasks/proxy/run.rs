@@ -116,8 +116,9 @@ impl ProxySession {
     }
 }
 
-/// Removes and returns the refusals and notes that the task has collected. Includes the recorded
-/// handler inputs if `with_inputs` is true.
+/// Removes and returns the diagnostics that the task has collected: denied operations, unset
+/// configuration values and the exit status. Includes the recorded handler inputs if `with_inputs`
+/// is true.
 fn observed(task: &Task, with_inputs: bool) -> Option<Observed> {
     let refusals = std::mem::take(&mut *task.notes.refusals.lock());
     let noticed = std::mem::take(&mut *task.notes.noticed.lock());

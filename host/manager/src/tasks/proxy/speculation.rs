@@ -14,17 +14,17 @@ use crate::contract::port::PortError;
 use crate::contract::waiting::until;
 use crate::tasks::task::Task;
 
-/// The maximum number of cached state keys, and the maximum size of one key with its value, in
-/// bytes.
+/// The maximum number of cached state keys. The next constant limits the size of one key with its
+/// value, in bytes.
 const MAX_KNOWN: usize = 256;
 const MAX_KNOWN_BYTES: usize = 4096;
 
-/// The data from which a worker predicts the results of operations instead of waiting for the host.
-/// It is valid for one window of prefetched messages.
+/// The data that lets a remote worker predict the result of a handler's operation instead of
+/// waiting for the host. The data is valid for one window (a batch of prefetched messages).
 #[derive(Default)]
 pub(super) struct Speculation {
     ids: Option<Ids>,
-    /// The bytes that may still be sent without waiting for the host.
+    /// How many more bytes the worker may send in operations whose results it predicts.
     bytes_left: u64,
     /// The value that was last read or written for each state key.
     known: BTreeMap<StateKey, Option<Bytes>>,

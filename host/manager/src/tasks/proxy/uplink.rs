@@ -21,8 +21,8 @@ pub(crate) struct Uplink {
     pub(crate) state: Mutex<Outbox>,
     /// Notified when `send_at` becomes earlier.
     pub(crate) changed: Notify,
-    /// The expiry of the worker's lease, as a reading of `Clock::ran`. Until then, the host does
-    /// not reassign the messages of this worker's tasks.
+    /// The time at which the worker's lease expires, measured with `Clock::ran`. Until then, the
+    /// host does not give this worker's messages to another task.
     lease: AtomicU64,
     /// When the host last responded.
     heard: AtomicU64,
@@ -60,8 +60,9 @@ impl Uplink {
         }
     }
 
-    /// Extends the lease after the host has responded to a request that was sent at `sent`. The
-    /// lease ends a fifth of the timeout early, which leaves calls time to stop.
+    /// Extends the worker's lease after the host has responded to a request that was sent at
+    /// `sent`. The lease lasts four fifths of `timeout`, so handler calls have time to stop before
+    /// the host gives up on the worker.
     pub(crate) fn renew(&self, sent: Millis, timeout: Millis) {
         let mut length = timeout - timeout / 5;
         if canary("worker-outlives-lease") {

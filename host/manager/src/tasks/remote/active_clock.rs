@@ -10,13 +10,14 @@ use crate::contract::clock::Clock;
 
 pub(super) struct ActiveClock {
     clock: Arc<dyn Clock>,
-    /// The maximum interval between clock readings while the host is running, in milliseconds.
+    /// The longest expected interval between two readings of this clock, in milliseconds. A much
+    /// longer gap means that the host was paused.
     period: Millis,
     times: Mutex<Times>,
 }
 
 struct Times {
-    /// The time of the last reading, by `Clock::ran`.
+    /// The value of `Clock::ran` when this clock was last read.
     last_read: Millis,
     elapsed: Millis,
 }
@@ -34,7 +35,8 @@ impl ActiveClock {
         }
     }
 
-    /// Returns how long the host has been running, without its long pauses.
+    /// Returns how long the host has been running, not counting long periods in which its process
+    /// was paused.
     pub(super) fn now(&self) -> Millis {
         let mut times = self.times.lock();
         let ran = self.clock.ran();

@@ -14,15 +14,17 @@ use crate::contract::port::{Got, PortError};
 use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::mode::Mode as _;
 
-/// The maximum number of HTTP requests whose position is tracked. A recording has no room for more.
+/// The maximum number of a handler's HTTP requests whose order is tracked for replay. A recording
+/// cannot hold more requests than this.
 const MAX_REQUESTS: usize = 8192;
 
 /// The maximum length of the description of a refused operation, in bytes.
 const MAX_REFUSAL: u64 = 1024;
 
 impl RemoteTask<'_> {
-    /// Applies the steps of a call, and returns its report and its duration in microseconds.
-    /// Returns `None` if the worker predicted a result wrongly.
+    /// Performs the operations that the worker sends for one handler call. Returns the call's
+    /// report and its duration in microseconds, or `None` if the worker mispredicted an operation's
+    /// result.
     pub(super) async fn apply_call(&mut self) -> Option<(CallReport, u64)> {
         self.expect_within(self.session.spec.attributes.deadline);
         self.request_positions.clear();
@@ -186,8 +188,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Awaits `wait` for as long as the handler on the worker is still waiting. If the worker sends
-    /// another step, the handler's deadline has ended the call, and the wait is abandoned.
+    /// Awaits the result of an operation on behalf of a handler on a worker. Gives up if the worker
+    /// sends anything more for the task, because that means the handler has timed out.
     async fn while_awaited<T>(
         &self,
         wait: impl Future<Output = Result<T, PortError>>,
@@ -227,7 +229,8 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Truncates a worker's report to the limits of a local sandbox, because its texts are stored.
+    /// Truncates the log and error texts in a worker's report to the limits that apply to local
+    /// handlers. The host stores these texts, so their size must be bounded.
     fn bounded(&self, mut report: CallReport) -> CallReport {
         report.fuel = report.fuel.min(MAX_FUEL);
         shorten(&mut report.log_tail, self.max_log());

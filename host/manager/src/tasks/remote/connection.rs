@@ -27,25 +27,27 @@ use crate::tasks::session::TaskSession;
 /// The way in which the host lost a worker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// The worker fell silent, so a message may have crashed it.
+    /// The worker stopped responding. One of the messages that it was handling may have crashed it.
     Silent,
-    /// The worker stopped its tasks itself.
+    /// The worker did not crash: it stopped its tasks in an orderly way.
     Survived,
 }
 
-/// The connection of one worker session. Times are by [`Self::now`].
+/// The host's end of the connection to one worker. All timestamps in it come from [`Self::now`].
 pub(crate) struct Connection {
     pub(crate) name: WorkerName,
     timeout: Millis,
     clock: Arc<dyn Clock>,
     active_clock: ActiveClock,
     state: Mutex<State>,
-    /// Held while waiting for capacity, so that tasks get it in order.
+    /// A lock that a task holds while it waits for space in the send buffer, so that tasks are
+    /// served in arrival order.
     capacity_queue: tokio::sync::Mutex<()>,
     /// Notified when bytes are written or acknowledged, a request arrives, or the connection
     /// closes.
     traffic: Notify,
-    /// Notified when the offer changes, the last task ends, or the connection closes.
+    /// Notified when the worker announces a change in what it can run, its last task ends, or the
+    /// connection closes.
     changed: Notify,
     /// Why the connection was closed. Set while `state` is locked.
     closed: OnceLock<String>,
@@ -54,14 +56,15 @@ pub(crate) struct Connection {
 
 struct State {
     stream: Stream,
-    /// `None` once the connection is closed.
+    /// The worker's registration with the queue manager. `None` once the connection is closed.
     registration: Option<Arc<WorkerSeat>>,
     is_leaving: bool,
     /// The highest request number received so far. `heard` is the time at which that request
     /// arrived.
     number: u64,
     heard: Millis,
-    /// The last time that more data was waiting, in either direction, than fitted in one segment.
+    /// The last time that the connection was congested, meaning that more data was waiting in one
+    /// direction than a single request or response could carry.
     congested: Option<Millis>,
     tasks: BTreeMap<TaskId, Arc<Mailbox>>,
     waiting: BTreeSet<TaskId>,
@@ -95,8 +98,9 @@ impl Connection {
         }
     }
 
-    /// Attaches the worker's registration. Returns a future that forwards the scheduler's commands
-    /// and watches for silence, until the worker is lost or has left.
+    /// Stores the worker's registration in the connection. Returns a future that sends the
+    /// scheduler's commands to the worker and detects a timeout. The future ends when the worker is
+    /// lost or has left.
     pub(crate) fn attach(
         self: &Arc<Self>,
         registration: WorkerSeat,
@@ -201,7 +205,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Responds to a request as soon as there is something to send, or a later request has arrived.
+    /// Responds to a worker's long poll as soon as there is data to send, or a newer poll has
+    /// arrived.
     pub(crate) async fn respond(&self, poll: &Poll) -> Response {
         let is_due = || {
             let state = self.state.lock();
@@ -245,7 +250,8 @@ impl Connection {
         }
     }
 
-    /// Returns the time by the connection's [`ActiveClock`].
+    /// Returns the current time according to the connection's [`ActiveClock`], which skips pauses
+    /// of the host.
     pub(super) fn now(&self) -> Millis {
         self.active_clock.now()
     }
@@ -256,13 +262,14 @@ impl Connection {
         self.state.lock().congested
     }
 
-    /// Returns the extra time allowed for a worker's next step to arrive. It covers one network
-    /// stall in each direction.
+    /// Returns the extra time that the host allows for network delays when it waits for a worker.
+    /// This is twice the worker timeout, enough for one stall in each direction.
     pub(super) fn grace(&self) -> Millis {
         self.timeout.saturating_mul(2)
     }
 
-    /// Counts a repeated join as a sign of life. Returns false if the connection is already closed.
+    /// Resets the worker's timeout when the worker repeats its join request. Returns false if the
+    /// connection is already closed.
     pub(crate) fn renew(&self, rights: &WorkerRights) -> bool {
         let mut state = self.state.lock();
         if let Some(registration) = &state.registration {
@@ -272,8 +279,8 @@ impl Connection {
         !self.is_closed()
     }
 
-    /// Returns how much longer the worker may be silent, or `None` once it is lost. If either side
-    /// is stopping, the connection is closed after its last task.
+    /// Returns the time left until the worker times out, or `None` if the worker is already lost.
+    /// Also closes the connection if the host or the worker is shutting down and no task remains.
     fn time_left(&self, is_stopping: bool) -> Option<Millis> {
         let mut state = self.state.lock();
         let left = state

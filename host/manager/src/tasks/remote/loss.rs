@@ -17,8 +17,9 @@ use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
 
 impl RemoteTask<'_> {
-    /// Undoes the open unit of work. Messages that get no disposition here are released when the
-    /// session finishes.
+    /// Rolls back the task's open unit of work after the host has lost the worker. If the worker
+    /// may have crashed, the messages that it had received are recorded as interrupted. All other
+    /// messages return to their queues when the task ends.
     pub(super) async fn handle_loss(&mut self, loss: Loss, why: &str) {
         let session = self.session;
         self.cost.fuel = session.fuel.load(Ordering::Relaxed);
@@ -59,8 +60,9 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Discards the work of the open unit of work, keeping only its messages and the prefetched
-    /// messages. Returns the messages that the worker had received.
+    /// Discards the uncommitted puts and state changes of the open unit of work. The unit keeps the
+    /// messages that it took, and also takes over the prefetched ones. Returns the messages that
+    /// the worker had received.
     fn undo_all(&self) -> Vec<Arc<Delivered>> {
         let session = self.session;
         let mut unit = session.unit.lock();

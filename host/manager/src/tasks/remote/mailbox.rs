@@ -9,12 +9,14 @@ use crate::contract::exchange::frames::Step;
 use crate::contract::exchange::stream::Violation;
 use crate::contract::waiting::until;
 
-/// The bytes that a task may send beyond its unit's limit, for predictions, logs and a recording.
+/// How many bytes a remote task may have waiting at the host on top of the size limit of a unit of
+/// work. The allowance covers predicted results, logs and a replay recording.
 const SPARE_BYTES: u64 = 128 << 20;
 
-/// The steps of one task that have not been applied yet.
+/// The operations and reports that a worker has sent for one task, and that the host has not
+/// processed yet.
 pub(super) struct Mailbox {
-    /// Notified when the worker's token no longer covers the task.
+    /// Notified when the worker's access token no longer permits it to run this task.
     pub(super) cut_off: Notify,
     pub(super) max_bytes: u64,
     steps: Mutex<Steps>,

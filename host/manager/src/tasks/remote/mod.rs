@@ -33,11 +33,11 @@ mod window;
 
 pub(crate) use connection::{Connection, RemoteHost};
 
-/// The maximum size of an error message or a backtrace from a worker, in bytes. A log may exceed
-/// its own limit by the same amount.
+/// The maximum size of an error message or a backtrace from a worker, in bytes. A handler's log
+/// from a worker may also exceed the log limit by this many bytes.
 const MAX_TEXT: u64 = 64 << 10;
 
-/// A task on a worker.
+/// The host's side of a task that runs on a remote worker.
 struct RemoteTask<'a> {
     session: &'a LiveSession,
     connection: &'a Connection,
@@ -47,7 +47,7 @@ struct RemoteTask<'a> {
     has_started: bool,
     /// The number of the worker's handler call whose operations the host is currently applying.
     call: u64,
-    /// The deadline of the current handler call, by [`Connection::now`].
+    /// The deadline of the current handler call, measured with [`Connection::now`].
     due: Millis,
     /// Whether the worker has requested an operation during the current handler call, which proves
     /// that the call began.
@@ -56,7 +56,8 @@ struct RemoteTask<'a> {
     was_cancelled: bool,
     /// Why the last call failed, if the worker or its link was the cause.
     worker_error: Option<String>,
-    /// For each HTTP request of the handler, how many recorded calls came before it.
+    /// For each HTTP request of the handler, the number of operations that the host had recorded
+    /// before it. This keeps the replay recording in order.
     request_positions: Vec<usize>,
     prefetch: Prefetch,
     cost: TaskCost,
@@ -181,8 +182,9 @@ impl RemoteTask<'_> {
         self.due = (self.connection.now() + time).saturating_add(self.connection.grace());
     }
 
-    /// Returns how long to wait for the next step. A message or a result may be queued on a slow
-    /// link, so congestion extends the wait by up to `task-deadline`.
+    /// Returns how long the host waits for the worker's next operation or report. While the
+    /// connection is congested, data may be delayed in transit, so the wait is extended by up to
+    /// `task-deadline`.
     fn step_timeout(&self) -> Duration {
         let limits = &self.session.spec.attributes;
         let after = |congested| congested + limits.deadline + self.connection.grace();

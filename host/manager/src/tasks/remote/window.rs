@@ -31,13 +31,13 @@ const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
 /// successful window.
 pub(super) const GROWTH: usize = 4;
 
-/// The number of message ids that are reserved beyond the expected need, and the maximum number
-/// sent at once.
+/// The number of extra message ids that are reserved for a worker's puts, beyond the number it is
+/// expected to use. The next constant caps the ids sent at once.
 const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
-/// The number of handler calls and operations for which speculation is disabled after a wrong
-/// prediction.
+/// After a worker mispredicts a result, it may not predict again for this many handler calls and
+/// operations.
 const SPECULATION_PAUSE: u32 = 64;
 
 /// The chunk size in bytes. A larger message body is sent to the worker in chunks of this size.
@@ -50,32 +50,36 @@ const IDLE_WAIT: Duration = Duration::from_millis(10);
 /// size of the next window.
 #[derive(Default)]
 pub(super) struct Prefetch {
-    /// The message of the call that is being applied.
+    /// The id of the message whose handler call the host is currently processing.
     pub(super) current: Option<MessageId>,
     /// The messages that were sent ahead for the following handler calls.
     pub(super) sent: VecDeque<MessageId>,
-    /// The ids that the worker may use for puts. `None` while it must not speculate.
+    /// The message ids that the worker may assign to puts without asking the host. `None` while the
+    /// worker must ask the host for every result.
     pub(super) ids: Option<Ids>,
     /// The number of puts in the current handler call. `recent_puts` counts the puts since message
     /// ids were last sent to the worker.
     pub(super) call_puts: usize,
     pub(super) recent_puts: usize,
-    /// Whether this call has done something that cannot be undone.
+    /// Whether the current handler call has done something that cannot be undone.
     pub(super) is_final: bool,
     side: Option<Side>,
-    /// The highest call number so far.
+    /// The sequence number of the last handler call for which a message was sent to the worker.
     last_number: u64,
     /// The maximum number of messages in the next window. It shrinks when prefetched work is
     /// discarded.
     size: usize,
-    /// The number of calls and operations until speculation resumes (see [`SPECULATION_PAUSE`]).
+    /// The number of handler calls and operations left until the worker may predict results again
+    /// (see [`SPECULATION_PAUSE`]).
     pub(super) speculation_pause: u32,
-    /// Whether this call is a repeat, which must not speculate again.
+    /// Whether the current handler call is being run a second time. If so, the worker must not
+    /// predict results.
     is_repeat: bool,
     has_void_calls: bool,
     last_bytes: u64,
     last_micros: u64,
-    /// The number of calls applied since the last fetch. `applied_micros` is their total time.
+    /// The number of handler calls that the host has processed since it last prefetched messages.
+    /// `applied_micros` is their total duration.
     applied: u64,
     applied_micros: u64,
 }
@@ -88,7 +92,8 @@ impl Prefetch {
         self.size /= 2 * GROWTH;
     }
 
-    /// Discards any results that the worker sends for the rest of the window.
+    /// Cancels the remaining messages that were sent ahead to the worker. Any results that the
+    /// worker reports for them are ignored.
     fn void(&mut self) {
         if !self.sent.is_empty() {
             self.has_void_calls = true;
@@ -177,8 +182,8 @@ fn parcel_bytes(message: &Message) -> u64 {
 }
 
 impl RemoteTask<'_> {
-    /// Returns the maximum number of messages per window. It is 1 during a rollout, where each call
-    /// depends on the previous call's outcome.
+    /// Returns the maximum number of messages to send to a worker at once. It is 1 during a plugin
+    /// rollout, because each call's outcome affects which version gets the next message.
     fn max_window(&self) -> usize {
         let session = self.session;
         match session.pipeline.is_enabled && session.rollout.get().is_none() {
@@ -187,8 +192,9 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Returns whether prefetching may have caused a handler call to time out. This can happen when
-    /// the call's operation has to wait until earlier calls of the window are settled.
+    /// Returns whether prefetching may have caused a handler call to time out. A call for a
+    /// prefetched message can be delayed because the host answers its operations only after it has
+    /// processed all earlier calls.
     fn may_have_timed_out_in_window(&self, report: &CallReport) -> bool {
         let is_late = self.session.outcome(&report.end) == Outcome::PastDeadline;
         is_late && self.has_asked && !self.prefetch.is_final
@@ -242,7 +248,8 @@ impl RemoteTask<'_> {
         Ok(())
     }
 
-    /// Returns the rest of the batch, followed by the prefetched messages.
+    /// Returns the messages to send ahead after `first`: the rest of the current batch, then the
+    /// prefetched messages.
     fn messages_after(&self, first: &Delivered) -> Vec<Arc<Delivered>> {
         let (session, most) = (self.session, self.max_window() - 1);
         let unit = session.unit.lock();
@@ -257,7 +264,8 @@ impl RemoteTask<'_> {
         rest.skip(1).cloned().chain(fetched).take(most).collect()
     }
 
-    /// Builds the parcel for a message. A large body is sent right away, in pieces.
+    /// Converts a message to the form in which it is sent to a worker. A large body is not
+    /// included, but is sent immediately in separate chunks.
     pub(super) async fn pack(&self, delivered: &Delivered) -> Result<Parcel, PortError> {
         let (session, message) = (self.session, &delivered.message);
         let size = message.body.len();
@@ -287,9 +295,12 @@ impl RemoteTask<'_> {
         })
     }
 
-    /// Reserves new message ids for the worker's puts, if the worker may speculate. An id also
-    /// determines a message's position in its queue. It must therefore be allocated after every
-    /// event that can cause the put, namely the window's messages and the host's last reply.
+    /// Reserves new message ids that the worker can assign to puts without asking the host. Returns
+    /// `None` if the worker may not predict results.
+    ///
+    /// Ids determine the order of messages in a queue, and a put must sort after whatever caused
+    /// it. The ids are therefore reserved anew for each window of messages and each reply to the
+    /// worker.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
         let (spec, prefetch) = (&self.session.spec, &mut self.prefetch);
         let left = prefetch.ids.take();

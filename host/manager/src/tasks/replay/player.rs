@@ -26,11 +26,12 @@ const MAX_PUT_BYTES: usize = 4 << 10;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// The position in the recorded readings of one clock.
+/// Tracks how many of one clock's recorded readings the replay has used.
 #[derive(Clone, Copy, Default)]
 struct ClockPosition {
     next: usize,
-    /// The last recorded reading that was returned, and the real clock's reading at that time.
+    /// A pair of readings, recorded and real, from which the time is extrapolated once the recorded
+    /// readings run out.
     anchor: Option<(u64, u64)>,
     /// Whether the handler read the clock more often than was recorded.
     is_overrun: bool,
@@ -47,7 +48,7 @@ pub(super) struct Player {
     /// Whether an operation that may have waited in the original call returned immediately in the
     /// replay.
     pub(super) has_skipped_wait: bool,
-    /// The state as the replay has seen or committed it, by stored key.
+    /// The state values that the replay has read or committed, indexed by their key in the store.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
     puts: Vec<(QueueName, Bytes)>,
     difference: Option<Difference>,
@@ -73,7 +74,8 @@ impl Player {
         }
     }
 
-    /// Reports the result of the replay. A task that was lost has none.
+    /// Sends the result of the replay to the waiting caller. Sends nothing if the task ended before
+    /// the replay had an outcome.
     pub(super) fn finish(&mut self, cost: TaskCost) {
         if let (Some(done), Some(end)) = (self.done.take(), self.end.take()) {
             // The caller may have stopped waiting.
@@ -87,7 +89,8 @@ impl Player {
         }
     }
 
-    /// Returns the index of the first unused recorded result for a call equal to `call`.
+    /// Returns the index of the first recorded operation that equals `call` and has not been
+    /// replayed yet.
     pub(super) fn find(&self, call: &Call) -> Option<usize> {
         (self.first_unused..self.used.len())
             .find(|at| !self.used[*at] && self.recording.calls[*at].call == *call)
@@ -142,8 +145,8 @@ impl Player {
         }
     }
 
-    /// Returns the next recorded reading. After the last one, the clock continues at the pace of
-    /// `real`.
+    /// Returns the clock's next recorded reading. Once the recorded readings run out, the returned
+    /// time advances at the same rate as the real clock, `real`.
     pub(super) fn read(&mut self, clock: GuestClock, real: u64) -> u64 {
         let position = &mut self.clocks[clock as usize];
         if let Some(reading) = self.recording.clocks.of(clock).get(position.next) {
@@ -177,7 +180,8 @@ impl Player {
         self.more_random.fill(more);
     }
 
-    /// Returns the inputs that the handler did not get as recorded.
+    /// Returns the inputs that differed between the replay and the original run, such as random
+    /// bytes or skipped waits.
     fn altered_inputs(&self) -> Vec<AlteredInput> {
         let mut altered = Vec::new();
         // A recording does not say where each draw began, so one more draw shifts all later ones.
@@ -196,9 +200,9 @@ impl Player {
         altered
     }
 
-    /// Records the outcome of the replayed call. If the handler succeeded without getting any
-    /// message of the failed unit of work, the success proves nothing, so the replay counts as
-    /// diverged.
+    /// Records the outcome of the replayed handler call. If the handler succeeded but never got a
+    /// message on which the original run failed, the success proves nothing. The replay is then
+    /// reported as diverged from the recording.
     pub(super) fn ended(&mut self, end: &CallEnd) {
         self.differs(None);
         let entries = || self.recording.calls.iter().zip(&self.used);

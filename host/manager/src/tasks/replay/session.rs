@@ -55,7 +55,7 @@ impl ReplaySession {
         self.player.lock().take(&call)
     }
 
-    /// Ends the replay at a call for which no result was recorded.
+    /// Ends the replay because the handler attempted an operation that is not in the recording.
     pub(crate) fn unanswered(&self, call: &Call) -> PortError {
         let hint = if matches!(call, Call::State { .. }) {
             "; give one with --state KEY=VALUE"
@@ -74,7 +74,8 @@ impl ReplaySession {
         PortError::Cut(reason)
     }
 
-    /// Returns the recorded result of a call, unless `access` shows that its grant is missing.
+    /// Returns the recorded result of an operation. Fails instead if `access`, the result of
+    /// checking the handler's current grants, denies the operation.
     async fn replayed(
         &self,
         call: &Call,
@@ -93,7 +94,8 @@ impl ReplaySession {
         }
     }
 
-    /// Replaces the open unit of work with an empty one, and returns it. It is never committed.
+    /// Replaces the open unit of work with an empty one, and returns the old unit. A replay never
+    /// commits it to the store.
     fn take_unit(&self) -> OpenUnit {
         let mut unit = self.task.unit.lock();
         let next = OpenUnit::new(unit.owner);

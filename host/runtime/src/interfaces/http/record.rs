@@ -142,8 +142,9 @@ impl Body for NotedBody {
     }
 }
 
-/// Records the part of an unread response body that has already arrived. A handler often fails on
-/// the status alone, but its corrected version may read the body during a replay.
+/// Adds the part of an unread response body that has already arrived to the replay recording. A
+/// handler often fails on the status code without reading the body, but a fixed version of the
+/// handler may read the body when the call is replayed.
 impl Drop for NotedBody {
     fn drop(&mut self) {
         if self.is_read {

@@ -94,7 +94,8 @@ fn headers(pairs: &[(String, Blob)]) -> Option<HeaderMap> {
 struct RecordedBody {
     pieces: VecDeque<(Instant, Bytes)>,
     end: BodyEnd,
-    /// The time at which to time out, if the recorded body stalled.
+    /// The time at which reading the body times out, if the body stopped arriving in the recorded
+    /// run.
     times_out: Instant,
     timer: Pin<Box<Sleep>>,
     session: Arc<TaskSession>,

@@ -118,7 +118,8 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Builds the candidate for an archived version.
+    /// Builds a plugin's desired state from an archived version instead of from the plugins
+    /// directory.
     pub(crate) fn kept(plugin: &PluginName, version: &ArchivedVersion) -> Candidate {
         let read = |text: &String, source_name: &str| {
             ManifestFile::read(text.as_bytes(), source_name, plugin)
@@ -132,9 +133,9 @@ impl Candidate {
         Self::new(plugin, file, component, beside.as_ref(), embedded.as_ref())
     }
 
-    /// Returns a copy of this candidate that refers to an archived version of the component. The
-    /// archived version's embedded manifest replaces the current embedded manifest. A separate
-    /// manifest file still applies.
+    /// Returns the plugin's desired state for running an archived version. It uses the manifest
+    /// embedded in that version instead of the one embedded in the current file. A separate
+    /// manifest file overrides both.
     pub(crate) fn with_version(
         &self,
         plugin: &PluginName,
@@ -182,7 +183,8 @@ impl Candidate {
         }
     }
 
-    /// Describes which manifest is in effect. Returns `None` if the component embeds no manifest.
+    /// Returns a description of which manifest is in effect: the one embedded in the component, or
+    /// a file that overrides it. Returns `None` if the component embeds no manifest.
     pub(crate) fn packed_fact(&self) -> Option<String> {
         let Self {
             file, source_name, ..
@@ -373,9 +375,9 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<S
     derived
 }
 
-/// Returns the new plugins whose component or manifest is still being written. While another
-/// plugin's manifest is being written, new components are omitted, because that manifest may refer
-/// to them.
+/// Returns the new plugins whose component or manifest is still being written. A new component is
+/// left out while any other plugin's manifest is being written, because it may turn out to belong
+/// to that plugin.
 fn arriving(
     files: &BTreeMap<String, FileState>,
     unsettled: &BTreeSet<String>,

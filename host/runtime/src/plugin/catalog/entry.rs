@@ -20,10 +20,11 @@ use super::{Action, PINNED, RollbackId, ServingState, Update, Version};
 /// is not sent again until the next retry.
 const MAX_REFUSALS: usize = 4;
 
-/// The state of the check that loads and smoke-tests a version.
+/// The progress of loading and smoke-testing one plugin version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum VersionCheck {
-    /// The check is queued or running. `before` is the reason why an earlier attempt was deferred.
+    /// The plugin version is waiting to be loaded and tested, or is being tested now. `before` is
+    /// the error from an earlier attempt that failed because of a host problem.
     Asked { before: Option<String> },
     /// The version loaded successfully and can run tasks.
     Passed(Passed),
@@ -64,11 +65,13 @@ pub(super) struct RefusedUpdate {
 pub(super) struct PendingRollback {
     pub(super) id: RollbackId,
     pub(super) component: Digest,
-    /// The previous pin, which is restored if the rollback fails.
+    /// The version pin that was in effect before the rollback. It is restored if the rollback
+    /// fails.
     pub(super) before: Option<Pin>,
 }
 
-/// Filters a version's display details, removing those that describe a rollback or rollout.
+/// Returns a plugin version's status details, without the temporary ones that describe a rollback
+/// or rollout.
 fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
     let lasts = |fact: &&(String, String)| fact.0 != PINNED && fact.0 != NEXT_UNGUARDED;
     facts.iter().filter(lasts).cloned().collect()
@@ -97,16 +100,18 @@ pub(super) struct PluginEntry {
     pub(super) checks: BTreeMap<Key, VersionCheck>,
     /// The last update that the manager accepted.
     pub(super) published: Option<Update>,
-    /// The queues that the manager has bound to this plugin.
+    /// The queues that the manager has assigned to this plugin.
     pub(super) bound: BTreeSet<QueueName>,
     pub(super) waiting: Option<PendingRollback>,
     pub(super) refusals: Vec<RefusedUpdate>,
-    /// The last refusal that was logged, so that retries do not repeat the warning.
+    /// The manager's last reason for rejecting an update. It is kept so that retries do not log the
+    /// same warning again.
     last_denial: Option<String>,
     /// Whether an archived version may run if the plugin's file is invalid. This fallback applies
     /// only just after start-up.
     pub(super) may_restore: bool,
-    /// The value of `rollout.share` that overrides the manifest's, if there is one.
+    /// An operator's override of the manifest's `rollout.share` (the percentage of messages that go
+    /// to a new version), if there is one.
     pub(super) share: Option<u8>,
 }
 
@@ -127,8 +132,8 @@ impl PluginEntry {
         }
     }
 
-    /// Returns the key of the version that should be active. This is the pinned version if there is
-    /// one, and otherwise the version in the plugins directory.
+    /// Returns the digests that identify the plugin version that should run. This is the version in
+    /// the plugins directory, unless a rollback or rollout has pinned an older one.
     pub(super) fn key(&self, plugin: &PluginName) -> Option<Key> {
         let wanted = self.effective(plugin)?;
         let component = match self.pin() {
@@ -141,8 +146,8 @@ impl PluginEntry {
         })
     }
 
-    /// Returns the plugin's desired state with any pin applied. A pinned version's embedded
-    /// manifest replaces the manifest embedded in the current file.
+    /// Returns the plugin's desired state, taking into account a rollback or rollout that has
+    /// pinned an older version. In that case the older version's embedded manifest is used.
     pub(super) fn effective(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
         let wanted = self.wanted.as_ref()?;
         let pinned = self.pin().and_then(|pin| {
@@ -155,7 +160,8 @@ impl PluginEntry {
         })
     }
 
-    /// Returns the pin of a rollback or rollout, if it applies to the current component file.
+    /// Returns the record of the rollback or rollout that keeps an older version running, if it
+    /// still applies to the current component file.
     pub(super) fn pin(&self) -> Option<&Pin> {
         let file = self.wanted.as_ref().and_then(Candidate::digest)?;
         let pin = self.record.pin.as_ref();
@@ -225,7 +231,8 @@ impl PluginEntry {
         self.published = Some(update);
     }
 
-    /// Records that an archived version is now active because the plugin's file is invalid.
+    /// Records that the host has fallen back to an archived version because the plugin's file is
+    /// invalid.
     fn adopt(&mut self, version: &Version, update: &Update) {
         let kept = self
             .record
@@ -244,7 +251,8 @@ impl PluginEntry {
         });
     }
 
-    /// Moves the active version to the front of the version history, unless it is pinned.
+    /// Records the active version as the newest in the plugin's history, unless a rollback or
+    /// rollout is in effect.
     fn remember(&mut self, component: Digest) {
         self.last_denial = None;
         if self.is_pinned() {
@@ -277,15 +285,16 @@ impl PluginEntry {
         actions
     }
 
-    /// Returns whether the oldest archived version may be evicted. It is kept if it is pinned or is
-    /// the plugin's only version.
+    /// Returns whether the plugin's oldest archived version may be deleted. It must be kept if a
+    /// rollback or rollout uses it, or if it is the only version.
     pub(super) fn can_evict(&self) -> bool {
         let versions = &self.record.versions;
         let last = versions.last().map(|version| &version.component);
         versions.len() > 1 && self.record.pin.as_ref().map(|pin| &pin.component) != last
     }
 
-    /// Clears the manager's refusals and marks deferred checks as due, so that both are retried.
+    /// Schedules a retry of the updates that the manager rejected, and of the version checks that
+    /// failed because of a host problem.
     pub(super) fn retry(&mut self) {
         self.refusals.clear();
         for check in self.checks.values_mut() {
@@ -295,7 +304,7 @@ impl PluginEntry {
         }
     }
 
-    /// Records that a check of the version has been requested.
+    /// Records that this plugin version has been queued for loading and smoke-testing.
     pub(super) fn ask(&mut self, key: &Key) {
         let before = match self.checks.remove(key) {
             Some(VersionCheck::Deferred { reason, .. }) => Some(reason),

@@ -164,8 +164,8 @@ pub(crate) struct Catalog {
     entries: BTreeMap<PluginName, PluginEntry>,
     /// The stored histories of plugins whose files have not been seen since start-up.
     records: BTreeMap<PluginName, Record>,
-    /// The version pins that were read from the store and have not yet been compared with their
-    /// plugins' files.
+    /// The rollbacks and rollouts that were read from the store at start-up. Each waits here until
+    /// its plugin's file has been read.
     stored_pins: BTreeMap<PluginName, Pin>,
     /// The files with invalid plugin names for which a warning has been logged.
     misnamed: BTreeSet<String>,
@@ -480,9 +480,11 @@ impl Catalog {
             .collect()
     }
 
-    /// Evicts one entry from the version archive to free disk space. It prefers the oldest version
-    /// of the plugin with the longest history. Otherwise it evicts a plugin whose files have not
-    /// been seen since start-up. Returns `None` if nothing can be evicted.
+    /// Removes one item from the archive of old plugin versions to free disk space. Returns `None`
+    /// if nothing can be removed.
+    ///
+    /// The first choice is the oldest version of the plugin that has the most versions. The second
+    /// is the whole history of a plugin whose files have not been seen since start-up.
     pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries

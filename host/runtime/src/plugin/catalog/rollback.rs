@@ -98,8 +98,8 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Removes the plugin's pin if its component file has changed. Also fails a pending rollback if
-    /// the target version cannot run.
+    /// Ends the plugin's rollback if its component file has been replaced or removed. Also fails a
+    /// requested rollback if the older version cannot run.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -139,7 +139,8 @@ impl PluginEntry {
         actions
     }
 
-    /// Removes the pin, and makes the pinned version the newest in the history.
+    /// Ends a rollback or rollout, and records the version that it kept running as the newest in
+    /// the plugin's history.
     fn unpin(&mut self) {
         let Some(pin) = self.record.pin.take() else {
             return;

@@ -23,8 +23,9 @@ pub(crate) enum Next {
     TakenBack(String),
 }
 
-/// Rollout decisions. Each method returns an updated version history without applying it. The
-/// caller writes that history to disk and then passes it to [`Self::set_record`].
+/// The methods that decide the outcome of a plugin rollout. Each returns an updated version history
+/// without applying it. The caller writes that history to disk and then passes it to
+/// [`Self::set_record`].
 impl Catalog {
     /// Sets the operator's override of the manifest's `rollout.share`. Called when a new version
     /// has passed its smoke test.
@@ -34,8 +35,9 @@ impl Catalog {
         }
     }
 
-    /// Adds the rollout's stored counters and the version pin to an update. This is done just
-    /// before publishing, so that a change in only these values does not cause an update.
+    /// Adds the plugin's rollout counters and its pinned version to an update for the manager. They
+    /// are added last, just before sending, so that a change in only these values does not trigger
+    /// an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
         if update.state != ServingState::Removed {
             update.pin = self.pin_to_store(&update.plugin);
@@ -49,8 +51,9 @@ impl Catalog {
         update
     }
 
-    /// Returns the plugin's version history with the manager's rollout report applied. Returns
-    /// `None` if the report is outdated or changes nothing.
+    /// Returns a copy of the plugin's version history, updated with the rollout counters and
+    /// verdict that the manager reported. Returns `None` if the report is outdated or changes
+    /// nothing.
     pub(crate) fn reported(&self, report: RolloutReport) -> Option<Record> {
         let entry = self.entries.get(&report.plugin)?;
         let is_open = entry.rollout()?.taken_back.is_none();
@@ -151,8 +154,9 @@ impl PluginEntry {
         self.pin()?.rollout.as_deref()
     }
 
-    /// Returns whether the operator may promote the version in the plugins directory. This is
-    /// allowed during a rollout, and after a rollback to a version that cannot be loaded.
+    /// Returns whether an operator may promote the version in the plugins directory, making it the
+    /// active one. This is allowed during a rollout. It is also allowed after a rollback, if the
+    /// older version cannot be loaded.
     pub(super) fn can_be_promoted(&self, plugin: &PluginName) -> bool {
         let pinned_has_failed = || {
             let check = self.key(plugin).and_then(|key| self.checks.get(&key));
@@ -168,7 +172,8 @@ impl PluginEntry {
         self.rollout().is_some() || (self.is_pinned() && pinned_has_failed())
     }
 
-    /// Returns the key of the version in the plugin's files, ignoring any pin.
+    /// Returns the digests of the plugin's current component and manifest files, ignoring any
+    /// rollback or rollout.
     pub(super) fn file_key(&self) -> Option<Key> {
         let wanted = self.wanted.as_ref()?;
         Some(Key {
@@ -177,8 +182,9 @@ impl PluginEntry {
         })
     }
 
-    /// Starts a rollout by pinning the current version, if a new version has passed its check and
-    /// `rollout.share` is above 0.
+    /// Starts a gradual rollout if a new plugin version has passed its smoke test and
+    /// `rollout.share` is above 0. The current version is pinned, so that it keeps running
+    /// alongside the new one.
     pub(super) fn begin_rollout(&mut self, plugin: &PluginName) -> Option<Action> {
         let key = self.file_key()?;
         let has_passed = matches!(self.checks.get(&key), Some(VersionCheck::Passed(_)));
@@ -218,9 +224,10 @@ impl PluginEntry {
         Some(Action::Remember(plugin.clone(), self.record.clone()))
     }
 
-    /// Combines the load results of the pinned version and of the new version in the plugins
-    /// directory. Returns the plugin's overall status, the rollout's state, and a job if the new
-    /// version still needs to be checked.
+    /// Determines the status of a plugin that has two versions: an older one that a rollout or
+    /// rollback keeps running, and a new one in the plugins directory. Returns the plugin's overall
+    /// status, the new version's state, and a job if the new version must still be loaded and
+    /// tested.
     pub(super) fn with_next(
         &self,
         plugin: &PluginName,

@@ -7,8 +7,8 @@ use super::super::archive::Record;
 use super::{Candidate, Catalog, Component, PluginEntry};
 
 impl Catalog {
-    /// Records that `file` has been incomplete for a long time. A plugin that needs this file falls
-    /// back to its archived version, if its files have not been read since start-up.
+    /// Records that `file` has been partly written for a long time. If a plugin has been waiting
+    /// for this file since the host started, the plugin runs its last archived version instead.
     pub(crate) fn stalled(&mut self, file: &str) {
         let unread = self
             .entries
@@ -29,7 +29,8 @@ impl Catalog {
         }
     }
 
-    /// Returns the plugin's desired state from before the restart, if `file` belongs to the plugin.
+    /// Rebuilds the plugin's desired state from its newest archived version. Returns `None` if
+    /// `file` is not one of the plugin's files.
     fn remembered(&self, plugin: &PluginName, record: &Record, file: &str) -> Option<Candidate> {
         let version = record.versions.first()?;
         let manifest = format!("{plugin}.toml");

@@ -15,14 +15,14 @@ use super::entry::PluginEntry;
 use super::{Action, Catalog};
 
 impl Catalog {
-    /// Sets the version pins that were read from the store at start-up. Call this before any plugin
-    /// file is passed to the catalog.
+    /// Sets the rollbacks and rollouts that were read from the store at start-up. Call this before
+    /// any plugin file is passed to the catalog.
     pub(crate) fn set_stored_pins(&mut self, pins: BTreeMap<PluginName, Pin>) {
         self.stored_pins = pins;
     }
 
-    /// Returns the plugin's version pin in the form that is saved in the store. A rollout's
-    /// counters are omitted because they change constantly.
+    /// Returns the plugin's current rollback or rollout in the form that is saved in the store. A
+    /// rollout's counters are omitted because they change constantly.
     pub(super) fn pin_to_store(&self, plugin: &PluginName) -> Option<Pin> {
         let entry = self.entries.get(plugin)?;
         let mut pin = self
@@ -36,8 +36,8 @@ impl Catalog {
         Some(pin)
     }
 
-    /// Copies the plugin's pin from the store into its local version history, if the history lacks
-    /// it. Does nothing until the plugin's file has been read.
+    /// Copies a rollback or rollout that is saved in the store into the plugin's version history on
+    /// disk, if it is missing there. Does nothing until the plugin's file has been read.
     pub(super) fn adopt_stored_pin(&mut self, plugin: &PluginName) -> Option<Action> {
         let entry = self.entries.get_mut(plugin)?;
         let file = entry.wanted.as_ref()?.digest()?;
@@ -51,8 +51,9 @@ impl Catalog {
 }
 
 impl PluginEntry {
-    /// Returns whether the local version history lacks a rollback or rollout from the store that
-    /// keeps the version `file` from becoming active.
+    /// Returns whether the rollback or rollout saved in the store, `stored`, is missing from the
+    /// local version history and still applies. `file` is the digest of the plugin's current
+    /// component file.
     fn lacks(&self, stored: &Pin, file: &Digest) -> bool {
         let newest = self.record.versions.first();
         let has_served = newest.is_some_and(|version| version.component == *file);

@@ -13,7 +13,8 @@ use super::entry::{GoodVersion, Passed, PluginEntry, RefusedUpdate, VersionCheck
 use super::rollout::Next;
 use super::{CheckJob, NEXT_VERSION, PINNED, ServingState, Update, Version};
 
-/// The next steps for one plugin: an update to publish and checks to run.
+/// The next steps for one plugin: a status update to send to the manager, and versions to load and
+/// test.
 pub(super) struct Target {
     /// The update to publish, or `None` if there is nothing to report yet.
     pub(super) update: Option<Update>,
@@ -119,8 +120,8 @@ impl PluginEntry {
         target
     }
 
-    /// Returns a status detail with a warning if the rollout's new version has toolchain defects
-    /// that the host cannot guard against.
+    /// Returns a warning for the plugin's status if the version being rolled out was built by a
+    /// toolchain with defects that the host cannot work around.
     fn next_unguarded(&self) -> Option<(String, String)> {
         let VersionCheck::Passed(next) = self.checks.get(&self.file_key()?)? else {
             return None;
@@ -129,8 +130,9 @@ impl PluginEntry {
         Some((NEXT_UNGUARDED.to_owned(), warning.clone()))
     }
 
-    /// Returns an update that reports the component as still being written and leaves the
-    /// definitions unchanged. Returns `None` if that update was already published or refused.
+    /// Returns a status update for a plugin whose component file is still being written. The update
+    /// changes no definitions. Returns `None` if the manager has already accepted or rejected the
+    /// same update.
     pub(super) fn arriving(&self, plugin: &PluginName) -> Option<Update> {
         let mut update = self.update(plugin, ServingState::Compiling, None);
         if self.wanted.is_none() {
@@ -140,7 +142,8 @@ impl PluginEntry {
         (!is_refused && self.is_new_state(&update)).then_some(update)
     }
 
-    /// Returns the last published update, extended to report that another version is being checked.
+    /// Returns a copy of the plugin's last status update, with an added note that a new version is
+    /// being compiled.
     fn interim(&self) -> Option<Update> {
         let published = self.published.as_ref();
         let mut update = published
@@ -157,8 +160,8 @@ impl PluginEntry {
         (!is_refused).then_some(update)
     }
 
-    /// Returns a target that publishes `update`. If the manager has already refused that update,
-    /// the target quarantines the plugin instead.
+    /// Returns a plan to send `update` to the manager. If the manager has already rejected that
+    /// update, the plan is to quarantine the plugin instead.
     fn unless_refused(
         &self,
         plugin: &PluginName,
@@ -178,8 +181,9 @@ impl PluginEntry {
         }
     }
 
-    /// Returns the next steps for a plugin whose files cannot run. If `unbound` is true, the plugin
-    /// is also not bound to its queues.
+    /// Returns the next steps for a plugin whose current files cannot run. An earlier good version
+    /// keeps running if there is one. If there is none and `unbound` is true, the plugin also gives
+    /// up its queues.
     fn refused(
         &self,
         plugin: &PluginName,

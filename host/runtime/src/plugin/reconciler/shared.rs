@@ -10,8 +10,8 @@ use crate::plugin::scan::classify;
 use crate::plugin::shared::SharedPlugins;
 use crate::plugin::signatures::SUFFIX;
 
-/// Maps each shared file that the catalog knows to the digests of its contents and signature.
-/// `None` means that the file must be read again.
+/// The shared plugin files that have been read so far, by name. Each maps to the digests of its
+/// contents and of its signature, or to `None` if it must be read again.
 pub(super) type Taken = BTreeMap<String, Option<(Digest, Option<Digest>)>>;
 
 impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {

@@ -22,11 +22,11 @@ pub(super) enum Found {
     Running,
     /// The host saw the file being rewritten, possibly with the same bytes.
     Rewritten,
-    /// The host found this state at start-up. The directory may be new, or from an old image or
-    /// backup.
+    /// The local file was already in this state when the host started. It may be out of date,
+    /// because the directory may be new or come from an old image or backup.
     AtStart,
-    /// The host found this state at start-up in a read-only directory that contains files. Such a
-    /// directory is treated as a deliberate deployment.
+    /// The local file was already in this state when the host started, and its directory is
+    /// read-only and not empty. Such a directory is treated as a deliberate deployment.
     Deployed,
 }
 
@@ -34,8 +34,9 @@ pub(super) enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Newer,
-    /// The local file is an earlier version of the shared file. It replaces the shared file only if
-    /// another local file of the same plugin is newer.
+    /// The local file matches an earlier version of the shared file. On its own it is treated as
+    /// stale. It replaces the shared file only when another file of the same plugin has a local
+    /// change to upload.
     Earlier,
     /// Another host changed the file first.
     Conflict,

@@ -41,7 +41,8 @@ pub trait FileStore: Send {
     fn report(&mut self, trouble: Option<String>);
 }
 
-/// A new listing of shared plugin files, with the preconditions for writing it.
+/// A new version of the list of shared plugin files, with the preconditions for writing it to the
+/// database.
 #[derive(Debug)]
 pub struct NewListing<'a> {
     pub bytes: &'a [u8],
@@ -49,7 +50,8 @@ pub struct NewListing<'a> {
     pub needs: Vec<&'a str>,
     /// The revision that must still be current for the write to succeed.
     pub replaces: &'a str,
-    /// The digests that were uploaded for this listing, which must still be in the database.
+    /// The digests of the files that were just uploaded for this list. The write succeeds only if
+    /// they are still in the database.
     pub uploaded: Vec<&'a str>,
     /// Whether the write requires this host to be the store's owner.
     pub as_owner: bool,

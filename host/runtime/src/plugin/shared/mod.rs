@@ -57,13 +57,15 @@ pub(super) struct View {
 
 #[derive(Default)]
 struct State {
-    /// The number of requests for a synchronisation round. A round satisfies all earlier requests.
+    /// A counter of the requests to synchronise with the database. One synchronisation pass
+    /// satisfies all requests made before it began.
     asked: u64,
     answered: u64,
     terms: u64,
     /// The callback that wakes the plugin catalog. It is set while this host owns the store.
     catalog: Option<Hint>,
-    /// Whether the version archive may have changed since the last round.
+    /// Whether the archive of old plugin versions may have changed since it was last synchronised
+    /// with the database.
     is_touched: bool,
     is_stopped: bool,
 }
@@ -71,8 +73,8 @@ struct State {
 /// The state that a host's threads share to synchronise plugin files with the database.
 pub struct SharedPlugins {
     pub(super) contents: Contents,
-    /// The current snapshot of the shared plugin files. Holding this lock prevents the deletion of
-    /// the local copies that the snapshot refers to.
+    /// The current snapshot of the shared plugin files. While this lock is held, the local copies
+    /// of the files in the snapshot cannot be deleted.
     pub(super) view: Mutex<Arc<View>>,
     state: Mutex<State>,
     changed: Condvar,
@@ -187,7 +189,8 @@ impl SharedPlugins {
         self.catch_up_unless(|| stopping.load(Ordering::Relaxed));
     }
 
-    /// Marks the version archive as changed, so that the next round uploads it.
+    /// Marks the archive of old plugin versions as changed, so that the next synchronisation
+    /// uploads it to the database.
     pub(super) fn touch(&self) {
         self.state.lock().is_touched = true;
     }

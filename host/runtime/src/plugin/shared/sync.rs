@@ -33,14 +33,15 @@ pub(super) struct Synchronizer {
     kept: PathBuf,
     listing: Listing,
     revision: String,
-    /// The last revision of the listing whose files this host has downloaded.
+    /// The latest revision of the shared file list for which this host has downloaded the files.
     fetched: Option<String>,
     seen: BTreeMap<String, Seen>,
-    /// The term as store owner in which this host last initialised its version archive from the
-    /// database.
+    /// The sequence number of this host's current period as the store's owner, or `None` if it is
+    /// not the owner. When the number changes, the local archive of plugin versions is reloaded
+    /// from the database.
     term: Option<u64>,
-    /// Files that are missing or damaged in the database. They are requested again at the next
-    /// revision.
+    /// The digests of the files that are missing or damaged in the database. The host tries to
+    /// download them again when the shared file list changes.
     lost: BTreeSet<Digest>,
     /// The files that could not be written to the plugins directory since the last retry, with the
     /// reasons.
@@ -142,8 +143,8 @@ impl Synchronizer {
             .collect()
     }
 
-    /// Runs one round of synchronisation. While this host is the owner, the first argument is the
-    /// number of its ownership term.
+    /// Synchronises this host's plugin files with the database once. `term` is the sequence number
+    /// of this host's current period as the store's owner, or `None` if it is not the owner.
     pub(super) fn round(&mut self, term: Option<u64>, is_touched: bool) -> io::Result<()> {
         let expected = self.seen.iter().filter(|(_, seen)| seen.local.is_some());
         let looked = self.local.scan(expected.map(|(name, _)| name));
@@ -214,8 +215,9 @@ impl Synchronizer {
         Ok(())
     }
 
-    /// Returns the names of the files that can be compared now, skipping plugins with an incomplete
-    /// or unreadable file.
+    /// Returns the names of the plugin files that are ready to be compared with their copies in the
+    /// database. If one file of a plugin is incomplete or unreadable, all of that plugin's files
+    /// are left out.
     fn names(&self) -> BTreeSet<String> {
         let held = self.local.held();
         let is_free = |name: &&String| {

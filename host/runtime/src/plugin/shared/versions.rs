@@ -26,8 +26,9 @@ pub(super) fn is_kept_path(path: &str) -> bool {
         || component(path.strip_suffix(SUFFIX).unwrap_or(path)).is_some()
 }
 
-/// Returns the digest of each file in the version archive. Version histories are listed before
-/// components, so that every component that a listed history refers to is included.
+/// Returns the digest of each file in the archive of old plugin versions. The history files are
+/// read before the components. A history file that is written during the scan therefore cannot
+/// refer to a component that the result lacks.
 pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
     let mut all = BTreeMap::new();
     for part in [RECORDS, ""] {

@@ -16,11 +16,12 @@ use super::super::binary::Binary;
 /// The multiplier of the xorshift64* generator behind `Math.random`.
 const XORSHIFT_MULTIPLIER: i64 = 0x2545_f491_4f6c_dd1d;
 
-/// The bits of the double 1.0, with which `Math.random` converts its result.
+/// The bit pattern of the `f64` value 1.0. QuickJS's `Math.random` uses this constant to turn
+/// random bits into a float.
 const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
 
-/// The maximum number of callers for a function to count as a promise-specific helper.
-/// General-purpose helpers have a dozen or more callers.
+/// The maximum number of callers that a QuickJS function may have and still be considered specific
+/// to promises. General-purpose helper functions have a dozen or more callers.
 const MAX_HELPER_CALLERS: usize = 8;
 
 /// The imports and functions of the QuickJS runtime module.
@@ -92,16 +93,18 @@ impl<'a> Runtime<'a> {
         only(candidates.filter(|it| it.marks.selects_promise_state)).map(|it| it.index)
     }
 
-    /// Finds the QuickJS function `JS_EnqueueJob` among the callees of the function `settle`.
-    /// Returns `None` if the build inlined it.
+    /// Finds the QuickJS function `JS_EnqueueJob` among the functions that
+    /// `fulfill_or_reject_promise` calls. `settle` is the index of the latter. Returns `None` if
+    /// the compiler inlined the call.
     pub(super) fn enqueue(&self, settle: u32) -> Option<u32> {
         let helpers = self.promise_helpers(settle);
         let candidates = self.with_signature(&[I32, I32, I32, I32], &[I32]);
         only(candidates.filter(|it| helpers.contains(&it.index))).map(|it| it.index)
     }
 
-    /// Finds the QuickJS function `perform_promise_then`. It is identified by calling the same
-    /// helper as the function `settle`.
+    /// Finds the QuickJS function `perform_promise_then`. It is recognised by its signature, and by
+    /// calling a helper that `fulfill_or_reject_promise` also calls. `settle` is the index of the
+    /// latter.
     pub(super) fn then(&self, settle: u32) -> Option<u32> {
         let helpers = self.promise_helpers(settle);
         let candidates = self.with_signature(&[I32, I64, I32, I32], &[I32]);
@@ -129,7 +132,8 @@ impl<'a> Runtime<'a> {
         })
     }
 
-    /// Returns the callees of `settle` that few other functions call.
+    /// Returns the promise-specific helper functions: those that the function with index `settle`
+    /// calls, and that few other functions call.
     fn promise_helpers(&self, settle: u32) -> BTreeSet<u32> {
         let settle = self.functions.iter().filter(|it| it.index == settle);
         let callees = settle.flat_map(|it| it.callees.iter().copied());

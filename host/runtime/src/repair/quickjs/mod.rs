@@ -33,8 +33,9 @@ const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host can
 /// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";
 
-/// Strings in a module's imports and exports that identify the componentize-qjs bindings. A program
-/// that embeds QuickJS directly contains neither string, and runs its promises itself.
+/// Strings in a module's imports and exports that show that it was built with componentize-qjs. A
+/// program that embeds QuickJS directly contains neither string. It runs its own promise jobs, so
+/// it needs no patch.
 const BINDING_MARKERS: [&[u8]; 2] = [b"componentize_qjs", b"wit_dylib"];
 
 /// The name of the custom section that marks a QuickJS runtime as fully patched, so that it is not
@@ -147,7 +148,8 @@ impl Seeding {
     /// Returns WebAssembly instructions that seed the `Math.random` generator on their first
     /// execution.
     fn instructions(&self, is_seeded: u32) -> Vec<u8> {
-        /// An odd multiplier that spreads close readings of the clock over all 64 bits.
+        /// An odd multiplier that scrambles a clock reading, so that similar times give very
+        /// different seeds.
         const SPREAD: i64 = 0x1e37_79b9_7f4a_7c15;
         let at = |offset, align| MemArg {
             offset,

@@ -46,8 +46,8 @@ pub(super) enum HandlerResponse {
     Unusable(String),
 }
 
-/// The status of the response being read, or 0 before there is one. Used to describe an unfinished
-/// response.
+/// The HTTP status code of the response that is being read, or 0 if the handler has not responded
+/// yet. It is used in the error message for an unfinished response.
 #[derive(Default)]
 pub(super) struct Progress(AtomicU16);
 

@@ -78,8 +78,8 @@ impl Message {
         self.metadata.clone().unwrap_or_else(theirs)
     }
 
-    /// Returns a mutable reference to the message's metadata. The metadata is changed in place,
-    /// because a copy per change would let a guest cause expensive host work with cheap calls.
+    /// Returns a mutable reference to the message's metadata. The metadata is changed in place.
+    /// Copying it for each change would let a guest keep the host busy while using little fuel.
     fn own_metadata(&mut self) -> &mut Metadata {
         let received = self.received.as_deref();
         let theirs = || received.map(metadata::of).unwrap_or_default();
