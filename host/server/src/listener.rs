@@ -28,8 +28,9 @@ use crate::wire::header::REQUEST_ID;
 /// The request id in the 503 response to a rejected connection, whose request is never parsed.
 const REFUSED_ID: &str = "connection-refused";
 
-/// The first bytes of an HTTP/2 connection, which is rejected. Other crates may enable HTTP/2 in
-/// hyper, and its streams would bypass the connection limits.
+/// The bytes with which an HTTP/2 connection starts. Such connections are rejected, because HTTP/2
+/// streams would bypass the connection limits. The check is explicit because another dependency may
+/// enable HTTP/2 in hyper.
 const OTHER_PROTOCOL: &[u8] = b"PRI ";
 
 /// The error for a listen address that other machines could reach without tokens and TLS.

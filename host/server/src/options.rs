@@ -32,16 +32,18 @@ pub struct ServerOptions {
     pub max_changes: usize,
     /// The maximum number of concurrent waiting gets and event streams.
     pub max_waiting: usize,
-    /// The maximum number of connections that changes, gets and streams may occupy. A few more are
-    /// accepted for health probes and reads. Further connections wait in the kernel's backlog.
+    /// The maximum number of connections that modifying requests, gets and event streams may
+    /// occupy. A few extra connections are accepted for health probes and other reads. Any further
+    /// connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// The total number of queues that may be defined by tokens whose `define` right comes from a
-    /// grant instead of a role. Each such token gets a share of this number.
+    /// The queue quota for tokens that may define queues only through a grant, not through their
+    /// role. Each such token may define a share of this number of queues.
     pub shared_queues: usize,
     /// The maximum number of extra connections that are only waiting to receive a 503 or to be
     /// closed cleanly.
     pub max_closing: usize,
-    /// How long a connection may be idle while the server is full and a new connection is waiting.
+    /// The shorter idle timeout that applies while the server is at its connection limit and a new
+    /// connection is waiting.
     pub crowded_idle_time: Duration,
     /// How long a connection may go without sending complete request headers, or without reading
     /// the response.

@@ -87,8 +87,9 @@ fn port(authority: &str) -> Option<u16> {
     authority.rsplit_once(':')?.1.parse().ok()
 }
 
-/// Returns whether the request is a console form, whose route checks a CSRF token. With tokens
-/// enabled, the form must be authenticated by a session cookie.
+/// Returns whether the request submits a form of the web console. Such a request is protected by a
+/// CSRF token, which its route checks. If the host requires access tokens, only a request that is
+/// authenticated by a session cookie counts.
 fn is_console_form(request: &Request, has_tokens: bool) -> bool {
     let headers = request.headers();
     let by_cookie =

@@ -15,7 +15,8 @@ pub(crate) enum RequestSpan<'a> {
 }
 
 impl<'a> RequestSpan<'a> {
-    /// Creates the span of a request. `put` is the target queue if the request is a plain put.
+    /// Creates the tracing span of an HTTP request. If the request is a simple put, `put` is its
+    /// queue. The span of such a put is only opened when it is needed, unless debug logging is on.
     pub(crate) fn new(id: &'a str, request: &Request, put: Option<&'a QueueName>) -> Self {
         match put {
             Some(queue) if LevelFilter::current() < LevelFilter::DEBUG => Self::Put { id, queue },

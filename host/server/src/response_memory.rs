@@ -24,7 +24,8 @@ pub(crate) const UNCOUNTED: usize = 256 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct Counted;
 
-/// Returns bytes that hold `share` until their last copy is dropped.
+/// Wraps `bytes` so that their memory reservation, `share`, is released only when the last clone is
+/// dropped.
 pub(crate) fn holding(bytes: Bytes, share: Arc<Share>) -> Bytes {
     struct Owner(
         Bytes,
@@ -40,8 +41,8 @@ pub(crate) fn holding(bytes: Bytes, share: Arc<Share>) -> Bytes {
     Bytes::from_owner(Owner(bytes, share))
 }
 
-/// Counts a large response against `pool` and returns it. Returns a 503 instead if responses that
-/// the caller has not read yet already fill its share.
+/// Reserves memory from `pool` for a large response until it has been sent. Returns a 503 response
+/// instead if the caller's unread responses already use up the caller's memory quota.
 pub(crate) fn count(pool: &Arc<Pool>, holder: Holder, response: Response) -> Response {
     let size = response.body().size_hint().exact().unwrap_or_default();
     let size = usize::try_from(size).unwrap_or(usize::MAX);
@@ -70,8 +71,9 @@ fn is_generated(response: &Response) -> bool {
         && response.extensions().get::<Counted>().is_none()
 }
 
-/// A response body that holds a share of the memory pool. Each frame also holds the share, because
-/// the connection drops the body before it has sent the frames.
+/// A response body that keeps its memory reserved until it has been sent. Each data frame also
+/// keeps the reservation alive, because the connection drops the body before it has sent the last
+/// frames.
 struct CountedBody {
     body: Body,
     share: Arc<Share>,

@@ -90,7 +90,7 @@ impl Routes {
     }
 }
 
-/// A finished router, and the operations of its routes.
+/// A complete router, with the operation that each of its routes performs.
 #[derive(Clone)]
 pub(crate) struct Site<S> {
     pub(crate) router: Router<S>,

@@ -29,8 +29,8 @@ pub fn events(receiver: mpsc::Receiver<Result<Event, Infallible>>) -> Response {
     ([("x-accel-buffering", "no")], Extension(Endless), stream).into_response()
 }
 
-/// If the response is an event stream, holds the connection's permit and closes the connection when
-/// the stream ends.
+/// Ties an event stream to its connection. The connection keeps the `occupied` permit while the
+/// stream runs, and is closed when the stream ends. Other responses are left unchanged.
 pub(crate) fn keep_connection(response: &mut Response, connection: &Activity, occupied: Share) {
     if response.extensions().get::<Endless>().is_some() {
         connection.carry_stream(occupied);

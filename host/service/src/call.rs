@@ -36,8 +36,8 @@ pub struct Reply<'a> {
     pub status: u16,
     /// The request's id.
     pub request_id: &'a str,
-    /// A description of the request, such as its method and path. The audit log uses it for a
-    /// rejected request whose operation has no action name.
+    /// A description of the request, such as its method and path. It appears in the audit log if
+    /// the request is rejected and its operation has no audit name of its own.
     pub description: &'a str,
 }
 
@@ -153,8 +153,9 @@ impl Call {
 }
 
 impl Drop for Call {
-    /// Records a change whose caller disconnected before the reply was ready. If the change was
-    /// still in progress, the manager may yet commit it, so its result is `commit-unknown`.
+    /// Writes the audit entry of a modifying request whose client disconnected before the reply. If
+    /// the change was still in progress, it may yet be committed, so the entry reports
+    /// `commit-unknown`.
     fn drop(&mut self) {
         let Some((journal, action)) = self.session.journal.as_ref().zip(self.operation.action())
         else {

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 
 use crate::service::Service;
 
-/// The maximum number of secret values that are remembered as already recorded in the audit log.
-/// The set is cleared when it is full.
+/// The maximum size of the set that remembers which deliveries of secrets to workers are already in
+/// the audit log. The set is cleared when it is full.
 const MAX_AUDITED: usize = 4_096;
 
 type ReadPiece = dyn Fn(&ComponentVersion, u64, u64) -> io::Result<Vec<u8>> + Send + Sync;

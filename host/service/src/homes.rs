@@ -25,8 +25,8 @@ pub struct Home {
     pub manager: ManagerName,
     /// The name of this manager.
     pub own_name: String,
-    /// The attributes of the channel to the home manager, or a message that explains why no channel
-    /// is available.
+    /// The attributes of the channel to the queue manager that stores the queue, or an error
+    /// message that explains why no channel is available.
     pub channel: Result<ChannelAttributes, String>,
 }
 
@@ -42,11 +42,11 @@ pub trait HomeLink: Send + Sync {
 
 impl Session {
     /// Returns the queue manager to which a request must be forwarded, or `None` if this manager
-    /// handles it. `lease` is the lease that the request settles, if any.
+    /// handles it. `lease` is the lease that the request acknowledges, rejects or extends, if any.
     ///
     /// # Errors
-    /// Returns `not-permitted`, or `home-elsewhere` if the caller must send this operation directly
-    /// to the queue's home manager.
+    /// Returns `not-permitted` if the caller lacks the right. Returns `home-elsewhere` if another
+    /// manager stores the queue and this operation is never forwarded.
     pub async fn route(
         &self,
         operation: Operation,
@@ -92,11 +92,13 @@ impl Session {
         self.handle().homes().check_held_here(queue)
     }
 
-    /// Returns the queue manager to which a put must be forwarded, if any. Call this only after the
-    /// body has arrived, because the queue may move to another manager until then.
+    /// Returns the queue manager to which a put must be forwarded, or `None` if this manager stores
+    /// the queue. Call this only after the request's body has arrived, because the queue may move
+    /// while the body is being read.
     ///
     /// # Errors
-    /// Returns `not-permitted`, or `commit-unknown` for a retried put without an idempotency key.
+    /// Returns `not-permitted` if the caller lacks the right. Returns `commit-unknown` if the put
+    /// has no idempotency key and may already have been forwarded before a failover.
     pub async fn route_put(
         &self,
         queue: &QueueName,

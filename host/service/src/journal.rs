@@ -31,8 +31,8 @@ impl Record {
         record
     }
 
-    /// Returns the error code if the operation failed without changing anything. Only such failures
-    /// are rate-limited in the audit log.
+    /// Returns the error code if the operation failed without changing any message, and `None`
+    /// otherwise. The audit log's rate limit applies only to such failures.
     fn failure_without_change(&self) -> Option<Code> {
         self.failure.filter(|_| self.entry.messages.is_none())
     }
@@ -84,7 +84,8 @@ pub(crate) fn is_refusal(code: Code) -> bool {
     )
 }
 
-/// Returns whether a caller can trigger this error repeatedly without changing any state.
+/// Returns whether an error is attributed to the caller rather than to the host. A caller can cause
+/// such an error as often as it likes, without changing any state.
 fn is_callers_fault(code: Code) -> bool {
     matches!(code, Code::StoreBusy | Code::TooManyLeases | Code::TimedOut)
         || !matches!(

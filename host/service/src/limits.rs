@@ -12,8 +12,8 @@ use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::operation::{Admission, Effect, Operation};
 
-/// The number of requests that a worker may have open: two exchanges, one download, and one
-/// abandoned request.
+/// The number of concurrent requests to allow for each worker. A worker can have two requests for
+/// work, one plugin download and one abandoned request open at once.
 const WORKER_REQUESTS: usize = 4;
 
 /// The configured capacities and timeouts of the resource pools in [`Limits`].
@@ -25,8 +25,8 @@ pub struct Bounds {
     pub changes: usize,
     /// The maximum number of concurrent waiting gets and event streams.
     pub waiting: usize,
-    /// The total number of queues that may be defined by tokens whose `define` right comes from a
-    /// grant instead of a role. Each such token gets a share of this number.
+    /// The queue quota for tokens that may define queues only through a grant, not through their
+    /// role. Each such token may define a share of this number of queues.
     pub queues: usize,
     /// The maximum size of one request body, in bytes.
     pub body_limit: usize,
@@ -34,14 +34,14 @@ pub struct Bounds {
     pub body_memory: usize,
     /// How long a body may wait for memory.
     pub body_wait: Duration,
-    /// How long work on a large body may wait for a thread.
+    /// How long a request may wait for a free thread to parse or encode a large body.
     pub thread_wait: Duration,
 }
 
 /// The bounded pools of request permits, memory and threads. Each caller may use only a share of
 /// each pool.
 pub struct Limits {
-    /// Permits for reads.
+    /// The permits that limit the number of concurrent read requests.
     pub reads: Arc<Pool>,
     changes: Arc<Pool>,
     pub(crate) waiting: Arc<Pool>,
@@ -55,8 +55,8 @@ pub struct Limits {
     threads: Arc<Pool>,
     /// The sizes of the pools.
     pub bounds: Bounds,
-    /// A lock that makes checking a token's queue quota and creating its new queues one atomic
-    /// step.
+    /// A lock that is held from checking a token's queue quota until its new queues are created. It
+    /// keeps concurrent requests from exceeding the quota together.
     pub(crate) defining: Mutex<()>,
 }
 

@@ -25,7 +25,8 @@ pub enum Need {
     SeesQueue,
 }
 
-/// The queue against which an operation's right is checked, as far as it is known.
+/// The queue on which the caller's right is checked. The queue may be unknown, or its name invalid,
+/// when the check runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope<'a> {
     /// The operation has no queue, or the request has not named it yet.

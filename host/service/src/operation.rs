@@ -17,9 +17,11 @@ pub enum Effect {
     Read,
     /// The operation puts messages. It can be retried with an idempotency key.
     Put,
-    /// The operation leases messages. It can be retried only if it is known to have leased none.
+    /// The operation gets messages under leases. It can be retried only if the first attempt is
+    /// known to have leased no message.
     Get,
-    /// The operation acts on a lease, whose token makes a retry safe.
+    /// The operation acknowledges, rejects or extends a lease. A retry is safe, because the lease
+    /// token identifies one delivery.
     Settle,
     /// The operation commits several times, so a failure may leave it partly done. It must run to
     /// completion even if the caller disconnects.
@@ -39,7 +41,8 @@ pub enum Admission {
     Ordinary,
     /// The operation takes no permit, because a health probe must be answered under any load.
     Probe,
-    /// The operation takes a permit for waiting requests, but only while it waits.
+    /// The operation counts against the limit on waiting requests, but only while it actually
+    /// waits.
     Waiting,
     /// The operation takes no permit, because an unauthenticated client could hold the permit by
     /// never finishing its request.
@@ -52,11 +55,11 @@ pub enum Admission {
 /// Which host of a shared store answers an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnsweredBy {
-    /// Only the host that the database has confirmed as the store's owner. Other hosts forward the
-    /// request to it.
+    /// Only the store's owner answers, and only while the database confirms its ownership. Other
+    /// hosts forward the request to the owner.
     Owner,
-    /// The store's owner, even while the database has not confirmed its ownership. The response
-    /// helps an operator to diagnose that situation.
+    /// The store's owner answers, even if it has not been able to renew its lease in the database.
+    /// The response helps an operator to diagnose that problem.
     UnconfirmedOwner,
     /// The host that received the request.
     AnyHost,
@@ -66,14 +69,15 @@ pub enum AnsweredBy {
 /// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AtHome {
-    /// The operation is carried out on this manager.
+    /// The operation runs on this queue manager, even if another manager stores the queue.
     Local,
-    /// The request is forwarded to the home unchanged.
+    /// The request is forwarded unchanged to the queue manager that stores the queue's messages.
     Forward,
-    /// The operation's own code decides whether to contact the queue's home manager.
+    /// The operation's own code decides whether to contact the queue manager that stores the
+    /// queue's messages.
     Consult,
-    /// The operation is rejected. The operator must send it directly to the queue's home manager,
-    /// so that the audit log there records the operator's name.
+    /// The operation is rejected. The operator must send it directly to the queue manager that
+    /// stores the queue, so that the audit log there records the operator's name.
     Refuse,
 }
 
@@ -111,8 +115,8 @@ const fn bulk(need: Need, action: &'static str) -> Rule {
     traffic(need, Effect::Bulk).audited(action)
 }
 
-/// The rule for operations on a lease. It needs no specific queue, because only the consumer knows
-/// the lease token.
+/// The access rule for acknowledging, rejecting or extending a lease. The right `get` on any queue
+/// is enough, because only the consumer that got the message knows the lease token.
 const SETTLE: Rule = traffic(Somewhere(Get), Effect::Settle).at_home(Forward);
 
 const PROBE: Rule = read(Nothing).admit(Probe).answered_by(AnyHost);
@@ -170,7 +174,7 @@ operations! {
     GetMessages => traffic(OnQueue(Get), Effect::Get).admit(Waiting).at_home(Forward),
     /// Acknowledges a leased message, which removes it from its queue.
     AckLease => SETTLE,
-    /// Returns a leased message to its queue as a failed attempt.
+    /// Puts a leased message back on its queue, and counts a failed attempt.
     NackLease => SETTLE,
     /// Extends a lease.
     ExtendLease => SETTLE,
@@ -190,7 +194,7 @@ operations! {
     SearchMessages => read(Somewhere(Browse)),
     /// Finds a message by its id.
     FindMessage => read(Somewhere(Browse)),
-    /// Reads a message's lineage.
+    /// Lists the messages that led to a message, and those that resulted from it.
     ShowLineage => read(Somewhere(Browse)),
     /// Counts dead letters by origin and reason.
     ShowDeadLetters => read(Everywhere(Observe)),
@@ -260,7 +264,7 @@ operations! {
     AwaitPlugins => read(Everywhere(Observe)).admit(Waiting),
     /// Rolls a plugin back to its previous version.
     RollBackPlugin => change(Everywhere(Operate), "plugin-rollback"),
-    /// Completes a rollout.
+    /// Completes a plugin's gradual rollout by sending all messages to the new version.
     PromotePlugin => change(Everywhere(Operate), "plugin-promote"),
     /// Lists tasks.
     ListTasks => read(Identity),
@@ -274,7 +278,7 @@ operations! {
     ShowRecording => read(Everywhere(Browse)).audited("task-recording"),
     /// Accepts a batch from another manager's channel.
     ReceiveBatch => traffic(Somewhere(Transfer), Effect::Change),
-    /// Lists channels and senders.
+    /// Lists the channels, and the queue managers that send messages to this one.
     ListChannels => read(Everywhere(Observe)),
     /// Reads one channel.
     ShowChannel => read(Everywhere(Observe)),
@@ -303,9 +307,9 @@ operations! {
     CloseTarget => change(Everywhere(Operate), "target-close"),
     /// Lists the machines that run tasks.
     ListWorkers => read(Everywhere(Observe)),
-    /// Takes a machine out of service.
+    /// Takes a machine out of service, so that it starts no new tasks.
     DrainMachine => change(Everywhere(Operate), "machine-drain"),
-    /// Returns a machine to service.
+    /// Puts a drained machine back into service, so that it runs tasks again.
     UndoDrain => change(Everywhere(Operate), "machine-undrain"),
     /// Accepts a worker's results and returns new work. The audit log records when a worker joins
     /// or receives a secret.
@@ -326,7 +330,7 @@ operations! {
     ShowAlarms => read(Everywhere(Observe)).answered_by(UnconfirmedOwner),
     /// Runs one health check.
     HealthCheck => read(Everywhere(Observe)).answered_by(UnconfirmedOwner),
-    /// Reads the resource ledger.
+    /// Reads the host's capacity for tasks, and how much of it is reserved.
     ShowLedger => read(Everywhere(Observe)),
     /// Lists the hosts of the store.
     ListHosts => read(Everywhere(Observe)).answered_by(AnyHost),
@@ -425,7 +429,8 @@ impl Operation {
         }
     }
 
-    /// Returns whether an identity may perform the operation on at least one object.
+    /// Returns whether a caller's rights allow this operation on at least one queue or other
+    /// object.
     pub fn is_open_to(self, identity: &oncue_access::identity::Identity) -> bool {
         self.need().check(identity, Scope::Unnamed).is_ok()
     }

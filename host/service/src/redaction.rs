@@ -109,11 +109,11 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     view
 }
 
-/// Redacts the summary text of an explanation that was received from the queue's home manager.
+/// Redacts another queue manager's explanation of why a queue does not start a task.
 ///
-/// Older versions embed the handler's error message in the text, without marking its position,
-/// whenever the channel's token may browse the queue. For reasons that can include such a message,
-/// only the reason code is therefore reported.
+/// Older versions may embed the handler's error message anywhere in that text. If the text could
+/// contain such a message and the caller may not browse the queue, the text is replaced by a
+/// sentence with only the reason code.
 pub(crate) fn remote_explanation(
     identity: &Identity,
     queue: &QueueName,

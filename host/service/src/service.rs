@@ -21,11 +21,12 @@ use crate::entrance::WorkerAssets;
 use crate::homes::HomeLink;
 use crate::limits::{Bounds, Limits};
 
-/// The burst size of the per-identity rate limit on audit entries for failed modifying requests.
+/// The number of failed modifying requests that one caller can have recorded in the audit log in a
+/// burst, before the rate limit applies.
 const FAILED_CHANGES_BURST: usize = 100;
 
-/// The burst size of the per-token rate limit on worker joins. It lets the maximum number of
-/// workers reconnect twice in a row.
+/// The number of times that workers with the same token may connect in a burst, before the rate
+/// limit applies. It lets the maximum number of workers reconnect twice in a row.
 const JOINS_BURST: usize = 2 * MAX_WORKERS;
 
 /// An opaque handle to a queue manager. A front end can only pass it to [`Service::new`], so it
@@ -147,8 +148,8 @@ impl Service {
         let _ = self.0.stopping.subscribe().wait_for(|it| *it).await;
     }
 
-    /// Raises the alarm for an unusable tokens file, or clears it if `fault` is `None`. Returns
-    /// whether the queue manager received the report.
+    /// Raises the alarm that the tokens file is unusable, or clears the alarm if `fault` is `None`.
+    /// Returns whether the queue manager received the report.
     pub async fn report_tokens(&self, fault: Option<String>) -> bool {
         self.0.handle.alarms().report_tokens(fault).await.is_ok()
     }

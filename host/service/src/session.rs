@@ -60,7 +60,8 @@ impl Session {
         self.principal.csrf.as_deref()
     }
 
-    /// Returns the holder whose quota the caller's requests count against.
+    /// Returns the key under which the caller's use of permits and memory is counted. All anonymous
+    /// callers share one key.
     #[inline]
     pub fn holder(&self) -> Holder {
         self.name().map(Holder::named).unwrap_or_default()
@@ -77,8 +78,8 @@ impl Session {
         self.service.now()
     }
 
-    /// Records the name of the request's object when that name comes from the body. The audit entry
-    /// needs the name if the request fails before the operation is performed.
+    /// Records which object the request is about, for requests that name the object in their body.
+    /// The audit entry needs this name if the request fails before the operation starts.
     pub fn name_object(&self, name: &str) {
         if let Some(journal) = &self.journal {
             journal.lock().object = printable(name);
@@ -131,7 +132,7 @@ impl Session {
         self.name().filter(|name| *name != LOCAL).map(str::to_owned)
     }
 
-    /// Returns the queues whose existence and state the caller may know.
+    /// Returns a filter that selects the queues that the caller is allowed to see.
     pub(crate) fn visible(&self) -> VisibleQueues {
         let identity = Arc::clone(&self.principal.identity);
         VisibleQueues::by(move |queue| identity.sees(queue))
@@ -182,7 +183,8 @@ impl Session {
         self.perform_with(operation, subject, work, |_, _| {}).await
     }
 
-    /// Like [`Self::perform`]. `describe` adds details of the result to the audit entry.
+    /// Runs an operation like [`Self::perform`], and calls `describe` to add details of the result
+    /// to the audit entry.
     pub(crate) async fn perform_with<T>(
         &self,
         operation: Operation,

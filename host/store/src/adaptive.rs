@@ -7,8 +7,8 @@
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// The number of attempts to take the lock before the thread blocks, which amounts to about five
-/// microseconds.
+/// The number of times that a thread tries to take the lock before it blocks. These attempts take
+/// about five microseconds in total.
 const TRIES: u32 = 100;
 
 /// A mutex that spins briefly before it blocks. It is aligned to two cache lines, so that spinning

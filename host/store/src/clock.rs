@@ -113,8 +113,8 @@ impl Clock for SystemClock {
 /// A clock for tests that only advances when told to.
 #[derive(Debug)]
 pub struct ManualClock {
-    /// The wall-clock time minus `ran`, with wrapping arithmetic, so that one write to `ran`
-    /// advances both clocks.
+    /// The difference between the wall-clock time and the monotonic time `ran`, which may wrap
+    /// around. Storing the difference lets one write to `ran` advance both clocks.
     offset: AtomicU64,
     ran: AtomicU64,
     slept: AtomicU64,

@@ -19,8 +19,8 @@ enum CommitState {
     Waiting(tokio::sync::oneshot::Receiver<Result<Receipt, CommitError>>),
 }
 
-/// The sender of a [`Commit`]'s result. If it sends an error or is dropped, it first aborts the
-/// later units of work that depend on this one.
+/// The sending half of a [`Commit`], through which the store reports the result. Sending an error,
+/// or dropping the sender, first aborts the later units of work that depend on this commit.
 #[derive(Debug)]
 pub struct CommitAnswer {
     sender: Option<tokio::sync::oneshot::Sender<Result<Receipt, CommitError>>>,

@@ -67,7 +67,8 @@ impl Directory {
     }
 }
 
-/// Returns `true` if `path` certainly no longer refers to the open `file`.
+/// Returns `true` if the open `file` was certainly deleted, moved or replaced, so that `path` no
+/// longer refers to it.
 pub(crate) fn is_displaced(file: &File, path: &Path) -> bool {
     use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
     match (file.metadata(), path.metadata()) {

@@ -75,7 +75,8 @@ pub enum CommitError {
     /// of a handler's put.
     #[error("state \"{0}\" was changed by another unit of work; run again [state-conflict]")]
     Conflict(String),
-    /// The unit's owner no longer holds a message that the unit removes or updates.
+    /// The task that submitted the unit of work no longer holds one of the messages that the unit
+    /// removes or updates.
     #[error("the unit of work no longer holds its messages [state-conflict]")]
     Fenced,
     /// The queue cannot be deleted because it still has messages.

@@ -37,7 +37,8 @@ pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
 /// A fail point that makes the disk guard's thread panic.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
 
-/// Counts one pass of a fail point, and returns whether the point fires now.
+/// Records that execution has reached the named fail point (a place where tests inject faults).
+/// Returns whether the fault should be injected now.
 #[cfg(feature = "fail-points")]
 pub(crate) fn hit(name: &str) -> bool {
     armed::hit(name)

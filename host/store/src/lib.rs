@@ -74,8 +74,8 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the definitions and queue counts that the store contained when it was opened.
     fn recovered(&self) -> Recovered;
 
-    /// Like [`Store::recovered`], but transfers ownership of the definitions and queue counts. The
-    /// store can then free its copy, which is large if there are many queues.
+    /// Returns the same data as [`Store::recovered`], but moves the definitions and queue counts
+    /// out of the store instead of copying them. This saves memory if there are many queues.
     fn take_recovered(&self) -> Recovered;
 
     /// Allocates a message id. No id is ever returned twice, even across restarts.
@@ -83,10 +83,13 @@ pub trait Store: Send + Sync + 'static {
 
     /// Takes up to `take.max` messages and marks them as in flight for `take.owner`.
     ///
-    /// Messages are ordered by priority and arrival, or by arrival alone, with at most one per
-    /// group. They move from the `ready` count to `in_unit`, and the rest of their groups becomes
-    /// `group_held`. Expired messages are skipped. This also works after the store has stopped
-    /// writing.
+    /// Messages are taken in order of priority and arrival, or of arrival alone. At most one
+    /// message is taken from each group, and expired messages are skipped.
+    ///
+    /// In the queue's counts, taken messages move from `ready` to `in_unit`. The other messages of
+    /// their groups move to `group_held`.
+    ///
+    /// This method also works after the store has stopped writing.
     ///
     /// # Errors
     /// Returns [`StoreError::UnknownQueue`] or a read error.
@@ -104,16 +107,18 @@ pub trait Store: Send + Sync + 'static {
     /// Returns [`StoreError::UnknownQueue`] or a read error.
     fn take_uncommitted(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError>;
 
-    /// Returns whether `owner` holds a message that is not yet durable. To wait for such messages,
-    /// the owner can commit an empty unit in its chain, which succeeds only once they are durable.
+    /// Returns whether `owner` has taken a message whose put is not durable yet. To wait until the
+    /// put is durable, the caller can commit an empty unit of work in the [`Chain`] with which it
+    /// took the message.
     fn has_uncommitted(&self, owner: OwnerId) -> bool;
 
     /// Returns whether a suspect is being processed. A suspect is a message that was in flight
     /// during a crash. While one is being processed, [`Store::take`] stops at the next suspect.
     fn has_suspect_in_flight(&self) -> bool;
 
-    /// Lets one more suspect (a message that was in flight during a crash) be taken, without
-    /// waiting for those that are in flight now.
+    /// Allows the next suspect to be taken without waiting for those that are still being
+    /// processed. A suspect is a message that was in flight during a crash. Suspects are normally
+    /// delivered one at a time.
     fn mark_suspects_overdue(&self);
 
     /// Returns taken messages to their previous state and position, without writing anything.
@@ -203,9 +208,9 @@ pub trait Store: Send + Sync + 'static {
         now: Timestamp,
     ) -> Result<Option<KnownKey>, StoreError>;
 
-    /// Returns a queue's `max` oldest messages as of one moment, whatever their state and including
-    /// expired ones. Their bodies total at most `max_bytes`, except that the first message is
-    /// always returned.
+    /// Returns up to `max` of a queue's oldest messages, all read at the same moment. Messages in
+    /// any state are included, even expired ones. The bodies total at most `max_bytes`, but the
+    /// first message is returned whatever its size.
     ///
     /// # Errors
     /// Fails if the store cannot be read.

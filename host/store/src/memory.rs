@@ -105,7 +105,8 @@ impl MemoryStore {
         }
     }
 
-    /// Runs `call` on the model under the lock, and reports the changed queue counts.
+    /// Locks the store, runs `call` on its in-memory data, and then reports any changed queue
+    /// counts.
     fn run<T>(&self, call: impl FnOnce(&mut Model) -> T) -> T {
         self.run_open(|inner| call(&mut inner.model))
     }
@@ -131,7 +132,7 @@ impl MemoryStore {
         answer
     }
 
-    /// Runs a read-only `call` on the model under the lock.
+    /// Locks the store and runs the read-only `call` on its in-memory data.
     fn read<T>(&self, call: impl FnOnce(&Model) -> T) -> T {
         call(&self.inner.lock().model)
     }

@@ -11,7 +11,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::thread;
 
-/// The thread names of the Tokio runtimes, which catch the panic of a task and continue.
+/// The thread names of the Tokio runtimes. A panic on these threads is not fatal by default,
+/// because Tokio catches it and ends only the task that panicked.
 const POOLS: [&str; 2] = ["oncue-io", "oncue-timers"];
 
 thread_local! {
@@ -55,10 +56,11 @@ pub fn contain<T>(work: impl FnOnce() -> T) -> thread::Result<T> {
     catch_unwind(AssertUnwindSafe(work))
 }
 
-/// Runs the main loop of a thread that catches the panics of its individual jobs.
+/// Runs the main loop of a worker thread. A panic in one of the thread's jobs is not fatal,
+/// provided that the loop catches it.
 ///
 /// # Panics
-/// Panics fatally if a panic escapes from the loop.
+/// Ends the process if a panic escapes from the loop.
 pub fn run_jobs(jobs: impl FnOnce()) {
     assert!(
         contain(jobs).is_ok(),

@@ -117,7 +117,7 @@ pub(crate) fn queue_of_plain_put(request: &Request) -> Option<QueueName> {
     QueueName::new(rest.strip_suffix("/messages")?).ok()
 }
 
-/// Puts the message of a request that has passed the guard.
+/// Handles a put request that has already been authenticated and authorised.
 pub(crate) async fn put_to(
     app: &App,
     session: &Session,

@@ -51,7 +51,7 @@ async fn drain_machine(
     set_drain(&session, machine, true).await
 }
 
-/// Returns a drained machine to service.
+/// Puts a drained machine back into service.
 #[utoipa::path(
     delete, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path, description = "The machine")),

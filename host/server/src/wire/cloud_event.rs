@@ -70,7 +70,8 @@ pub(crate) fn from_headers(headers: &HeaderMap, options: &mut PutOptions, faults
     }
 }
 
-/// Reads an attribute's header: a quoted string is unquoted, then percent escapes are decoded once.
+/// Decodes the header value of a CloudEvent attribute. Surrounding quotes are removed first, and
+/// percent escapes are then decoded once.
 fn read_header(value: &HeaderValue) -> Result<String, String> {
     decode(
         unquoted(value.as_bytes())
@@ -93,15 +94,16 @@ fn unquoted(value: &[u8]) -> Option<Vec<u8>> {
     Some(content)
 }
 
-/// Writes an attribute's header: space, quote, percent and all but printable ASCII are escaped.
+/// Encodes a CloudEvent attribute as a header value. Spaces, double quotes, percent signs and all
+/// characters other than printable ASCII are percent-encoded.
 pub(crate) fn write_header(text: &str) -> HeaderValue {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
     let value = utf8_percent_encode(text, ESCAPED).to_string();
     HeaderValue::try_from(value).expect("only visible ASCII is written")
 }
 
-/// Returns the idempotency key `SOURCE ID` for an event, or a digest if that would be too long or
-/// ambiguous.
+/// Builds the idempotency key of a CloudEvent from its source and id, separated by a space. A
+/// digest is used instead if that text would be too long or ambiguous.
 fn idempotency_key(source: &str, id: &str) -> String {
     let key = format!("{source} {id}");
     if key.len() <= MAX_TEXT && !source.contains(' ') {

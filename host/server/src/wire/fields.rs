@@ -62,7 +62,8 @@ pub(crate) fn join(outer: &str, inner: &str) -> String {
     }
 }
 
-/// Returns the known fields of a table, and records an error for each unknown or repeated field.
+/// Returns the fields of a JSON object whose names are in `known`. Records an error for each
+/// unknown or repeated field.
 pub(crate) fn known_fields<'a>(
     raw: &'a Raw,
     known: &[&'static str],

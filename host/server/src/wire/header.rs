@@ -23,8 +23,8 @@ pub(crate) const LEASE: &str = "oncue-lease";
 pub(crate) const LEASE_UNTIL: &str = "oncue-lease-until";
 /// The header with the name of the message's queue.
 pub(crate) const QUEUE: &str = "oncue-queue";
-/// The header with the message's hop count: how many handlers it is removed from an application's
-/// original put.
+/// The header with the message's hop count, which is the number of handlers between an
+/// application's original put and this message.
 pub(crate) const HOP_COUNT: &str = "oncue-hop-count";
 /// The header that names the message's producer.
 pub(crate) const PUT_BY: &str = "oncue-put-by";

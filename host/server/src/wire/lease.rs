@@ -11,7 +11,8 @@ pub(crate) fn write(token: LeaseToken) -> String {
     format!("{:032x}", token.0)
 }
 
-/// Returns the queue name that follows the dot in the lease token of a forwarded get.
+/// Extracts the queue name from a lease token of the form `TOKEN.QUEUE`. Tokens have this form if a
+/// request may have to be forwarded to another queue manager.
 pub(crate) fn queue_of(text: &str) -> Option<QueueName> {
     QueueName::new(text.split_once('.')?.1).ok()
 }

@@ -23,8 +23,8 @@ pub struct MessageContext<'a> {
     pub state: Option<MessageState>,
     /// The lease token and its expiry time, in the response to a get.
     pub lease: Option<(LeaseToken, Timestamp)>,
-    /// Whether the lease token includes the queue name, so that another manager can find the
-    /// queue's home.
+    /// Whether the queue's name is appended to the lease token. Another queue manager needs the
+    /// name to forward an acknowledgement to the manager that stores the queue.
     pub names_queue: bool,
 }
 

@@ -74,8 +74,9 @@ impl Paging {
     }
 }
 
-/// Truncates a list that was fetched with one extra entry to `max`, and returns the next page's
-/// cursor if there is one.
+/// Truncates `found` to one page of `max` entries. Returns the cursor of the next page, or `None`
+/// if nothing was cut off. The caller should fetch `max + 1` entries, so that a further page can be
+/// detected.
 pub(crate) fn cut<T>(
     found: &mut Vec<T>,
     max: usize,

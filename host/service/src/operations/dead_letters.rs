@@ -24,7 +24,8 @@ pub struct DeadLetterReader {
 }
 
 impl DeadLetterReader {
-    /// Groups the dead letters by origin, reason and cause.
+    /// Groups the dead letters by their original queue, the reason for dead-lettering, and the
+    /// error that caused it.
     pub fn by_cause(&self) -> Result<DeadLettersView> {
         self.handle.dead_letters().summary(&self.queue, true)
     }

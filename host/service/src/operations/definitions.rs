@@ -130,11 +130,12 @@ impl Definitions<'_> {
         Ok(changes)
     }
 
-    /// Checks that the `new` queues fit the caller's queue quota. The returned guard blocks other
-    /// callers with a quota from creating queues. Administrators and operators have no quota.
+    /// Checks that creating the `new` queues would not exceed the caller's queue quota. Hold the
+    /// returned guard until they are created; it blocks other callers that have a quota.
+    /// Administrators and operators have no quota and get no guard.
     ///
-    /// A queue's creator is not stored, so a queue counts against every token whose grant covers
-    /// it.
+    /// The store does not record who created a queue. A queue therefore counts against the quota of
+    /// every token that has the right to define it.
     async fn reserve(&self, mut new: BTreeSet<QueueName>) -> Result<Option<MutexGuard<'_, ()>>> {
         let (identity, limits) = (self.identity(), self.limits());
         if identity.role.gives(Right::Define) {

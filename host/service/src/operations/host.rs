@@ -96,7 +96,7 @@ impl Host<'_> {
         self.perform(operation, OnHost, work).await
     }
 
-    /// Returns the resource ledger.
+    /// Returns the host's capacity for tasks, and how much of it is reserved.
     pub async fn ledger(self) -> Result<LedgerView> {
         let work = self.handle().ledger();
         self.perform(ShowLedger, OnHost, work).await
@@ -108,7 +108,8 @@ impl Host<'_> {
         self.perform(ShowAlarms, OnHost, work).await
     }
 
-    /// Returns the targets with their limits and circuits.
+    /// Returns the targets (the external services that handlers call), with their limits and the
+    /// states of their circuit breakers.
     pub async fn targets(self) -> Result<TargetsView> {
         let work = self.handle().targets().list();
         self.perform(ListTargets, OnHost, work).await
@@ -120,7 +121,8 @@ impl Host<'_> {
         self.perform(AskDoctor, OnHost, work).await
     }
 
-    /// Probes or closes a target's circuit.
+    /// Closes a target's circuit breaker, or lets one message through to test whether the target
+    /// has recovered.
     pub async fn circuit(self, name: &TargetName, action: CircuitAction) -> Result<TargetView> {
         let operation = match action {
             CircuitAction::Probe => ProbeTarget,
@@ -137,7 +139,8 @@ impl Host<'_> {
         Ok(view)
     }
 
-    /// Returns the hosts of the store. With `refresh`, it reads the database first.
+    /// Lists the hosts that share the store. If `refresh` is set, the list is read from the
+    /// database instead of the cache.
     pub async fn hosts(self, refresh: bool) -> Result<HostsView> {
         self.authorize(ListHosts, OnHost)?;
         Ok(match self.handle().member() {

@@ -15,12 +15,13 @@ use crate::session::Subject::*;
 
 facet!(Leases, leases, "leases");
 
-/// The result of a get. Dropping it before [`Self::delivered`] releases the leases.
+/// The result of a get request. If it is dropped before [`Self::delivered`] is called, the leases
+/// are released and the messages become available again.
 pub struct Got {
     /// The messages that were leased to the caller.
     pub leased: Vec<Leased>,
-    /// Whether the queue has a `home` attribute. If so, the client may settle the leases through
-    /// another queue manager.
+    /// Whether the queue has a `home` attribute, which names the queue manager that stores it. If
+    /// so, the client may acknowledge the messages through a different queue manager.
     pub has_home: bool,
     handle: Handle,
 }
@@ -86,7 +87,7 @@ impl Leases<'_> {
             .await
     }
 
-    /// Returns a leased message to its queue, which counts as a failed attempt.
+    /// Puts a leased message back on its queue, and counts a failed attempt.
     pub async fn nack(
         self,
         token: LeaseToken,

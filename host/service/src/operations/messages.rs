@@ -46,9 +46,10 @@ impl Contents {
 }
 
 impl Messages<'_> {
-    /// Puts one message, forwarding it if another queue manager is the queue's home. `repeatable`
-    /// identifies a request that another host of a shared store may already have sent, so that a
-    /// duplicate is detected.
+    /// Puts one message. The put is forwarded if another queue manager stores the queue.
+    ///
+    /// The hosts of a shared store may resend a request after a failover. `repeatable` identifies
+    /// such a request, so that its message is not put twice.
     pub async fn put(
         self,
         mut put: PutRequest,
@@ -86,8 +87,10 @@ impl Messages<'_> {
         answers.map_err(|error| self.redact(error))
     }
 
-    /// Puts messages atomically. Messages for a queue whose home is another manager are committed
-    /// to a transmission queue, and those queues are also returned, as `QUEUE@HOME`.
+    /// Puts several messages atomically, and returns the result of each put.
+    ///
+    /// If another queue manager stores a message's queue, the message is committed to a
+    /// transmission queue. The second return value lists those remote queues, as `QUEUE@MANAGER`.
     pub async fn put_unit(
         self,
         puts: Vec<PutRequest>,
@@ -120,9 +123,11 @@ impl Messages<'_> {
         self.perform(PreparePut, OnQueue(queue), work).await
     }
 
-    /// Reads a page of a queue's messages, with body previews if `reads_bodies` is set. `encode`
-    /// runs on the thread that read the page, so the thread limit also bounds the number of pages
-    /// in memory.
+    /// Reads a page of a queue's messages and converts it with `encode`. The page has body previews
+    /// if `reads_bodies` is set.
+    ///
+    /// `encode` runs on the thread that read the page. The limit on those threads therefore also
+    /// limits how many pages are in memory.
     pub async fn browse<T: Send + 'static>(
         self,
         queue: &QueueName,
@@ -148,8 +153,8 @@ impl Messages<'_> {
         self.perform(BrowseMessages, OnQueue(queue), work).await
     }
 
-    /// Searches all queues that the caller may browse. `encode` gets the page and each match's
-    /// queue, and runs on the reading thread.
+    /// Searches all queues that the caller may browse. `encode` receives the page of matches and
+    /// the queue of each match. It runs on the thread that did the search.
     pub async fn search<T: Send + 'static>(
         self,
         search: Search,

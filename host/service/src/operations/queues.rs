@@ -20,7 +20,8 @@ use crate::session::Subject::*;
 facet!(Queues, queues, "queues");
 
 impl Queues<'_> {
-    /// Returns a page of the queues that the caller may see. The filter's `seen` is ignored.
+    /// Returns a page of the queues that the caller may see. Any value in `filter.seen` is replaced
+    /// by the caller's own visibility.
     pub async fn list(self, mut filter: QueueFilter) -> Result<QueuePage> {
         filter.seen = self.visible();
         let work = async {
@@ -52,9 +53,9 @@ impl Queues<'_> {
         Ok(view)
     }
 
-    /// Explains why a queue does or does not start a task. Also returns the queue's home if that is
-    /// another manager. For `QUEUE@MANAGER`, explains the transmission queue if the caller may see
-    /// it.
+    /// Explains why a queue does or does not start a task. If another queue manager stores the
+    /// queue, that manager is returned too. For a remote queue (`QUEUE@MANAGER`), the explanation
+    /// is about the transmission queue, provided that the caller may see it.
     ///
     /// If `names_no_other` is set, the names of other queues are hidden. The handler's error
     /// message is included only if `with_cause` is set and the caller may read it.
@@ -84,7 +85,8 @@ impl Queues<'_> {
         Ok((redaction::explanation(self.identity(), view), home))
     }
 
-    /// Redacts a trigger explanation that was received from the queue's home manager.
+    /// Removes what the caller may not see from another queue manager's explanation of why a queue
+    /// does or does not start a task.
     pub fn redact_verdict(self, queue: &QueueName, reason: Option<&str>, sentence: &mut String) {
         redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }

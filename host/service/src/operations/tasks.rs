@@ -18,7 +18,8 @@ use crate::session::Subject::*;
 facet!(Tasks, tasks, "tasks");
 
 impl Tasks<'_> {
-    /// Returns tasks of the queues that the caller may see. The filter's `seen` is ignored.
+    /// Lists the tasks of the queues that the caller may see. Any value in `filter.seen` is
+    /// replaced by the caller's own visibility.
     pub async fn list(self, mut filter: TaskFilter) -> Result<Vec<TaskRecord>> {
         filter.seen = self.visible();
         let work = self.handle().tasks().list(filter);

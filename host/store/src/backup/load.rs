@@ -16,8 +16,8 @@ const BATCH_BYTES: u64 = 4 << 20;
 /// The maximum number of backup records that are restored in one batch.
 const BATCH_RECORDS: usize = 4096;
 
-/// The owner id under which a restore takes messages. Any id works, because the store has no other
-/// users.
+/// The id under which a restore takes messages from the store, as a task would. Any id works,
+/// because nothing else uses the store during a restore.
 const OWNER: OwnerId = OwnerId(1);
 
 /// The reason why a backup could not be restored.
@@ -38,10 +38,11 @@ impl RestoreError {
 /// The new store into which a backup is restored.
 pub(crate) struct Target<'a> {
     pub(crate) store: &'a dyn Store,
-    /// Stores idempotency keys directly, because a unit of work cannot add a key without a message.
-    /// It is called while no commit is pending.
+    /// A callback that writes idempotency keys directly to the store. It is needed because a normal
+    /// commit can add a key only together with a message. It is called while no commit is pending.
     pub(crate) add_keys: &'a dyn Fn(Vec<Key>) -> Result<(), RestoreError>,
-    /// Writes the submitted units, if the store has no committer thread.
+    /// A callback that writes the submitted units of work. It is needed if the store has no
+    /// background thread to write them.
     pub(crate) step: &'a dyn Fn(),
     /// False for a trial restore, which keeps only the first byte of each body to save space.
     pub(crate) keeps_bodies: bool,
@@ -94,8 +95,8 @@ pub(crate) fn load<R: BufRead>(
 }
 
 impl Batch {
-    /// Records a sequence number and returns whether it was unused. Duplicates must be detected,
-    /// because the second message would overwrite the first.
+    /// Records a message's sequence number, and returns `true` if no earlier message of the backup
+    /// had it. A duplicate would overwrite the earlier message.
     fn is_new(&mut self, store: &dyn Store, sequence: Sequence) -> bool {
         let stored = Body::Stored { sequence, size: 1 };
         self.sequences.insert(sequence) && store.read_body(&stored, 0, 0).is_err()
@@ -169,7 +170,8 @@ impl Batch {
     }
 }
 
-/// Submits all units before waiting for any, so that they share syncs.
+/// Commits several units of work. All are submitted before any is awaited, so that they can share
+/// disk syncs.
 fn commit(target: &Target<'_>, units: impl IntoIterator<Item = Unit>) -> Result<(), RestoreError> {
     let commits: Vec<_> = units
         .into_iter()

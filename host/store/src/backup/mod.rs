@@ -25,7 +25,8 @@ use crate::StoreError;
 pub struct Position {
     pub section: usize,
     pub key: Vec<u8>,
-    /// The number of bytes of the value at `key` that have already been emitted.
+    /// The number of bytes of the current row's value that have already been written to the backup.
+    /// A large message body is written in several parts.
     pub offset: u64,
 }
 

@@ -8,8 +8,8 @@ use oncue_core::message::MAX_PRIORITY;
 use super::frame::Frames;
 use super::{FileError, Record, Summary};
 
-/// The highest plausible sequence number. No store reaches it, and ids would wrap around at twice
-/// this value.
+/// The highest message sequence number that a valid backup may contain. No real store reaches it,
+/// and the limit leaves ample room before message ids overflow.
 const MAX_SEQUENCE: u64 = 1 << 63;
 
 /// Reads the records of a backup. The backup is known to be complete only after [`Reader::read`]

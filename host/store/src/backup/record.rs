@@ -160,8 +160,8 @@ impl MessageRecord {
         }
     }
 
-    /// Returns the operation that restores this message's state and attempt counts after it is put,
-    /// or `None` if the put is enough.
+    /// Returns the update to apply after this message is put again during a restore. The update
+    /// restores the message's state and attempt counts. Returns `None` if no update is needed.
     pub(super) fn disposition(&self) -> Option<Disposition> {
         let attempts = Attempts {
             backout_count: self.backout_count,

@@ -17,7 +17,8 @@ const PIECE_BYTES: usize = 2 << 20;
 /// The number of recently generated chunks of a backup that a client can download again.
 const MAX_PIECES: usize = 4096;
 
-/// The encoder's state at the start of a piece, from which the piece can be regenerated.
+/// The state of the backup encoder at the start of one chunk of the backup file. It is saved so
+/// that the chunk can be generated again.
 #[derive(Clone, Default)]
 struct PieceStart {
     position: Position,
@@ -29,7 +30,8 @@ struct PieceStart {
 pub struct Backup {
     snapshot: Box<dyn Snapshot>,
     summary: Summary,
-    /// The start of each known piece, by file offset. `None` marks the end of the file.
+    /// The encoder's state at the start of each known chunk, keyed by file offset. `None` marks the
+    /// end of the file.
     pieces: BTreeMap<u64, Option<PieceStart>>,
 }
 
@@ -55,8 +57,11 @@ impl Backup {
         &self.summary
     }
 
-    /// Returns the next bytes of the backup from `offset`, which are empty at the end of the file.
-    /// Returns `None` if the offset is beyond the bytes read so far, or too far behind them.
+    /// Returns a chunk of the backup file that starts at `offset`. The chunk is empty at the end of
+    /// the file.
+    ///
+    /// The file is generated as it is read, and only recent chunks can be generated again. Returns
+    /// `None` if `offset` skips ahead or lies before those chunks.
     ///
     /// # Errors
     /// Fails if the store cannot be read.

@@ -8,8 +8,8 @@ use super::database::Lease;
 use super::member::Member;
 use super::roster::Reason;
 
-/// The number of heartbeat intervals for which a less suitable host waits, so that the others can
-/// claim the lease first.
+/// The number of heartbeat intervals for which a host with a problem delays claiming the store's
+/// lease. The delay lets a healthy host become the owner first.
 const HEAD_START_BEATS: u32 = 2;
 
 #[derive(Default)]
@@ -18,10 +18,12 @@ pub(crate) struct Candidate {
     seen: (u64, u64),
     /// The time of the last poll, or `None` if that poll failed.
     last_poll: Option<Duration>,
-    /// How long this host has observed the lease without a new heartbeat.
+    /// How long this host has watched the store's lease without seeing a new heartbeat from the
+    /// owner.
     ///
-    /// A failed poll resets the time. The owner may have lost its connection too, and a database
-    /// failover can repeat heartbeat numbers.
+    /// A failed poll of the database resets this time, for two reasons. The same outage may have
+    /// kept the owner from sending heartbeats. Also, heartbeat numbers can repeat after a database
+    /// failover.
     unchanged_for: Duration,
     /// The reason why this host has postponed claiming the lease, and the time at which to check
     /// again.
@@ -50,8 +52,9 @@ impl Candidate {
         self.objection.as_ref().map(|(why, _)| why.as_str())
     }
 
-    /// Returns whether the registered claim check allows claiming the lease. A refusal is cached
-    /// for one heartbeat interval.
+    /// Returns whether this host may try to become the store's owner, according to the callback
+    /// that was registered with [`Member::check_claims_with`]. A refusal is cached for one
+    /// heartbeat interval.
     pub(crate) fn may_claim(&mut self, lease: &Lease, member: &Member) -> bool {
         let Some(check) = member.host_state.lock().claim_check.clone() else {
             return true;
@@ -68,8 +71,9 @@ impl Candidate {
         self.objection.is_none()
     }
 
-    /// Returns the reason why `member` may claim the lease now, or `None` if it must wait. A host
-    /// that `is_hindered` or unfit waits longer, so that others go first.
+    /// Returns the reason why this host may claim the store's lease now, or `None` if it must wait.
+    /// The host waits longer if `is_hindered` is set or it has reported itself unfit, so that a
+    /// healthy host can claim the lease first.
     pub(crate) fn reason(
         &self,
         lease: &Lease,

@@ -15,33 +15,43 @@ pub trait Database: Send + Sync + Debug {
     fn connect(&self) -> Box<dyn Connection>;
 }
 
-/// A connection to the database of a shared store. Each call is one atomic statement that returns
-/// or fails within a timeout.
+/// A connection to the database of a shared store. Each call runs one atomic statement, which
+/// returns or fails within a timeout.
 ///
-/// A successful write is durable, and so is everything committed before it. A read may show a
-/// commit that a database failover later undoes. After an error, the statement may still take
-/// effect at any later time on the server that received it, unless the error wraps [`Rejected`].
-/// Two calls reach different servers only if an error occurred between them.
+/// Implementations must keep to these rules:
 ///
-/// An error of kind `StorageFull` means a full disk, and `Unsupported` needs an operator's action.
+/// - A successful write is durable, and so is everything committed before it.
+/// - A read may show a commit that a database failover later undoes.
+/// - A statement that returned an error may still take effect later, on the server that received
+///   it. The exception is an error that wraps [`Rejected`].
+/// - The connection switches to another server only after an error.
+/// - An error of kind `StorageFull` means that the database's disk is full. An error of kind
+///   `Unsupported` needs an operator's action.
 pub trait Connection: Send {
     fn look(&mut self) -> io::Result<State>;
 
-    /// Claims the lease if its epoch and heartbeat counter are still those in `claim.seen`. It
-    /// waits for a running append, increments both numbers and records the change of owner. Returns
-    /// the handover data of the previous owner, or `None` if the claim failed.
+    /// Tries to make this host the store's owner by claiming the lease. The claim succeeds only if
+    /// the lease's epoch and heartbeat counter still equal those in `claim.seen`.
+    ///
+    /// The call first waits for any running append. It then increments both numbers and records the
+    /// change of owner. Returns the data that the previous owner left for its successor, or `None`
+    /// if the claim failed.
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>>;
 
-    /// Renews the lease by incrementing its heartbeat counter. Returns `false` if the lease has a
-    /// newer epoch, or if the database has lost the acknowledged entry.
+    /// Renews the owner's lease by incrementing its heartbeat counter. Returns `false` if the lease
+    /// has a newer epoch than `beat`, or if the database has lost the log entry that `beat`
+    /// acknowledges.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
-    /// Waits for any running append to finish, by writing the lease row. If the process with id
-    /// `nonce` holds the lease, this also increments the epoch and returns the new value.
+    /// Waits until any running append to the log has finished. It does so by updating the lease's
+    /// database row, which an append keeps locked.
+    ///
+    /// If the process with id `nonce` holds the lease, the call also increments the lease's epoch
+    /// and returns the new epoch.
     fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>>;
 
-    /// Releases the lease if it still has this epoch. It increments the epoch, and clears the
-    /// holder and the data left for the next owner.
+    /// Gives up the store's lease, provided that the lease still has the given `epoch`. This
+    /// increments the epoch, clears the holder, and discards any data left for the next owner.
     fn release(&mut self, epoch: u64, successor: Option<&str>) -> io::Result<()>;
 
     /// Appends an entry to the log, while preventing the lease from changing. Returns `false` if
@@ -61,25 +71,32 @@ pub trait Connection: Send {
 
     fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()>;
 
-    /// Makes a finished base snapshot the current one, and returns whether it did. The snapshot
-    /// must be the last one started, have all its parts and be newer than the current one. Its
-    /// position must be in the log, unless the store never had an owner.
+    /// Makes a fully uploaded base snapshot (a complete copy of the store's rows) the current one.
+    /// Returns `false` unless all of these conditions hold:
+    ///
+    /// - No other snapshot was started after this one.
+    /// - All of its parts are stored.
+    /// - It is newer than the current snapshot.
+    /// - The log contains its position, or the store has never had an owner.
     fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool>;
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>>;
 
-    /// Deletes some log entries that start before `offset` and precede the base snapshot, and some
-    /// parts of obsolete snapshots. Returns `false` if there was nothing to delete.
+    /// Deletes a limited amount of obsolete data from the database, and returns `false` if there
+    /// was none. Parts of replaced snapshots are obsolete. So are log entries that precede the
+    /// current snapshot and start before byte `offset`.
     fn prune(&mut self, offset: u64) -> io::Result<bool>;
 
     /// Marks the store as having lost acknowledged commits, and revokes the lease.
     ///
-    /// Does nothing if the store is already marked. It also does nothing if an operator accepted a
-    /// loss after `last_accepted`, because the caller has then found that same loss.
+    /// Does nothing if the store is already marked. It also does nothing if an operator has
+    /// accepted lost commits since `last_accepted`, because the caller would only be reporting
+    /// those same commits again.
     fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()>;
 
-    /// Clears the record of lost commits, and stores the time at which the loss was accepted.
-    /// Returns `false` unless the process `nonce` holds the lease.
+    /// Records that an operator has agreed to continue although commits were lost. This clears the
+    /// report of the loss and stores the current time. Returns `false` unless the process with id
+    /// `nonce` holds the lease.
     fn accept_loss(&mut self, nonce: u64) -> io::Result<bool>;
 
     /// Publishes a host's status in the list of hosts. The write does not have to be durable.
@@ -123,7 +140,8 @@ pub struct State {
     /// A host's report that acknowledged commits are lost, if no operator has accepted the loss
     /// yet.
     pub loss: Option<String>,
-    /// The database's time when a loss was last accepted, or 0 if none ever was.
+    /// The time at which an operator last agreed to continue although commits were lost, on the
+    /// database's clock. It is 0 if that has never happened.
     pub loss_accepted: Timestamp,
     /// The current time on the database's clock. Lease expiry does not depend on it.
     pub now: Timestamp,
@@ -142,7 +160,7 @@ pub struct Lease {
     pub holder: Identity,
     /// How long the lease stays valid without a heartbeat, as configured on its holder.
     pub length: Duration,
-    /// The number of a log entry up to which the log is known to be durable.
+    /// The number of the newest log entry that is known to be durable.
     pub acknowledged: u64,
     /// The name of the host to which the lease was handed over, until the lease is claimed.
     pub successor: Option<String>,
@@ -154,8 +172,8 @@ pub struct Claim<'a> {
     pub nonce: u64,
     pub claimant: &'a Identity,
     pub length: Duration,
-    /// The reason to record for the change of owner. It is `None` when retrying a claim whose
-    /// response was lost, so that the change is not recorded twice.
+    /// The reason to record in the history of owner changes. It is `None` if the claim is a retry
+    /// after a lost response, so that the change is not recorded twice.
     pub reason: Option<Reason>,
 }
 
@@ -179,8 +197,9 @@ pub struct Entry<B> {
     pub batch: B,
 }
 
-/// Describes a base snapshot: all rows of the store as of one log position, stored in immutable
-/// parts. It replaces the log up to that position.
+/// The description of a base snapshot, which is a complete copy of the store's rows in the
+/// database. The snapshot is stored in immutable parts. It makes the log entries up to its position
+/// unnecessary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BaseSnapshot {
     pub id: u64,

@@ -13,8 +13,8 @@ use crate::log::{HIGH_WATER_FILE, Position};
 
 const SLOTS: [u64; 2] = [0, 4096];
 
-/// The size of a stored high-water mark: the store's origin, the entry's number and checksum, and a
-/// checksum of those.
+/// The size in bytes of a high-water mark on disk. The mark consists of the store's id, the number
+/// and checksum of the last durable log entry, and its own checksum.
 const SLOT_BYTES: usize = 20;
 
 /// The size of the timestamp and checksum that follow each stored high-water mark. Older versions
@@ -25,13 +25,14 @@ const TRAILER_BYTES: usize = 12;
 pub(crate) struct Mark {
     pub(crate) origin: u32,
     pub(crate) position: Position,
-    /// The time at which an operator last accepted lost commits, as read when the local copy last
-    /// matched the database.
+    /// The time at which an operator last agreed to continue although commits were lost. It is
+    /// copied from the database whenever this host's copy of the store is found to match the
+    /// database.
     pub(crate) loss_accepted: Timestamp,
 }
 
-/// Returns the origin number of the shared store whose copy is in `path`, or `None` if it cannot be
-/// read. It changes nothing.
+/// Reads the id of the shared store that the local copy in `path` belongs to. Returns `None` if the
+/// id cannot be read. No file is modified.
 #[must_use]
 pub fn origin_of_copy(path: &Path) -> Option<u32> {
     if !path.join(HIGH_WATER_FILE).exists() {

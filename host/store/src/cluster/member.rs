@@ -27,8 +27,9 @@ const BEATS_PER_LEASE: u32 = 5;
 /// The number of heartbeats that an owner may miss before it stops starting new work.
 const BEATS_TRUSTED: u32 = 3;
 
-/// The maximum size of a unit of work per second of lease duration, in bytes. The limit exists
-/// because the owner cannot renew its lease while it sends a batch.
+/// The number of bytes that a unit of work may have for each second of the store lease's duration.
+/// The owner cannot renew its lease while it sends a batch to the database, so a larger unit could
+/// make the lease expire.
 const UNIT_BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// The absolute maximum size of a unit of work, in bytes. A PostgreSQL statement must be smaller
@@ -60,7 +61,8 @@ type Carry = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
 type ClaimCheck = Arc<dyn Fn(&Lease) -> Result<(), String> + Send + Sync>;
 
-/// The mutable state that a host keeps while it changes between follower and owner.
+/// The mutable state of one host of a shared store. It is kept when the host's role changes between
+/// follower and owner.
 #[derive(Default)]
 pub(crate) struct HostState {
     pub(crate) report: HostReport,
@@ -70,11 +72,11 @@ pub(crate) struct HostState {
     pub(crate) has_replaced_copy: bool,
     /// Whether the local copy must be rebuilt before it is used again.
     pub(crate) distrusts_copy: bool,
-    /// Whether the local copy has caught up with the database since startup. Once it has,
-    /// `--accept-loss` no longer applies to newly detected lost commits.
+    /// Whether this host's copy of the store has caught up with the database since startup. The
+    /// `--accept-loss` flag covers only lost commits that are detected before then.
     pub(crate) has_joined: bool,
-    /// Whether this host was started to accept the loss recorded in the database, and may therefore
-    /// claim the lease.
+    /// Whether this host was started with `--accept-loss` while the database reports lost commits.
+    /// Such a host may become the store's owner despite that report.
     pub(crate) accepts_loss: bool,
     pub(super) successor: Option<String>,
     pub(super) carry: Option<Carry>,
@@ -108,8 +110,8 @@ impl std::fmt::Debug for Member {
 }
 
 impl Member {
-    /// Creates a member without contacting the database. All lease decisions use only the monotonic
-    /// time of `clock`.
+    /// Creates this host's membership in a shared store, without contacting the database. Only the
+    /// monotonic time of `clock` is used to decide about the store's lease.
     #[must_use]
     pub fn new(
         database: Arc<dyn Database>,
@@ -192,8 +194,9 @@ impl Member {
         self.host_state.lock().successor = Some(name.to_owned());
     }
 
-    /// Registers a callback whose result is stored with each heartbeat, for the next owner to
-    /// inherit. The committer calls it until this host stops being the owner.
+    /// Registers a callback that produces data for the store's next owner. The data is saved in the
+    /// database with each heartbeat. The commit thread calls the callback for as long as this host
+    /// is the owner.
     pub fn carry(&self, carry: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
         self.host_state.lock().carry = Some(Arc::new(carry));
     }
@@ -207,8 +210,8 @@ impl Member {
         self.host_state.lock().claim_check = Some(Arc::new(check));
     }
 
-    /// Returns the data that the previous owner stored with its last heartbeat, if its lease
-    /// expired.
+    /// Returns the data that the store's previous owner saved with its last heartbeat. The data is
+    /// empty unless this host took over because that owner's lease expired.
     #[must_use]
     pub fn inherited(&self) -> Vec<u8> {
         self.host_state.lock().inherited.clone()
@@ -321,10 +324,12 @@ impl Member {
         Ok(Presence(Some((stop, thread))))
     }
 
-    /// Updates the estimate of the database's clock from a reading taken between `sent` and now.
+    /// Updates this host's estimate of the database's clock from the time in `state`. `sent` is the
+    /// local time at which the query was sent.
     ///
-    /// The response may have been delayed, for example while this process was frozen. The estimate
-    /// therefore changes only by the minimum needed to agree with the reading.
+    /// The database read its clock at an unknown moment since `sent`, and the response may have
+    /// been delayed for long. The estimate is therefore changed only as much as is needed to agree
+    /// with the reading.
     pub(super) fn read_time(&self, state: &State, sent: Duration) {
         let mut estimate = self.database_now();
         if canary("late-answer-sets-clock") {
@@ -338,8 +343,8 @@ impl Member {
         }
     }
 
-    /// Extends the time for which ownership is certain, after a lease renewal that was sent at
-    /// `sent` has succeeded.
+    /// Records a successful renewal of the store's lease, which extends the time for which this
+    /// host is certain to be the owner. `sent` is the time at which the renewal was sent.
     pub(super) fn confirm(&self, sent: Duration) {
         let until = sent + self.beat() * BEATS_TRUSTED;
         let role = self.role.borrow();

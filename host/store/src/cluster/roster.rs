@@ -39,16 +39,17 @@ impl HostReport {
     }
 }
 
-/// A lasting problem that a host reports in a note, so that the owner can raise an alarm.
+/// A persistent problem that a host publishes in its status, so that the store's owner can raise an
+/// alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// The host would not serve properly as the owner.
+    /// The host could not work properly if it became the store's owner.
     HostUnfit,
     /// The database rejects commits.
     DatabaseRefusing,
-    /// More than one of the listed servers accepts writes.
+    /// More than one of the configured database servers accepts writes (split brain).
     DatabaseSplit,
-    /// Vacuum cannot reclaim deleted rows.
+    /// PostgreSQL's `VACUUM` cannot reclaim the space of deleted rows.
     DatabaseBloat,
 }
 
@@ -126,8 +127,8 @@ pub struct Takeover {
     /// The name of the previous owner, or an empty string for the store's first owner.
     pub from: String,
     pub to: String,
-    /// The [`Reason::name`] of the reason. It is a string because a newer version may have recorded
-    /// it.
+    /// The reason for the change of owner, as returned by [`Reason::name`]. It is a string because
+    /// a newer version of oncue may record a reason that this version does not know.
     pub reason: String,
 }
 
@@ -154,8 +155,8 @@ impl Roster {
         self.followers(|trouble| trouble.is_none())
     }
 
-    /// Returns the followers that are up to date but have reported that they could not serve
-    /// properly.
+    /// Returns the followers that are up to date but have reported that they could not work
+    /// properly as the store's owner.
     #[must_use]
     pub fn last_resorts(&self) -> Vec<&HostReport> {
         self.followers(|trouble| trouble.is_some_and(|it| it.starts_with(UNFIT)))

@@ -38,9 +38,9 @@ impl From<Mismatch> for io::Error {
     }
 }
 
-/// The log of a shared store, kept in a database.
+/// The write-ahead log of a shared store, which is kept in a database.
 ///
-/// Lock order: `term`, `connection`, `written`, `mark`.
+/// To avoid deadlocks, lock its fields in this order: `term`, `connection`, `written`, `mark`.
 pub(crate) struct SharedLog {
     pub(crate) member: Arc<Member>,
     pub(crate) connection: Mutex<Box<dyn Connection>>,
@@ -75,7 +75,8 @@ impl SharedLog {
         *self.mark.lock()
     }
 
-    /// Discards the copy's high-water mark, after an operator has accepted a loss.
+    /// Forgets which log entry this host last knew to be durable. This is done after an operator
+    /// has agreed to continue although commits were lost.
     pub(crate) fn forget_mark(&self) {
         self.mark.lock().take();
     }
@@ -89,11 +90,11 @@ impl SharedLog {
         self.connection.lock().record_loss(&what, last_accepted)
     }
 
-    /// Clears the database's record of lost commits, if this host was started with `--accept-loss`.
+    /// Clears the database's report of lost commits, if this host was started with `--accept-loss`.
     ///
-    /// Message ids are derived from the store's startup count, and the lost commits may include
-    /// startups. The caller must first advance that count, or the next owner would reuse message
-    /// ids.
+    /// The caller must first increase the store's startup count. Message ids are derived from that
+    /// count, and the lost commits may have increased it. Without the increase, the next owner
+    /// could reuse message ids.
     pub(crate) fn accept_loss(&self) -> io::Result<()> {
         if !self.member.host_state.lock().accepts_loss {
             return Ok(());
@@ -109,8 +110,8 @@ impl SharedLog {
         Ok(())
     }
 
-    /// Records that the local copy matches the database, so that any later mismatch counts as a new
-    /// loss of commits.
+    /// Records that this host's copy of the store matches the database. Any later mismatch then
+    /// counts as newly lost commits, even if an operator has accepted earlier ones.
     pub(crate) fn agree_with(&self, state: &State) {
         if let Some(mark) = &mut *self.mark.lock() {
             mark.loss_accepted = state.loss_accepted;
@@ -131,8 +132,8 @@ impl SharedLog {
         self.readable.load(Ordering::Relaxed)
     }
 
-    /// Reads the store's state from the database, checks it against the high-water mark, and
-    /// updates how far the log may be read.
+    /// Reads the store's state from the database, and updates how far the log may be read. Fails if
+    /// the database holds another store, or lacks a log entry that this host knows to be durable.
     pub(crate) fn poll(&self) -> io::Result<State> {
         self.ahead.lock().clear();
         let sent = self.member.clock.stopwatch();
@@ -166,8 +167,8 @@ impl SharedLog {
         Ok(state)
     }
 
-    /// Prefetches about `bytes` of entries for the next [`Log::read_after`], which must start after
-    /// entry `after`.
+    /// Prefetches about `bytes` of log entries, starting after entry number `after`. The next call
+    /// to [`Log::read_after`] uses them and must start at the same point.
     pub(crate) fn read_ahead(&self, mut after: u64, bytes: u64) -> io::Result<()> {
         let mut left = bytes;
         while left > 0 && after < self.readable() {
@@ -184,8 +185,9 @@ impl SharedLog {
         self.connection.lock().read(after, self.readable(), bytes)
     }
 
-    /// Tries to claim the lease, provided that it is unchanged since `seen`. On success, the whole
-    /// log becomes readable and the new term is returned.
+    /// Tries to make this host the store's owner by claiming the lease. Returns `None` if the lease
+    /// has changed since `seen` was read. On success, the whole log becomes readable, and the
+    /// result represents this host's period of ownership.
     pub(crate) fn try_claim(
         &self,
         seen: &State,
@@ -221,7 +223,7 @@ impl SharedLog {
         Ok(Some(Term::new(member.clone(), epoch, &state)))
     }
 
-    /// Starts this host's term as the owner, after which it can append to the log.
+    /// Starts this host's period as the store's owner, during which it can append to the log.
     pub(crate) fn hold(&self, term: Term) {
         term.begin();
         *self.term.lock() = Some(term);
@@ -303,9 +305,9 @@ impl Log for SharedLog {
 
     /// Returns the store's next startup count, from which message ids are derived.
     ///
-    /// `seen` is reliable, because the log records every startup and has been read to its end. The
-    /// lease's epoch is not used, because it rises with every broken connection and would exhaust
-    /// the message ids.
+    /// The result is `seen + 1`. This is safe because the log records every startup, and the caller
+    /// has read the whole log. The lease's epoch is not used instead, because it increases after
+    /// every broken connection and would use up the message ids.
     fn claim(&self, seen: u32) -> io::Result<u32> {
         self.renew().then_some(seen + 1).ok_or_else(not_held)
     }

@@ -156,8 +156,11 @@ impl Term {
         Appended::Durable(position)
     }
 
-    /// Finds out after an error whether this host still owns the store. Returns whether the append
-    /// in `doubt` was stored. If that cannot be determined, returns `None` and ends the term.
+    /// Determines, after a database error, whether this host still owns the store. `doubt` is the
+    /// append whose outcome is unknown, if there is one.
+    ///
+    /// Returns whether that append was stored. If the outcome cannot be determined, this host gives
+    /// up the store and `None` is returned.
     fn recover(
         &mut self,
         connection: &mut dyn Connection,
@@ -224,8 +227,9 @@ impl Term {
     }
 }
 
-/// Returns whether the log, which another owner may have continued, contains the append in `doubt`.
-/// Returns `None` if that part of the log has been pruned.
+/// Looks in the log for an append whose outcome is unknown, and returns whether it was stored.
+/// Another owner may have appended entries since. Returns `None` if that part of the log has
+/// already been deleted.
 fn find(
     connection: &mut dyn Connection,
     doubt: &InDoubtAppend,

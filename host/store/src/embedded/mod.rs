@@ -390,7 +390,8 @@ fn closed() -> StoreError {
     StoreError::Unavailable("it is closed".to_owned())
 }
 
-/// Writes the rows of the queues whose cursors have changed, as the last batch before a shutdown.
+/// Saves the changed start positions of the queues' index scans. This is the last batch written
+/// before a shutdown.
 fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
     let index = shared.index.lock();
     let mut batch = Batch::new(progress);

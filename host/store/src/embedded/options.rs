@@ -28,8 +28,8 @@ pub struct EmbeddedOptions {
     pub waiting_bytes_max: u64,
     /// The size of the cache for blocks read from disk, in bytes.
     pub cache_bytes: u64,
-    /// The amount of log that is flushed to the tables at a time, in bytes. Commits wait while four
-    /// times this amount is unflushed.
+    /// The number of log bytes that one flush writes to the tables. Commits wait for a flush while
+    /// four times this amount is unflushed.
     pub layer_bytes: u64,
     /// The number of rows at the start of each index that are cached in memory.
     pub window_rows: usize,
@@ -39,7 +39,7 @@ pub struct EmbeddedOptions {
     pub free_bytes: Option<Arc<AtomicU64>>,
     /// The clock used to measure how long syncs take.
     pub clock: Arc<dyn Clock>,
-    /// The source of random numbers, such as the origin number of a new store.
+    /// The source of random numbers, for example for the id of a new store.
     pub random: Random,
     /// If set, the store starts no threads, and the caller drives commits, flushes and disk checks
     /// with the `step_*` methods.

@@ -54,16 +54,16 @@ pub(super) struct StoreState {
     stop: Mutex<Option<StopReason>>,
     /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
-    /// A lock held while `stop` is changed and the change is reported, so that changes are reported
-    /// in order.
+    /// A lock that is held while the store's stop reason is changed and reported. It ensures that
+    /// listeners are notified of the changes in order.
     announcing: Mutex<()>,
     pub(super) origin: u32,
     pub(super) next_sequence: AtomicU64,
     /// The first sequence number allocated since the store was opened.
     pub(super) first_fresh: u64,
     pub(super) durable_commit: AtomicU64,
-    /// A lower bound for the ids of stored task records. Scans stop there, because the engine would
-    /// otherwise walk over the tombstones of all deleted records.
+    /// A lower bound for the ids of stored task records. Scans stop at this id, so that they do not
+    /// have to skip the tombstones of all older, deleted records.
     pub(super) task_low: AtomicU64,
     pub(super) commits: AtomicU64,
     pub(super) syncs: AtomicU64,
@@ -115,8 +115,8 @@ impl StoreState {
         *self.stop.lock()
     }
 
-    /// Stops writes for the given reason, or only puts if the disk is full. It has no effect if the
-    /// store is already stopped for an equally or more severe reason.
+    /// Stops the store's writes for the given reason. A full disk stops only puts. The call has no
+    /// effect if the store is already stopped for a reason that is at least as severe.
     pub(super) fn stop(&self, why: StopReason) {
         let _in_turn = self.announcing.lock();
         {
@@ -197,8 +197,9 @@ impl StoreState {
         }
     }
 
-    /// Stops all writes if the store's directory is gone or replaced, and returns whether it is.
-    /// A copy of a shared store is exempt, because the database has its commits.
+    /// Checks whether the store's directory was deleted or replaced. If so, stops all writes and
+    /// returns `true`. The check is skipped for a shared store, whose commits are safe in the
+    /// database.
     pub(super) fn stop_if_missing(&self) -> bool {
         if self.stop_reason() == Some(StopReason::Missing) {
             return true;
@@ -249,7 +250,8 @@ impl StoreState {
             .saturating_mul(REMOVAL_BYTES)
     }
 
-    /// Returns one message that `owner` holds to its queue, unless it is being committed.
+    /// Releases a message that `owner` has taken back to its queue. Does nothing if a commit of
+    /// that message is in progress.
     pub(super) fn give_back(
         &self,
         engine: &Engine,
@@ -295,7 +297,8 @@ impl Index {
         }
     }
 
-    /// Clears the committing flag of all messages in a failed batch. They stay with their owners.
+    /// Clears the "commit in progress" flag of every message in a batch that failed. The messages
+    /// stay in flight with the tasks that took them.
     pub(super) fn unmark(&mut self, batch: &Batch) {
         for effect in &batch.effects {
             if let Effect::Settled { sequence, .. } = effect {

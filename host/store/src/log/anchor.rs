@@ -25,8 +25,9 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// Derives the salt and start position from the first header of each log file and from the
-    /// `high-water` file. If they disagree on the salt, the majority wins.
+    /// Recovers the log's checksum salt and start position after the stored values were lost. The
+    /// salt is derived from the first header of each log file and from the `high-water` file. If
+    /// those disagree, the most frequent value is used.
     pub(crate) fn recover(disk: &dyn Disk) -> io::Result<Self> {
         let files = segment::list(disk)?;
         let mut headers = Vec::new();
@@ -67,7 +68,8 @@ fn read(disk: &dyn Disk, name: &str, offset: u64, length: usize) -> io::Result<V
     Ok(bytes)
 }
 
-/// Returns the initial value of the checksum that ends `record`, by running the CRC backwards.
+/// Recovers the salt (the initial CRC value) with which a record was checksummed. The checksum must
+/// be the record's last four bytes. The salt is found by running the CRC backwards.
 fn salt_of(record: &[u8]) -> Option<u32> {
     let (data, checksum) = record.split_last_chunk()?;
     let mut state = !u32::from_le_bytes(*checksum);

@@ -132,8 +132,9 @@ impl FileLog {
         Ok(())
     }
 
-    /// Returns the log file for the next batch. If a new file cannot be created for lack of
-    /// descriptors or inodes, it returns the current file, so that gets can still be committed.
+    /// Returns the log file to which the next batch is appended. If a new file is due but
+    /// descriptors or inodes have run out, the current file is used, so that consumers can still
+    /// remove messages.
     fn next_segment<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
         let is_full = |segment: &Segment| segment.end >= self.file_bytes;
         if writer.segment.as_ref().is_none_or(is_full)

@@ -54,8 +54,8 @@ impl Frame {
         &self.0[HEADER_BYTES..]
     }
 
-    /// Fills in the header for the position after `previous`, and calls `write` with the new
-    /// position and the complete frame.
+    /// Fills in the header of this log frame, which follows the batch at `previous`. Then calls
+    /// `write` with the frame's log position and its complete bytes.
     pub(super) fn sealed<R>(
         &mut self,
         salt: u32,

@@ -15,7 +15,8 @@ pub(super) const EVERY_BATCH_SLOT: u64 = 0;
 pub(super) const CHECKPOINT_SLOTS: [u64; 2] = [4096, 8192];
 pub(super) const SLOTS: [u64; 3] = [EVERY_BATCH_SLOT, CHECKPOINT_SLOTS[0], CHECKPOINT_SLOTS[1]];
 
-/// The size of one record in the `high-water` file: a batch number, an epoch and a checksum.
+/// The size in bytes of one record in the `high-water` file, which records the last durable batch.
+/// A record holds the batch's number, the store's startup count and a checksum.
 const SLOT_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

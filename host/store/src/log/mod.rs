@@ -65,19 +65,20 @@ pub type Visitor<'a> = dyn FnMut(Position, &[u8]) -> io::Result<()> + 'a;
 
 /// A write-ahead log. One thread appends to it, while others may truncate and checkpoint it.
 pub trait Log: Send + Sync {
-    /// Passes the readable batches after `position` to `visit` in order, without changing the log.
-    /// A file log passes all of them, and a shared log passes some with each call.
+    /// Passes the readable batches after `position` to `visit`, in order. The log is not modified.
+    /// A log in local files passes all batches in one call, whereas a log in a database may need
+    /// several calls.
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings>;
 
-    /// Makes the caller the log's only writer. Afterwards, all batches that the caller has read are
-    /// durable, and no other writer can append. Returns an epoch that is higher than both `seen`
-    /// and every earlier epoch.
+    /// Makes the caller the log's only writer, and makes all batches that the caller has read
+    /// durable. Returns a new epoch (the number of this run of the store), which is higher than
+    /// `seen` and than every earlier epoch.
     fn claim(&self, seen: u32) -> io::Result<u32>;
 
     fn append(&self, frame: &mut Frame) -> Appended;
 
-    /// Tries to determine whether an append with an unknown outcome is in the log. It writes to
-    /// find out, because a read could show data that is not durable.
+    /// Tries to determine whether an append with an unknown outcome reached the log. This requires
+    /// a write, because a read could show data that is not durable.
     fn settle(&self) -> Appended;
 
     /// Truncates the log by discarding batches up to `position`, which are no longer needed.
@@ -87,7 +88,8 @@ pub trait Log: Send + Sync {
     /// detected.
     fn checkpoint(&self) -> io::Result<()>;
 
-    /// Prepares for a flush, which may write rows of any batch so far to the tables.
+    /// Prepares the log for a flush of the memtable. The flush may write rows from any batch that
+    /// has been appended so far to the tables.
     fn before_flush(&self) -> io::Result<()> {
         Ok(())
     }

@@ -141,8 +141,8 @@ impl Reader {
         }
     }
 
-    /// Reports a loss if any batch up to `number` has not been read. Those batches are known to
-    /// have been durable.
+    /// Checks that all batches up to `number`, which are known to have been durable, were found in
+    /// the log. Any missing batches are reported as lost.
     fn expect_up_to(&mut self, number: u64) {
         if canary("ignore-gap-in-log") {
             return;

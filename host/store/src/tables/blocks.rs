@@ -25,10 +25,11 @@ const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
 /// A function that returns whether a row's checksum matches a given keyspace and key.
 pub(crate) type ChecksumCheck = fn(Space, &[u8], &Slice) -> bool;
 
-/// Returns the keyspace that a table file belongs to, judging by its first `blocks_max` blocks.
+/// Determines which keyspace a table file belongs to, by reading up to `blocks_max` blocks from its
+/// start. Returns `None` if those blocks hold only tombstones.
 ///
-/// Returns `None` if those blocks hold only tombstones. It stops at the first damage, because the
-/// bytes after it could be part of a message body.
+/// Reading stops at the first damaged block. What looks like a block after that point could be the
+/// content of a message body.
 pub(super) fn keyspace_of(
     path: &Path,
     has_valid_checksum: ChecksumCheck,
@@ -95,8 +96,8 @@ impl ReadableRows {
         })
     }
 
-    /// Searches for the next intact block, and returns it, if there is one, with the offset at
-    /// which the search ended.
+    /// Searches the file for the next intact block. Returns the block, or `None` at the end of the
+    /// file, together with the offset at which the search stopped.
     fn next_block(&mut self) -> io::Result<(Option<Block>, u64)> {
         loop {
             self.file.skip_until(MAGIC_BYTES[0])?;

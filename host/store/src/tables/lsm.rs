@@ -27,8 +27,8 @@ const REWRITTEN_BYTES_MIN: u64 = 1024 * 1024;
 const UNMERGED_USUAL: u8 = 8;
 /// The number of level-0 tables at which flushes wait for a running compaction.
 const UNMERGED_MANY: usize = 64;
-/// The number of level-0 tables at which flushes fail, because a manifest stores that number in one
-/// byte.
+/// The number of level-0 tables at which flushes fail. The limit is needed because a tree's
+/// manifest stores this number in a single byte.
 const UNMERGED_MAX: usize = 240;
 
 /// An implementation of [`Tables`] with one LSM tree on disk for each keyspace.
@@ -37,7 +37,8 @@ pub struct LsmTables(Arc<Trees>);
 struct Trees {
     trees: Vec<Tree>,
     shared: Shared,
-    /// The sequence numbers at which the open snapshots read.
+    /// The LSM sequence number of each open snapshot. The row versions that these snapshots can see
+    /// must be kept.
     pinned: Mutex<Vec<SeqNo>>,
 }
 

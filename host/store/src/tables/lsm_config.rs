@@ -32,10 +32,10 @@ fn descriptors_kept() -> usize {
 }
 
 pub(super) struct Shared {
-    /// The counter that numbers the rows and versions of all trees.
+    /// The counter that assigns sequence numbers to the writes in all LSM trees.
     pub(super) next: SequenceNumberCounter,
-    /// A sequence number that is higher than that of every completed version. Snapshots read at
-    /// this number.
+    /// The sequence number that a new snapshot uses to decide which writes it can see. It is higher
+    /// than the sequence number of every completed write.
     pub(super) visible: SequenceNumberCounter,
     pub(super) interruption: Interruption,
     cache: Arc<Cache>,
@@ -127,9 +127,10 @@ impl CompactionFilter for CompactionHooks {
 
 struct FailedSync(io::Error);
 
-/// Runs a write to an LSM tree, and returns an error if a compaction hook failed to sync. The error
-/// is never treated as a temporary lack of space, because the tree must be reopened before it can
-/// be compacted again.
+/// Runs a write to an LSM tree, and converts a failed sync during compaction into an error.
+///
+/// The error is permanent even if the cause was a full disk, because the tree must be reopened
+/// before it can be compacted again.
 pub(super) fn catch_failed_sync(write: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
     match catch_unwind(AssertUnwindSafe(write)).map_err(|panic| panic.downcast::<FailedSync>()) {
         Ok(written) => written.map_err(to_io),

@@ -72,7 +72,8 @@ pub trait Tables: Rows {
         Ok(())
     }
 
-    /// Returns the number that [`Self::set_newest_batch`] has recorded, or a lower one.
+    /// Returns the number of the newest log batch whose rows a keyspace may contain, as recorded by
+    /// [`Self::set_newest_batch`]. The result may be lower than the recorded number.
     fn newest_batch(&self, _space: Space) -> io::Result<u64> {
         Ok(0)
     }

@@ -26,8 +26,8 @@ fn has_values(table: &Table) -> bool {
     table.metadata.item_count > table.tombstone_count()
 }
 
-/// Returns whether all tables within this table's key range can be dropped without changing the
-/// result of any read. The result is valid until the next write to the tree.
+/// Returns whether `table`, and every other table file within its key range, can be deleted without
+/// changing the result of any read. The answer is valid only until the next write to the tree.
 pub(super) fn can_drop(tree: &AnyTree, table: &Table) -> lsm_tree::Result<bool> {
     // Search from the end, because a queue's newest messages are removed last.
     if let Some(row) = tree.range(keys(table), SeqNo::MAX, None).next_back() {

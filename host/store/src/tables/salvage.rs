@@ -23,8 +23,11 @@ const BLOB_MAGIC: &[u8] = b"BLOB";
 /// The size of the header that precedes each key in a blob file, in bytes.
 const BLOB_HEADER_BYTES: u64 = 38;
 
-/// Copies the readable rows of the LSM tree `from` to a new tree `to`, and returns the number of
-/// rows. `others` lists the other damaged trees, which are searched for misplaced files of `from`.
+/// Copies the readable rows of the damaged LSM tree `from` to a new tree `to`, and returns the
+/// number of rows copied.
+///
+/// `others` lists the other damaged trees. Their folders are searched too, in case files of `from`
+/// were moved there by mistake.
 pub(crate) fn salvage(
     (from, others): (&Path, &[PathBuf]),
     to: &Path,

@@ -67,11 +67,11 @@ pub fn fit_line(text: &str, length: usize) -> String {
     cut_line(text, length)
 }
 
-/// Extracts the handler's final output, such as a panic message, from the error detail of a trap.
-/// Returns the whole detail if it contains no such output.
+/// Extracts the handler's final output, such as a panic message, from the error text of a
+/// WebAssembly trap. Returns the whole text if it contains no such output.
 ///
-/// Tables need this because they truncate the detail, and every trap's detail begins with the same
-/// text.
+/// All traps begin with the same words, so a table cell that truncated the whole text would show
+/// nothing useful.
 pub fn last_words(detail: &str) -> &str {
     let Some((_, words)) = detail.split_once(LAST_WORDS) else {
         return detail;

@@ -13,11 +13,11 @@ use crate::embedded::index::message::{HeldMessage, MessageInfo, Placement, own_c
 use crate::embedded::index::{Index, IndexKind, NonPersistentMessage, Queue};
 
 impl Index {
-    /// Applies a batch to the in-memory index and reports the changed queue counts. The batch is
-    /// left empty. Its rows, if any, must already be in the log.
+    /// Applies a batch of commits to the in-memory index, and reports the changed queue counts. The
+    /// batch's rows must already be in the log. The batch is left empty.
     ///
-    /// `held` gives the owning task of each new message that was taken before its put became
-    /// durable.
+    /// A task may take a new message before its put is durable. `held` maps the sequence number of
+    /// each such message to its task.
     pub(crate) fn apply(
         &mut self,
         engine: &Engine,
@@ -144,7 +144,8 @@ impl Index {
         self.recent.insert(sequence);
     }
 
-    /// Records a new message as in flight, because `owner` took it before its put was durable.
+    /// Adds a newly committed message to the index as already in flight. The task `owner` took the
+    /// message before its put was durable.
     fn apply_in_flight(&mut self, owner: OwnerId, info: MessageInfo, placement: Placement) {
         self.count(info.queue, &own_counts(&info, None));
         let held = HeldMessage {
@@ -222,7 +223,8 @@ impl Index {
         self.index_non_persistent(&info, &placement);
     }
 
-    /// Updates the cached part of an index to match a row that was written or deleted.
+    /// Updates the in-memory cache of an on-disk index after one of its rows was written or
+    /// deleted.
     fn mirror(&mut self, space: Space, key: &[u8], row: Planned) {
         match space {
             Space::Ready | Space::Requeued => {

@@ -50,7 +50,8 @@ struct BatchLookup<'a> {
     engine: &'a Engine,
     index: &'a Index,
     first_fresh: u64,
-    /// The messages that validation has confirmed to be held by the unit's owner.
+    /// The in-flight messages that have been verified to belong to the task that submitted the unit
+    /// of work.
     held: Vec<HeldMessage>,
 }
 

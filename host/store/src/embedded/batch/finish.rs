@@ -41,8 +41,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Adds the rows that a clean shutdown writes: the queues' current cursors and the store's
-    /// counters.
+    /// Adds the rows that are written at a clean shutdown: the store's counters, and the positions
+    /// at which scans of each queue's indexes start.
     pub(crate) fn finish_last(&mut self, index: &Index) {
         self.finish_queues(index);
         self.finish_progress(index);
@@ -78,7 +78,8 @@ impl Batch {
         }
     }
 
-    /// Lowers the queues' index cursors so that they cover the rows that this batch adds.
+    /// Moves each queue's scan start positions (cursors) back where necessary, so that a scan will
+    /// not miss the index rows that this batch adds.
     pub(crate) fn lower_cursors(&self, rows: &mut BTreeMap<QueueNo, QueueRow>) {
         let shared = self.rows.iter();
         let shared = shared.map(|((space, key), row)| (*space, key.as_slice(), row));

@@ -138,8 +138,8 @@ impl GroupWork {
         }
     }
 
-    /// Returns the group's remaining rows to write, and the resulting change in its queue's stored
-    /// counts.
+    /// Completes this batch's changes to a message group. Returns the rows that still have to be
+    /// written, and the resulting change in the queue's message counts.
     pub(crate) fn finish(
         &mut self,
         engine: &Engine,
@@ -206,8 +206,9 @@ impl GroupWork {
         Ok([stored, planned].into_iter().flatten().min())
     }
 
-    /// Returns the group's first stored available message at or after `start` that this batch does
-    /// not remove.
+    /// Finds the group's first available message on disk whose sequence number is at least `start`.
+    /// Messages that this batch removes are skipped. Returns the message's sequence number and
+    /// priority.
     fn next_free(
         &self,
         engine: &Engine,
@@ -254,9 +255,11 @@ impl GroupWork {
             .min())
     }
 
-    /// Counts, by priority, the available messages before the group's first waiting or parked
-    /// message. Stored rows are scanned only if that message has changed and now lies between
-    /// stored messages.
+    /// Counts, for each priority, the group's available messages that are not blocked. A waiting or
+    /// parked message blocks all later messages of its group.
+    ///
+    /// The count is normally derived from the previous one. Rows are read from disk only if the
+    /// first blocking message has changed.
     fn ahead(&self, engine: &Engine, view: &View) -> Result<[i64; PRIORITIES], StoreError> {
         let Some(barrier) = self.group_counts.barrier else {
             return Ok(self.group_counts.free);

@@ -14,9 +14,11 @@ use crate::embedded::index::lookup::read_body_row;
 use crate::embedded::index::message::{MessageInfo, Placement, own_counts};
 
 impl Batch {
-    /// Adds the row changes that move a persistent message to the queue and state in `to`, or
-    /// delete the message if `to` is `None`. `dead_record` is `Some` if its dead-letter record
-    /// changes.
+    /// Adds the row changes that move a persistent message to the queue and state in `to`. If `to`
+    /// is `None`, the message is deleted instead.
+    ///
+    /// `dead_record` is `None` to keep the message's dead-letter record, and otherwise holds its
+    /// replacement.
     pub(crate) fn plan_move(
         &mut self,
         info: &MessageInfo,

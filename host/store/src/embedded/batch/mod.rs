@@ -95,8 +95,9 @@ pub(crate) enum Effect {
     DeleteQueue(QueueName),
 }
 
-/// A put whose message a task has taken before the put is durable. Its rows are added to the batch
-/// last, because they are unnecessary if the same batch removes the message.
+/// A put whose message a task has already taken, although the put is not durable yet. The put's
+/// rows are added to the batch last. If the task removes the message in the same batch, they are
+/// never written.
 #[derive(Debug)]
 pub(crate) struct Deferred {
     pub(crate) put: Put,
@@ -105,8 +106,8 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    /// Returns the message in the form of a stored in-flight message, so that the unit of work that
-    /// removes it can be validated.
+    /// Describes this message as if it were already stored and in flight. The task's removal of the
+    /// message can then be validated in the usual way.
     pub(crate) fn held(&self) -> HeldMessage {
         let placement = Placement {
             location: Location::Free,
@@ -123,8 +124,8 @@ impl Deferred {
     }
 }
 
-/// The counters that the committer carries from batch to batch. Metadata rows preserve them across
-/// restarts.
+/// The store-wide counters that each batch of commits passes on to the next. They are also saved in
+/// metadata rows, so that they survive a restart.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) commit: u64,
@@ -138,8 +139,8 @@ pub(crate) struct Progress {
 pub(crate) struct Batch {
     /// The rows that a later unit in the same batch may overwrite, with one entry per key.
     pub(crate) rows: BTreeMap<(Space, Key), Planned>,
-    /// The rows that only one unit can touch, because they belong to a message that it puts or
-    /// holds. They are written in this order.
+    /// The rows that no other unit of work in the batch can overwrite, in the order in which they
+    /// are written. Each belongs to a message that a single unit puts or has taken.
     pub(crate) exclusive: Vec<(Space, RowKey, Planned)>,
     /// The puts whose messages a task has already taken. Their rows are added last, and are omitted
     /// if the task removes the message in the same batch.
@@ -252,7 +253,8 @@ impl Batch {
         }
     }
 
-    /// Postpones adding the rows of a put whose message `owner` has already taken.
+    /// Postpones writing a put until the end of the batch, because the task `owner` has already
+    /// taken its message and may remove it.
     fn defer(&mut self, put: Put, queue: QueueNo, owner: OwnerId) {
         let sequence = put.header.id.sequence.0;
         *self.depths.entry(queue).or_default() += 1;
@@ -261,8 +263,8 @@ impl Batch {
         self.deferred.insert(sequence, deferred);
     }
 
-    /// Counts the puts of a postponed unit of work towards their queues' depths, so that later puts
-    /// cannot fill those queues first.
+    /// Adds the puts of a unit of work to their queues' depths, although the unit is postponed to
+    /// the next batch. This keeps later puts from using up the room in those queues.
     pub(crate) fn reserve_depth(&mut self, index: &Index, unit: &Unit) {
         for put in &unit.puts {
             if let Some(number) = self.number(index, &put.queue) {
@@ -282,8 +284,8 @@ impl Batch {
         self.deferred = deferred;
     }
 
-    /// Returns whether `unit` must wait for the next batch, because it retries or moves a message
-    /// whose rows this batch has yet to write.
+    /// Returns whether `unit` must wait for the next batch. That is the case if it retries or moves
+    /// a message whose put is in this batch and has not been written yet.
     pub(crate) fn must_come_before(&self, unit: &Unit) -> bool {
         !self.deferred.is_empty()
             && unit.settles.iter().any(|settle| {
@@ -303,7 +305,8 @@ impl Batch {
         self.rows.insert((space, key), row);
     }
 
-    /// Adds a row that no other unit in the batch can touch, which avoids a map lookup.
+    /// Adds a row to the batch without checking for an earlier change to the same key. The caller
+    /// must know that no other unit of work in the batch can write that row.
     pub(crate) fn set_exclusive(&mut self, space: Space, key: impl Into<RowKey>, row: Planned) {
         self.exclusive.push((space, key.into(), row));
     }

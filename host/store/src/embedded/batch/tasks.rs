@@ -55,11 +55,11 @@ impl Batch {
     }
 
     /// Adds deletions of the oldest task records to the batch, to enforce the limits in `keep`. The
-    /// size limit never deletes the newest record.
+    /// newest record is kept even if it exceeds the size limit.
     ///
-    /// If an old record cannot be read, nothing is deleted and a later unit of work tries again.
-    /// Refusing the unit instead would let one damaged record block the commits of all failing
-    /// tasks.
+    /// If an old record cannot be read, nothing is deleted, and a later commit tries again.
+    /// Returning an error would be worse: one damaged record would then block every commit that
+    /// saves a task record.
     pub(crate) fn trim_tasks(&mut self, engine: &Engine, index: &Index, keep: KeepTasks) {
         let progress = &self.progress;
         let mut excess = progress.task_bytes.saturating_sub(keep.bytes);

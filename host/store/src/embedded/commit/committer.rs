@@ -26,9 +26,9 @@ use crate::embedded::index::Index;
 use crate::embedded::state::StoreState;
 use crate::{CommitError, StopReason};
 
-/// The number of message operations that the committer adds to a batch before it briefly releases
-/// the index lock. Each takes about a microsecond. The lock is never released in the middle of a
-/// unit of work.
+/// The number of message operations that the commit thread adds to a batch before it briefly
+/// unlocks the index for other threads. Each operation takes about a microsecond. A unit of work is
+/// always added whole, even if it exceeds this number.
 const PLANNED_TOGETHER: usize = 16;
 
 /// The approximate maximum size of one batch, in bytes. A larger batch would delay all its units.
@@ -39,8 +39,8 @@ pub(crate) struct Committer {
     progress: Progress,
     /// The previous batch, whose buffers are reused for the next one.
     last: Option<Prepared>,
-    /// An empty queue that is swapped with the inbox's, so that neither has to grow again for each
-    /// batch.
+    /// An empty list that is swapped with the list of waiting units of work. Reusing both lists
+    /// avoids an allocation for each batch.
     spare: VecDeque<QueuedUnit>,
 }
 
@@ -219,8 +219,8 @@ impl Committer {
         None
     }
 
-    /// Adds one unit to the batch, or refuses it. `uncommitted` is the task that has already taken
-    /// the unit's message, if any.
+    /// Validates one unit of work and adds it to the batch, or sends its submitter an error. If the
+    /// unit is a put whose message a task has already taken, `uncommitted` is that task.
     fn plan_unit(
         &self,
         engine: &Engine,
@@ -267,7 +267,8 @@ impl Committer {
         }
     }
 
-    /// Returns units to the front of the inbox, so that the next batch starts with them.
+    /// Puts units of work back at the front of the commit queue, so that the next batch starts with
+    /// them.
     fn wait_for_the_next_batch(&self, units: VecDeque<QueuedUnit>) {
         if units.is_empty() {
             return;

@@ -11,8 +11,9 @@ use crate::{Commit, CommitAnswer, CommitError};
 /// The maximum number of units of work in one batch.
 pub(crate) const BATCH_UNITS_MAX: usize = 4096;
 
-/// The number of queued units of work at which applications' puts are refused. Tasks' units are
-/// never refused: each task has only a few in flight, and refusing them would save no memory.
+/// The number of waiting units of work at which further puts from applications are refused. The
+/// limit does not apply to tasks. Each task has only a few commits pending, and refusing them would
+/// save no memory.
 const INBOX_UNITS_MAX: usize = 64 * 1024;
 
 /// The estimated memory overhead of a unit of work, and of each message operation in it, in bytes.
@@ -72,12 +73,13 @@ pub(crate) struct QueuedUnit {
     pub(crate) unit: Unit,
     pub(crate) answer: CommitAnswer,
     pub(crate) bytes: u64,
-    /// The unit's puts that are tracked so that tasks can take messages before they are durable.
+    /// The puts in this unit of work that are registered as pending, so that a task can take their
+    /// messages before they are durable.
     pub(crate) tracked: Vec<TrackedPut>,
     /// The body rows of the unit's puts, if the submitting thread has already encoded them.
     pub(crate) encoded: Vec<Option<EncodedBody>>,
-    /// Whether the unit has already been postponed once. A put is postponed so that it can share a
-    /// disk sync with the removal of its message.
+    /// Whether this unit of work has already been postponed to a later batch. A put is postponed at
+    /// most once, so that it can share a disk sync with the commit that consumes its message.
     pub(crate) waited: bool,
 }
 

@@ -14,7 +14,8 @@ use crate::embedded::batch::{Batch, Progress};
 pub(crate) struct Prepared {
     pub(crate) batch: Batch,
     pub(crate) answers: Vec<(CommitAnswer, Receipt)>,
-    /// The batch's puts that are tracked so that tasks can take messages before they are durable.
+    /// The puts in this batch that are registered as pending, so that a task can take their
+    /// messages before they are durable.
     pub(crate) tracked: Vec<TrackedPut>,
 }
 

@@ -26,8 +26,9 @@ use crate::embedded::state::StoreState;
 /// Identifies a put that is not yet durable by its queue and sequence number.
 pub(crate) type TrackedPut = (QueueName, u64);
 
-/// A placeholder sequence number, lower than all real ones. It stops tasks from taking a queue's
-/// uncommitted messages until the puts submitted before tracking began are committed.
+/// The sequence number of a placeholder that sorts before all real messages. The placeholder stands
+/// for puts that were submitted before a queue's pending puts were tracked. Until those puts
+/// commit, it keeps tasks from taking later messages out of order.
 const NO_MESSAGE: u64 = 0;
 
 /// A message whose put is not yet durable.
@@ -111,10 +112,11 @@ impl Uncommitted {
         self.queues.contains_key(queue)
     }
 
-    /// Starts tracking the uncommitted puts to a queue.
+    /// Starts tracking a queue's uncommitted puts, so that tasks can take their messages early.
     ///
-    /// Set `others` if earlier, untracked puts are still pending. The returned placeholder then
-    /// blocks early takes from the queue until the caller reports it as applied or refused.
+    /// Set `others` if earlier, untracked puts are still pending. The function then returns a
+    /// placeholder for those puts. No message can be taken early until the caller reports the
+    /// placeholder as applied or refused.
     fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
         let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {
@@ -153,8 +155,10 @@ impl Uncommitted {
         tracked
     }
 
-    /// Takes up to `max` uncommitted messages from a queue that holds `depth` durable ones. If the
-    /// put of one of them is refused, `chain` is cut, which aborts the task's dependent commits.
+    /// Takes up to `max` messages whose puts are not durable yet. `depth` is the number of durable
+    /// messages in the queue, and is used to stop at a put that may exceed `max-depth`.
+    ///
+    /// If the put of a taken message is refused later, the task's commits in `chain` are aborted.
     pub(crate) fn take(
         &mut self,
         queue: &QueueName,
@@ -207,8 +211,8 @@ impl Uncommitted {
         self.taken.get(&sequence).map(|taken| taken.owner)
     }
 
-    /// Records that the batch that puts a message also removes it, so that it can no longer be
-    /// released.
+    /// Records that a message is put and removed in the same batch. The task that took the message
+    /// can then no longer release it back to its queue.
     pub(crate) fn mark_removed(&mut self, sequence: u64) {
         if let Some(taken) = self.taken.get_mut(&sequence) {
             taken.removed = true;
@@ -297,14 +301,15 @@ impl StoreState {
         }
     }
 
-    /// Returns for each unit of work whether to postpone it to the next batch. The list is empty if
-    /// no unit is postponed.
+    /// Decides which units of work to postpone to the next batch. Returns one flag per unit, or an
+    /// empty list if none is postponed.
     ///
-    /// A put is postponed once if a task has taken its message but not yet removed it, unless a
-    /// later put would overtake it.
+    /// A put is postponed if a task is already processing its message, so that the put and the
+    /// removal can share one disk sync. A put is postponed only once, and never if a later put to
+    /// its queue would overtake it.
     ///
-    /// Nothing is postponed while a task is waiting for its messages to become durable. A task
-    /// signals that by submitting a chained unit that settles no message.
+    /// Nothing is postponed while a task waits for its messages to become durable. A task signals
+    /// this by submitting a dependent unit that removes or updates no message.
     pub(crate) fn can_wait(&self, units: &[QueuedUnit]) -> Vec<bool> {
         if units.iter().all(|waiting| waiting.tracked.is_empty()) {
             return Vec::new();
@@ -347,8 +352,8 @@ impl StoreState {
         }
     }
 
-    /// Records that the current batch both puts and removes these messages, so that they can no
-    /// longer be released.
+    /// Records that these messages are put and removed in the current batch. The tasks that took
+    /// them can then no longer release them back to their queues.
     pub(crate) fn mark_removed(&self, removed: Option<&[u64]>) {
         let Some(removed @ [_, ..]) = removed else {
             return;

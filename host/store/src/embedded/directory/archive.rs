@@ -71,7 +71,8 @@ impl Archive {
         sync_folder(&folder)
     }
 
-    /// Returns the folder of this repair, once a loss has been reported.
+    /// Returns the folder that holds this repair's report and damaged files. Returns `None` if the
+    /// repair has not reported any lost data yet.
     pub(crate) fn folder(&self) -> Option<PathBuf> {
         self.folder.lock().clone()
     }
@@ -123,9 +124,10 @@ impl Archive {
         self.folder().is_some_and(|it| it.join(name).exists())
     }
 
-    /// Archives an original file by calling `place`, which must link or move it to the given path.
-    /// An earlier file of the same name is not overwritten. Does nothing until a loss has been
-    /// reported.
+    /// Saves a damaged file in the repair's folder. The callback `place` must link or move the file
+    /// to the path that it is given. A number is appended to the name if the name is taken.
+    ///
+    /// Does nothing if the repair has not reported any lost data.
     pub(crate) fn keep(
         &self,
         name: &str,

@@ -320,8 +320,9 @@ impl DataDir {
         }
     }
 
-    /// Describes a missing or damaged file. A file that does not belong to the store is returned as
-    /// an error instead, because only an operator can decide what to do with it.
+    /// Converts a problem with the store's files into a description for the repair report. A stray
+    /// file, which does not belong to the store, produces an error instead, because only an
+    /// operator can decide what to do with it.
     pub(crate) fn describe(&self, flaw: Option<Flaw>) -> Result<Option<String>, OpenError> {
         match flaw {
             None => Ok(None),
@@ -335,8 +336,9 @@ impl DataDir {
         }
     }
 
-    /// Fails if the directory holds a local store. Such a store must never be mistaken for a copy
-    /// of a shared store, which may be deleted at any time.
+    /// Fails if the directory holds a standalone store, which has its own log. A host may delete
+    /// its copy of a shared store at any time, so mistaking a standalone store for such a copy
+    /// would destroy data.
     pub(crate) fn refuse_own_log(&self) -> Result<(), OpenError> {
         let names = self.disk.list().map_err(|error| self.disk_error(error))?;
         match names

@@ -67,8 +67,8 @@ impl Flush<'_> {
         Ok(())
     }
 
-    /// Collects a keyspace's rows to flush, in chunks. After the flush, the rows are evicted from
-    /// the memtable one chunk at a time.
+    /// Copies the rows of one keyspace that have to be flushed from the memtable. They are returned
+    /// in chunks, so that they can later be evicted without holding the lock for long.
     fn take(&self, space: Space) -> Vec<Vec<Item>> {
         let mut taken = Vec::new();
         let Some(last) = self.memtable.read().last_due(space, self.position.number) else {
@@ -98,9 +98,11 @@ impl Flush<'_> {
         }
     }
 
-    /// Returns whether a deletion needs a tombstone because the tables may contain the key. This is
-    /// always true in write-once keyspaces, where the memtable has already discarded deletions of
-    /// unflushed keys.
+    /// Returns whether deleting a key requires a tombstone, because the on-disk tables may contain
+    /// the key.
+    ///
+    /// Keyspaces whose rows are never overwritten need no lookup. Their memtable keeps a deletion
+    /// only if the row may have been flushed.
     fn must_delete(&self, space: Space, key: &[u8]) -> bool {
         if canary("fold-forgets-deletes") {
             return false;

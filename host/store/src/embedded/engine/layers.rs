@@ -8,14 +8,16 @@ use crate::log::Position;
 /// The approximate memory overhead of a memtable entry, excluding its key and value, in bytes.
 const ROW_BYTES: u64 = 128;
 
-/// The number of full log layers (fixed-size spans of unflushed data) at which a flush starts.
+/// The amount of unflushed log at which a flush starts, as a multiple of the `layer_bytes` option.
 pub(crate) const LAYERS_TO_FLUSH: usize = 2;
-/// The number of full log layers (fixed-size spans of unflushed data) at which commits wait for a
-/// flush.
+/// The amount of unflushed log at which commits wait for a flush, as a multiple of the
+/// `layer_bytes` option.
 pub(crate) const LAYERS_TO_WAIT: usize = 4;
-/// The number of full log layers (fixed-size spans of unflushed data) at which all commits are
-/// refused. Below this limit, gets may commit even if flushing fails for lack of disk space,
-/// because gets free space.
+/// The amount of unflushed log at which all commits are refused, as a multiple of the `layer_bytes`
+/// option.
+///
+/// This limit matters when the disk is too full to flush. Consumers can keep removing messages
+/// until it is reached, which frees disk space.
 pub(crate) const LAYERS_MAX: usize = 16;
 
 /// How much of the memtable a flush writes.
@@ -27,7 +29,8 @@ pub(crate) enum Extent {
     All,
 }
 
-/// A log position, and the total size in bytes of the batches from startup to that position.
+/// A position in the log, with the total size in bytes of the batches written between startup and
+/// that position.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Boundary {
     pub(crate) position: Position,
@@ -37,7 +40,7 @@ pub(crate) struct Boundary {
 pub(crate) struct Layers {
     layer_bytes: u64,
     flushed: Boundary,
-    /// The end of each full layer that has not been flushed.
+    /// The log positions that divide the unflushed data into spans of about `layer_bytes` each.
     full: VecDeque<Boundary>,
     pub(crate) end: Boundary,
 }

@@ -141,9 +141,11 @@ impl Memtable {
             .map(|(key, _)| key.2.clone())
     }
 
-    /// Copies to `taken` the entries that have unflushed changes from batch `number` or earlier. It
-    /// scans at most `max` keys, starting after `after` and ending at `last`. Returns the last key
-    /// scanned.
+    /// Copies entries that have to be flushed into `taken`. An entry has to be flushed if it has an
+    /// unflushed change from batch `number` or earlier.
+    ///
+    /// At most `max` keys are scanned, starting after `after` and ending at `last`. Returns the
+    /// last key scanned, from which the next call continues.
     pub(crate) fn take(
         &mut self,
         space: Space,

@@ -156,8 +156,9 @@ impl Engine {
         self.follow(u64::MAX)
     }
 
-    /// Loads further batches from the log into the memtable. `maybe_flushed` must be at least the
-    /// number of the newest batch that has rows in the tables.
+    /// Loads the log's batches that follow the last loaded one into the memtable. The tables may
+    /// already contain rows from batches up to number `maybe_flushed`, but must contain none from
+    /// later batches.
     pub(crate) fn follow(&self, maybe_flushed: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
         self.log.read_after(self.end(), &mut |position, batch| {

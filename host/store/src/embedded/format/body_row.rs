@@ -28,8 +28,8 @@ const BODY_PREFIX_BYTES: usize = 12;
 /// heap allocation.
 const SMALL_HEADER_BYTES: usize = 320;
 
-/// A flag in a body row's header length, set if the message id is stored as two numbers. Format 1
-/// stored the id as text, and such rows can still be read.
+/// A flag bit in the header length of a stored message. It is set if the message id is stored as
+/// two numbers. Without the flag, the id is stored as text, as in version 1 of the store format.
 const PLAIN_HEADER: u32 = 1 << 31;
 
 /// The decoded row that stores a message's header and, unless it is split into parts, its body.

@@ -155,8 +155,8 @@ pub(crate) struct IndexRow {
     pub(crate) put_time: Timestamp,
     pub(crate) expires: Option<Timestamp>,
     pub(crate) attempts: Attempts,
-    /// Whether the message has a row in the `Place` keyspace. A message gets one as soon as it is
-    /// delayed, leased, requeued or moved.
+    /// Whether the message has a separate state row, in the `Place` keyspace. That row is created
+    /// when the message is first delayed, leased, requeued or moved.
     pub(crate) placed: bool,
     /// Whether a dead-letter record is stored for the message.
     pub(crate) dead: bool,
@@ -242,8 +242,9 @@ pub(crate) struct GroupCountsRow {
 }
 
 impl GroupCountsRow {
-    /// Returns the sequence number and priority of the group's next deliverable message, assuming
-    /// that none is in flight. This message is the one listed in the `Requeued` index.
+    /// Returns the sequence number and priority of the group's next deliverable message, or `None`
+    /// if the group is empty or blocked. Messages that tasks have taken are treated as still
+    /// available. The result is the message that the `Requeued` index lists for this group.
     pub(crate) fn open(&self) -> Option<(u64, u8)> {
         let barrier = self.barrier.unwrap_or(u64::MAX);
         self.first
@@ -274,8 +275,9 @@ impl GroupCountsRow {
     }
 }
 
-/// For one priority of a queue, the lowest sequence number that each index may contain, or `None`
-/// if that index is empty. Scans start there to skip tombstones.
+/// The sequence numbers at which scans of a queue's indexes start, for one priority. No index has a
+/// live row below its start, so a scan can skip the tombstones of consumed messages. `None` means
+/// that the index is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursors {
     pub(crate) priority: u8,
@@ -303,7 +305,7 @@ pub(crate) struct DedupRow {
     pub(crate) until: Timestamp,
 }
 
-/// The stored lower bound and size of a keyspace whose rows are deleted oldest first.
+/// The stored lowest key and total size of a keyspace whose rows are deleted oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BoundsRow {
     /// A lower bound for the keys in the keyspace, at which scans start.
@@ -319,20 +321,22 @@ pub(crate) struct ProgressRow {
     pub(crate) next_queue: u32,
 }
 
-/// The record of the last flush, which links the tables to their log.
+/// The stored record of the last memtable flush. It identifies the log that belongs to these
+/// tables, and where replay of that log starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FlushRow {
     /// The random initial value of the log's checksums.
     pub(crate) salt: u32,
     /// The log position up to which all batches are in the tables. Replay starts after it.
     pub(crate) position: Position,
-    /// The number of the newest batch of which the tables may contain rows.
+    /// The number of the newest log batch that may have been flushed to the tables, even in part.
     pub(crate) newest: u64,
     /// The minimum version of each keyspace, used to detect outdated table files.
     pub(crate) versions: Vec<u64>,
 }
 
-/// The store's format version, and the origin number that is part of every message id.
+/// The stored format version and id (`origin`) of the store. The store's id is part of every
+/// message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FormatRow {
     pub(crate) version: u32,

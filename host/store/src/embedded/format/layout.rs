@@ -41,7 +41,7 @@ const BOUNDS: u8 = b'b';
 const QUEUE: u8 = b'q';
 pub(crate) const RECORD: u8 = b'r';
 
-/// The key of the metadata row that holds the format version and the store's origin number.
+/// The key of the metadata row that holds the store's format version and its random id.
 pub(crate) const FORMAT_KEY: &[u8] = b"f";
 /// The key of the metadata row that counts how often the store has been opened.
 pub(crate) const OPENING_KEY: &[u8] = b"o";
@@ -51,7 +51,7 @@ pub(crate) const PROGRESS_KEY: &[u8] = b"p";
 /// written to the log itself.
 pub(crate) const FLUSH_KEY: &[u8] = b"l";
 
-/// The keyspaces for which a metadata row records the lowest key in use; see [`bounds`].
+/// The keyspaces whose lowest key in use is recorded in a metadata row; see [`bounds`].
 pub(crate) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];
 
 /// Returns the key of the metadata row that records the lowest key in use in a keyspace.
@@ -113,15 +113,16 @@ pub(crate) fn ordered(queue: QueueNo, priority: u8, sequence: u64) -> [u8; 13] {
     key
 }
 
-/// Returns the index key that orders a grouped message by priority. Each available message of a
-/// group has such a key, except the message that is next to be delivered.
+/// Returns the key of a message in the index that sorts grouped messages by priority. This index
+/// lists every available message of a group, except the one that is next to be delivered.
 pub(crate) fn member(queue: QueueNo, priority: u8, sequence: u64) -> Key {
     let mut key = vec![MEMBER];
     key.extend_from_slice(&ordered(queue, priority, sequence));
     key
 }
 
-/// Distinguishes the two lists in which a group's messages are stored in arrival order.
+/// Selects one of the two on-disk lists that hold a message group's messages. Both lists are in
+/// arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberKind {
     /// Messages that are not waiting, parked or leased.
@@ -142,8 +143,9 @@ pub(crate) fn in_group(kind: MemberKind, queue: QueueNo, group: &str, sequence: 
     key
 }
 
-/// Parses an [`in_group`] key into the list that it belongs to, the key of the group's counts, and
-/// the sequence number. Returns `None` for any other key.
+/// Parses a key that [`in_group`] built. Returns which of the group's two message lists the key is
+/// in, the key of the group's counts row, and the message's sequence number. Returns `None` for any
+/// other key.
 pub(crate) fn split_in_group(key: &[u8]) -> Option<(MemberKind, Key, u64)> {
     let (tag, rest) = key.split_first()?;
     let kind = match *tag {

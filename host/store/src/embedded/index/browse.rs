@@ -22,7 +22,8 @@ use crate::{Browse, Browsed, MessageState, Page, StoreError};
 /// continues where the scan stopped.
 const SCANNED_ROWS_MAX: usize = 20_000;
 
-/// A group of message states. A browse lists the sections in the order of these variants.
+/// A section of a queue's message listing, which holds the messages in one kind of state. The
+/// sections are listed in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Section {
     Ready,
@@ -42,11 +43,11 @@ const SECTIONS: [Section; 6] = [
     Section::Parked,
 ];
 
-/// The sort key of a message within a browse section: its inverted priority, then its sequence
-/// number.
+/// The sort key of a message in a queue's listing. It consists of the priority, inverted so that
+/// high priorities sort first, and the sequence number.
 type Rank = (u8, u64);
 
-/// The result of searching a browse section for its next message.
+/// The result of searching for the next message to list when browsing a queue.
 enum Next {
     Found(Box<FoundMessage>),
     /// The scan reached its row limit at this position without finding a message.
@@ -59,8 +60,8 @@ type LaneRow = Result<(Rank, Key, Record), StoreError>;
 
 type LaneScan = Peekable<Box<dyn Iterator<Item = LaneRow>>>;
 
-/// Open scans over the indexes that can contain the messages of one browse section. They stay open
-/// for a whole page, so that each row is read once.
+/// The open index scans that supply the messages for one section of a queue's listing. The scans
+/// stay open for a whole page, so that each row is read only once.
 struct Lanes {
     section: Section,
     scans: Vec<(ByLane, LaneScan)>,
@@ -218,9 +219,10 @@ impl Index {
         Ok(Next::End)
     }
 
-    /// Returns the position of the next message after `rank` in a browse section. The flag is
-    /// `true` if a message was found. It is `false` if the scan reached its row limit, and the
-    /// position is then where the scan stopped.
+    /// Finds the next message after position `rank` in one section of a queue's listing.
+    ///
+    /// Returns the message's position with `true`. If the scan reaches its row limit first, returns
+    /// the position at which it stopped with `false`. Returns `None` at the end of the section.
     fn rank_after(
         &mut self,
         engine: &Engine,
@@ -274,7 +276,7 @@ impl Index {
         }
     }
 
-    /// Opens the index scans for a browse section, starting after `rank`.
+    /// Opens the index scans for one section of a queue's listing, starting after position `rank`.
     fn open_lanes(
         &self,
         engine: &Engine,
@@ -314,9 +316,10 @@ impl Index {
         }
     }
 
-    /// Returns the position of the next persistent message in a browse section. The flag is `true`
-    /// if a message was found. It is `false` if the scan reached its row limit, and the position is
-    /// then where the scan stopped.
+    /// Finds the next persistent message in one section of a queue's listing.
+    ///
+    /// Returns the message's position with `true`. If the scan reaches its row limit first, returns
+    /// the position at which it stopped with `false`. Returns `None` at the end of the section.
     fn next_stored(
         &mut self,
         engine: &Engine,

@@ -18,9 +18,9 @@ pub(crate) type Timed = ((u64, u64), Address);
 pub(crate) type Portion<V> = (Vec<(u64, V)>, Option<u64>);
 
 impl Index {
-    /// Returns the first message of a queue and priority after `position`, searching the indexes in
-    /// `kinds` and the non-persistent messages. It does not check whether the message's group
-    /// allows delivery.
+    /// Returns a queue's first message with the given priority whose sequence number is above
+    /// `position`. It searches the on-disk indexes in `kinds` and the non-persistent messages. The
+    /// message may still be blocked by its group.
     pub(crate) fn peek(
         &mut self,
         engine: &Engine,

@@ -29,7 +29,8 @@ const IDLE_GROUPS: usize = 4096;
 pub(crate) struct Group {
     queue: QueueNo,
     name: std::sync::Arc<str>,
-    /// The counts of the group's persistent messages, as if none were in flight.
+    /// The stored counts of the group's persistent messages. A message that a task has taken is
+    /// still counted in its previous state.
     pub(crate) group_counts: GroupCountsRow,
     /// The group's persistent messages that are not waiting, parked or leased, in arrival order.
     pub(crate) free: Window<u64, IndexRow>,
@@ -37,9 +38,9 @@ pub(crate) struct Group {
     /// later messages.
     pub(crate) blocking: Window<u64, ()>,
     holders: BTreeMap<OwnerId, usize>,
-    /// How many of the messages that are stored as available are currently in flight.
+    /// The number of the group's in-flight messages whose state on disk is still "available".
     taken_free: i64,
-    /// How many of the messages that are stored as leased are currently in flight.
+    /// The number of the group's in-flight messages whose state on disk is still "leased".
     taken_leased: i64,
     non_persistent_free: BTreeMap<u64, u8>,
     non_persistent_blocking: BTreeSet<u64>,
@@ -157,11 +158,11 @@ pub(crate) fn add(counts: &mut [i64; PRIORITIES], priority: u8, change: i64) {
         .expect("priorities were bounded at the put") += change;
 }
 
-/// Counts, by priority, a group's stored available messages that precede `barrier`. `all` holds the
-/// group's totals.
+/// Counts, for each priority, a group's available messages on disk whose sequence numbers are below
+/// `barrier`. `all` holds the counts for the whole group.
 ///
-/// It scans both sides of the barrier alternately and stops when the shorter side ends. This is
-/// fast because one side is usually empty.
+/// The messages below and above `barrier` are scanned alternately until one side ends, because
+/// either side determines the result. One side is usually empty, which makes this fast.
 pub(crate) fn count_ahead(
     engine: &Engine,
     view: &View,
@@ -365,8 +366,9 @@ impl Index {
         }
     }
 
-    /// Returns the priority and sequence number of the next message in each group that `owner`
-    /// holds exclusively. Only that owner may take these messages.
+    /// Returns the priority and sequence number of the next message in each group that `owner` is
+    /// processing. While `owner` holds a message of a group, no other consumer may take that
+    /// group's next message.
     pub(crate) fn next_in_own_groups(
         &mut self,
         engine: &Engine,
@@ -449,8 +451,8 @@ impl FromRecord for () {
     }
 }
 
-/// Returns the first message in one of a group's lists that is not in flight, loading more rows
-/// from disk if necessary.
+/// Returns a group's first message that is not in flight. `kind` selects either the available
+/// messages or those that block the group. More rows are loaded from disk if necessary.
 fn first_in<V: FromRecord>(
     engine: &Engine,
     view: &View,

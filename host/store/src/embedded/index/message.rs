@@ -58,13 +58,14 @@ impl MessageInfo {
     }
 }
 
-/// The stored state of a message, to which it returns if its holder releases it.
+/// The state of a message as it is stored on disk. An in-flight message returns to this state if
+/// the task releases it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placement {
     pub(crate) location: Location,
     pub(crate) attempts: Attempts,
-    /// Whether the message has a row in the `Place` keyspace. A message gets one as soon as it is
-    /// delayed, leased, requeued or moved.
+    /// Whether the message has a separate state row, in the `Place` keyspace. That row is created
+    /// when the message is first delayed, leased, requeued or moved.
     pub(crate) placed: bool,
     /// Whether a dead-letter record is stored for the message.
     pub(crate) dead: bool,
@@ -114,9 +115,11 @@ pub(crate) struct HeldMessage {
     pub(crate) placement: Placement,
 }
 
-/// Returns a message's contribution to its queue's counts. A `location` of `None` means that the
-/// message is in flight. An available message in a group contributes only its bytes, because the
-/// group's own counts include the message.
+/// Returns the amounts that one message adds to its queue's counts. Pass `None` as `location` for
+/// an in-flight message.
+///
+/// An available message that belongs to a group adds only its size, because it is counted through
+/// its group.
 pub(crate) fn own_counts(info: &MessageInfo, location: Option<Location>) -> Counts {
     let bytes = i64::try_from(info.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {

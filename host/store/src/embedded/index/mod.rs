@@ -107,7 +107,8 @@ pub(crate) struct Queue {
     pub(crate) lanes: [Option<Box<Lane>>; PRIORITIES],
     /// The inverted priority and sequence number of each non-persistent message, in browse order.
     pub(crate) non_persistent: BTreeSet<(u8, u64)>,
-    /// Whether the queue's stored cursors lag behind those in memory.
+    /// Whether the start positions of the queue's index scans have changed since they were last
+    /// saved to disk.
     pub(crate) stale: bool,
 }
 
@@ -149,7 +150,8 @@ pub(crate) struct Index {
     latest_named: Cell<QueueNo>,
     pub(crate) held: QuickMap<u64, HeldMessage>,
     pub(crate) groups: HashMap<Key, Group>,
-    /// The keys of the message groups in which each owner holds messages.
+    /// For each task or other consumer, the keys of the message groups from which it has taken
+    /// messages.
     pub(crate) groups_by_owner: QuickMap<OwnerId, BTreeSet<Key>>,
     pub(crate) due: Window<(u64, u64), Address>,
     pub(crate) expiry: Window<(u64, u64), Address>,
@@ -159,8 +161,9 @@ pub(crate) struct Index {
     /// The number and total body size of the stored messages in all queues.
     pub(crate) stored: StoredTotals,
     pub(crate) suspects_in_flight: usize,
-    /// The number of long-running suspects (messages redelivered after a crash) that no longer
-    /// delay the delivery of other suspects.
+    /// The number of overdue suspects. A suspect is a message that was in flight during a crash,
+    /// and suspects are redelivered one at a time. An overdue suspect has been processed for so
+    /// long that the next one no longer waits for it.
     pub(crate) suspects_overdue: usize,
     /// The highest sequence number that was put since the store was opened.
     pub(crate) highest_put: u64,
@@ -178,7 +181,8 @@ pub(crate) struct Index {
     /// The latest expiry time of the messages that have been dropped from the cached indexes but
     /// not yet deleted from disk.
     pub(crate) expired_hidden: Option<Timestamp>,
-    /// The number of rows cached per index while the store-wide limit is not reached.
+    /// The normal number of rows that each index may cache. A lower limit applies when all indexes
+    /// together have cached too many rows.
     window_rows: usize,
     /// The number of index rows currently cached for all queues.
     loaded_rows: usize,

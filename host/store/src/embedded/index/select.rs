@@ -17,8 +17,9 @@ use crate::{Select, StoreError, Take};
 /// search time.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 100_000;
 
-/// The number of rows that a search for messages scans before it starts dropping expired rows from
-/// the cached index. This keeps later searches from rescanning a backlog of expired messages.
+/// The number of rows that a search for a deliverable message scans before it starts dropping
+/// expired messages from the in-memory index. Dropping them keeps later searches from scanning them
+/// again.
 const HIDE_EXPIRED_AFTER: usize = 256;
 
 /// The number of expired rows that are dropped from the cached index before the lock is released
@@ -37,8 +38,8 @@ pub(crate) struct Chosen {
     pub(crate) message: Option<Message>,
 }
 
-/// Filters out expired messages, and lets only one suspect (a message that was in flight during a
-/// crash) be delivered at a time.
+/// Decides which messages may be delivered. It skips expired messages. Messages that were in flight
+/// during a crash are let through one at a time, because one of them may have caused the crash.
 struct TakeFilter {
     now: Timestamp,
     skip_suspects: bool,
@@ -217,8 +218,8 @@ impl Index {
         is_hidden
     }
 
-    /// Returns whether expired messages that were dropped from the cached indexes may still be
-    /// counted as ready.
+    /// Returns whether the count of ready messages may include expired messages that have been
+    /// dropped from the in-memory index but not yet deleted from disk.
     #[cold]
     fn may_hide_expired(&mut self, engine: &Engine) -> bool {
         let Some(hidden) = self.expired_hidden else {
@@ -387,9 +388,9 @@ impl Index {
         )])
     }
 
-    /// Returns the priority and sequence number of one page of messages with a correlation id,
-    /// whatever their state. The page starts at `resume`, which is updated to the start of the next
-    /// page.
+    /// Returns the priority and sequence number of the messages that have a given correlation id,
+    /// whatever their state. Each call returns one page, which starts at `resume`. The call sets
+    /// `resume` to the start of the next page.
     fn correlated(
         &self,
         engine: &Engine,
@@ -430,8 +431,8 @@ impl Index {
     }
 }
 
-/// An iterator over a queue's messages in delivery order. It includes the next message of each
-/// group that the requesting owner already holds.
+/// An iterator over a queue's messages in delivery order. If the consumer is already processing a
+/// message group, the iterator includes that group's next message.
 struct Walk<'a> {
     /// For each priority, whether the queue has ever had a message with it.
     lanes: [bool; PRIORITIES],

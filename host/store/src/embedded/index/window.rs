@@ -27,8 +27,8 @@ impl<K, V> Default for Window<K, V> {
 }
 
 impl<K: Ord + Copy, V> Window<K, V> {
-    /// Creates an empty window for an index whose keys start at `low`. Pass `None` if the index is
-    /// empty.
+    /// Creates an empty cache for an on-disk index whose lowest key is at least `low`. Pass `None`
+    /// if the index is empty.
     pub(crate) fn unread_from(low: Option<K>) -> Self {
         Self {
             unread: low,

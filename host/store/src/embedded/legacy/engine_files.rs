@@ -16,7 +16,8 @@ const KEYSPACES: &str = "keyspaces";
 const BODIES: &str = "keyspaces/1";
 const VERSION: &[u8] = b"FJL\x03";
 
-/// Returns the first missing, damaged or unexpected file of a fjall database. It changes nothing.
+/// Checks the files of a database of fjall, the storage engine of older store formats. Returns the
+/// first missing, damaged or unexpected file. No file is modified.
 pub(super) fn check(folder: &Path) -> io::Result<Option<Flaw>> {
     let root = folder.join(KEYSPACES);
     let mut keyspaces = entries(&root)?;
@@ -42,7 +43,8 @@ pub(super) fn check(folder: &Path) -> io::Result<Option<Flaw>> {
     Ok(None)
 }
 
-/// Recreates missing fjall files whose contents are the same in every store.
+/// Recreates the missing files of the old storage engine (fjall) that have the same contents in
+/// every store.
 pub(super) fn restore_constants(folder: &Path) -> io::Result<()> {
     for (name, content) in [("version", VERSION), ("lock", &[])] {
         let path = folder.join(name);

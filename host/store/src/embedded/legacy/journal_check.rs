@@ -32,8 +32,8 @@ impl JournalFindings {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Reports a partly written last batch as a loss. This is for stores that were shut down
-    /// cleanly and so cannot have one.
+    /// Treats a partly written last batch as lost data. Call this if the store was shut down
+    /// cleanly, because no write can then have been interrupted.
     pub(super) fn distrust_torn_end(&mut self) {
         if self.loss().is_none() && !self.cuts.is_empty() {
             self.damage
@@ -92,7 +92,8 @@ pub(super) fn may_hold_commits(folder: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The start of a batch in a journal, with the last sequence and commit numbers before it.
+/// The place in a journal file at which a batch starts, with the sequence number and commit number
+/// of the preceding batch.
 #[derive(Clone, Copy)]
 struct Start<'a> {
     path: &'a Path,

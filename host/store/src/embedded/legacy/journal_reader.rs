@@ -31,8 +31,8 @@ const READ_BYTES: usize = 256 * 1024;
 /// The size of a disk sector, the unit that a disk writes atomically, in bytes.
 const SECTOR_BYTES: usize = 512;
 
-/// The highest plausible sequence number. No store reaches it, and fjall panics at twice this
-/// value.
+/// The highest sequence number that a valid journal may contain. No real store reaches it, and the
+/// old storage engine (fjall) panics on numbers that are twice as high.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// A journal batch whose checksum has been verified.
@@ -194,8 +194,9 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Returns a lower bound for the length of a batch that cannot be parsed. It relies on the value
-/// lengths, which are stored twice, but not on the length of the last key.
+/// Estimates the minimum length in bytes of a journal batch that cannot be parsed. Value lengths
+/// are trusted, because the journal stores each twice. The length of the last key is not counted,
+/// because it may be damaged.
 fn own_length(bytes: &[u8]) -> usize {
     let mut input = Input(bytes.get(START_BYTES..).unwrap_or_default());
     let mut length = 1;

@@ -7,7 +7,8 @@ use crate::tables::Space;
 
 pub(super) const MARK_KEY: &[u8] = &[0xff];
 
-/// The legacy row that records the last commit to a keyspace other than `Meta`.
+/// A row of the old store format that records the last commit to one keyspace. Every keyspace
+/// except `Meta` has such a row.
 #[derive(Default, Deserialize)]
 pub(super) struct MarkRow {
     pub(super) commit: u64,
@@ -15,8 +16,8 @@ pub(super) struct MarkRow {
     pub(super) total: u64,
 }
 
-/// The legacy row that records the last commit to the store. The markers of all other keyspaces are
-/// checked against it.
+/// A row of the old store format that records the last commit to the whole store. Each keyspace's
+/// own record of its last commit is checked against this row.
 #[derive(Default, Deserialize)]
 pub(super) struct MetaMarkRow {
     pub(super) commit: u64,
@@ -27,16 +28,18 @@ pub(super) struct MetaMarkRow {
 }
 
 impl MetaMarkRow {
-    /// Returns the number of the previous commit, which is used to detect a missing batch. It is
-    /// stored in the `Meta` entry of `spaces`. Returns `None` if that entry equals `commit`, which
-    /// means that the number was unknown.
+    /// Returns the number of the commit before this one, or `None` if it was not recorded. The
+    /// number is used to detect a missing batch.
+    ///
+    /// It is stored in the otherwise unused `Meta` entry of `spaces`. That entry equals `commit` if
+    /// the number was unknown.
     pub(super) fn previous(&self) -> Option<u64> {
         let slot = self.spaces.get(Space::Meta as usize).copied();
         slot.filter(|previous| *previous != self.commit)
     }
 
-    /// Returns whether a repair wrote this marker. A repair gives all keyspaces the same commit
-    /// number.
+    /// Returns whether this commit record was written by a repair. A repair is recognised by the
+    /// same commit number for all keyspaces.
     pub(super) fn ends_rebuild(&self) -> bool {
         self.spaces.iter().all(|commit| *commit == self.commit)
     }

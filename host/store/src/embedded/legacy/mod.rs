@@ -117,8 +117,9 @@ fn open_checked(
     Ok((engine, meta))
 }
 
-/// Reads the legacy `high-water` file, which has two adjacent unsalted slots and counts commits
-/// rather than batches.
+/// Reads the `high-water` file of an old-format store, which records the last durable commit. In
+/// that format, the file's two records are adjacent, their checksums have no salt, and they count
+/// commits instead of batches.
 fn high_water(dir: &DataDir) -> io::Result<Option<HighWater>> {
     let bytes = unless_missing(fs::read(dir.path().join(HIGH_WATER_FILE)))?;
     Ok(bytes
@@ -183,8 +184,9 @@ impl OldEngine {
         Ok(row.and_then(|row| Record::open(space, key, row).ok()?.decode(space, key).ok()))
     }
 
-    /// Checks the keyspaces' commit markers against each other and the `high-water` file, adding
-    /// mismatches to `losses`. Returns the metadata rows that replace the markers.
+    /// Checks an old-format store for lost commits, and adds any findings to `losses`. It compares
+    /// the last commit that each keyspace records with the store's metadata and the `high-water`
+    /// file. Returns the metadata rows that replace those records in the new format.
     fn read_marks(&self, known: HighWater, losses: &mut Vec<String>) -> io::Result<Vec<Item>> {
         if self.row::<FormatRow>(Space::Meta, FORMAT_KEY)?.is_none() {
             losses.push("the format record is missing, so the first journal is lost".to_owned());

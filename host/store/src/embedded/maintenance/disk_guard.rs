@@ -19,8 +19,8 @@ pub(crate) struct DiskGuard {
     shared: Arc<StoreState>,
     /// Whether the current failure to write a checkpoint has already been logged.
     has_warned: bool,
-    /// The time elapsed in the current measuring period, and the bytes logged before that period
-    /// began.
+    /// The time elapsed in the current period of measuring write activity, and the total bytes
+    /// written to the log before that period.
     watched: (Duration, u64),
     reclaim: Reclaim,
 }

@@ -18,8 +18,8 @@ use crate::StopReason;
 use crate::disk::is_damage;
 use crate::panics::contain;
 
-/// The threshold for low disk space, as a multiple of the reserve. Below it, each flush is followed
-/// by a search for tables that can be dropped.
+/// The free disk space below which the disk counts as low, as a multiple of the `reserve_bytes`
+/// option. While space is low, each flush also looks for table files that can be deleted.
 const RESERVES_WHEN_SHORT: u64 = 4;
 
 /// The pending requests for the flush and compaction threads.
@@ -43,7 +43,8 @@ struct Requests {
 /// The progress of a request to reclaim the disk space of removed messages.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Reclaiming {
-    /// No table rewrite was requested, or the last one could not be run.
+    /// No rewrite of the tables is pending: none was requested, or the last request could not be
+    /// carried out.
     #[default]
     No,
     AfterFlush,

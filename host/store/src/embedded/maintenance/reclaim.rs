@@ -15,19 +15,20 @@ const MESSAGE_BYTES: i64 = 256;
 /// The smallest amount of data that is worth a flush or a rewrite, in bytes.
 pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 
-/// The number of bytes that a slow disk is assumed to rewrite during one period of write load
-/// measurement.
+/// The assumed speed at which a slow disk rewrites tables, in bytes per 10-second measuring period.
+/// It is used to estimate how long a rewrite will take.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// The maximum number of log layers expected to be flushed while tables are being rewritten. Other
-/// compactions are suspended during a rewrite, and commits would stall at four times this number.
+/// The most data that may be expected to arrive during a rewrite of the tables, as a multiple of
+/// the `layer_bytes` option. A busier store postpones the rewrite. Normal compaction is suspended
+/// during a rewrite, so four times this amount would stall commits.
 const LAYERS_MEANWHILE_MAX: u64 = 16;
 
-/// The minimum gain for repeating a table rewrite, as a divisor: the last rewrite must have freed
-/// at least 1/64 of the space.
+/// A rewrite of the tables is repeated only if the previous rewrite freed at least 1/N of their
+/// space. This constant is N.
 const WORTH_REPEATING: u64 = 64;
 
-/// The store's write load, as observed by the disk guard.
+/// How much the store is writing, as measured by the periodic disk check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Load {
     Full,
@@ -41,18 +42,20 @@ const REWRITE_OVERHEAD: u64 = 32 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Reclaim {
-    /// The size of the live messages and the size of their tables when a rewrite was last
-    /// requested.
+    /// The total size of the live messages, and the disk space of the tables that hold them, at the
+    /// time of the last request to rewrite those tables.
     asked_at: Option<(u64, u64)>,
-    /// The size of the live messages when a flush was last requested, instead of a table rewrite,
-    /// to free space on a full disk.
+    /// The total size of the live messages when a flush was last requested to free space on a full
+    /// disk. A flush is requested if there is no room to rewrite the tables.
     flushed_at: Option<u64>,
 }
 
 impl Reclaim {
-    /// Requests a rewrite of the message body tables if it is worthwhile. It must free half of
-    /// their space, or an eighth if the disk is full. The disk must also have room for a copy of
-    /// the live data.
+    /// Requests a rewrite of the tables that hold message bodies, to free the space of removed
+    /// messages.
+    ///
+    /// The rewrite must be expected to free half of the tables' space, or an eighth if the disk is
+    /// full. The disk must also have room for a copy of the live data.
     pub(crate) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
         self.flushed_at = self.flushed_at.filter(|_| load == Load::Full);
         match shared.maintenance.reclaiming() {

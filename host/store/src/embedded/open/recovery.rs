@@ -26,8 +26,8 @@ use crate::{Recovered, fail_point};
 /// count, and the lost data may have included startups whose ids must not be reused.
 pub(crate) const LOST_OPENINGS_MAX: u32 = 256;
 
-/// The minimum number of log files for the amount of data in one flush. The log is truncated by
-/// deleting whole files, so each file must be smaller than a flush.
+/// The minimum number of log files over which the data of one flush is spread. The log shrinks only
+/// by deleting whole files, so smaller files let each flush free some space.
 const FILES_PER_LAYER: u64 = 2;
 
 /// The size at which the log starts a new file, in bytes. It is small because deleting a file
@@ -125,8 +125,9 @@ pub(crate) fn replay(
     Ok((engine, findings, suspects))
 }
 
-/// Finds the keyspaces whose tables are out of step with the store, and adds them to `losses`.
-/// These are older than the metadata, or newer than both the metadata and the log.
+/// Finds the keyspaces whose table files are inconsistent with the rest of the store, and describes
+/// each in `losses`. A keyspace is inconsistent if it is older than the store's metadata, or newer
+/// than both the metadata and the log.
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,
@@ -246,10 +247,9 @@ pub(crate) fn opening_row(opening: u32) -> Change {
     ((Space::Meta, OPENING_KEY.into()), Some(row))
 }
 
-/// Repairs the store so that it is consistent with the surviving data, reports the losses, and
-/// claims the log.
+/// Repairs a store that has lost data, reports what was lost, and opens the log for writing.
 ///
-/// The store gets a new origin number, because its record of the messages exchanged with other
+/// The store also gets a new id (`origin`), because its record of the messages exchanged with other
 /// queue managers is no longer reliable.
 fn accept_loss(
     dir: &DataDir,
@@ -307,8 +307,9 @@ fn accept_loss(
     Ok(opening)
 }
 
-/// Returns the store's startup count at the time when its newest message was put. This serves as a
-/// lower bound if the stored startup count was lost.
+/// Returns how often the store had been started when its newest message was put. The number is read
+/// from that message's sequence number. It is a lower bound for the store's startup count, in case
+/// the stored count was lost.
 fn last_opening_with_messages(engine: &Engine) -> u32 {
     let mut bodies = engine.view().scan(Space::Body, &[], PAST_ALL_KEYS);
     let last = bodies.next_back().and_then(Result::ok);

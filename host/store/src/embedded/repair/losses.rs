@@ -21,8 +21,8 @@ const DROPPED_KEY: &str = "dropped-key";
 const DOUBTFUL_KEY: &str = "doubtful-key";
 pub(crate) const DEFINITION: &str = "lost-definition";
 
-/// The kinds of entries in the list of losses: each kind's first word, and its description in the
-/// report.
+/// The kinds of entries in a repair's list of lost data. Each pair holds the word that starts such
+/// an entry, and the description of that kind in the repair report.
 const KINDS: [(&str, &str); 4] = [
     (MESSAGE, "messages known to be lost"),
     (
@@ -60,8 +60,8 @@ pub(crate) struct Losses {
     pub(crate) messages: BTreeMap<u64, Option<QueueNo>>,
     /// The row keys of the idempotency keys that belong to lost messages.
     pub(crate) keys: Vec<Key>,
-    /// A queue number above all those that stored idempotency keys refer to. Numbering new queues
-    /// from here keeps them from inheriting old keys.
+    /// A queue number that is higher than any that a stored idempotency key refers to. New queues
+    /// are numbered from here, so that they do not inherit the keys of a lost queue.
     pub(crate) next_queue: QueueNo,
 }
 
@@ -110,7 +110,8 @@ pub(crate) fn record(archive: &Archive, entries: Vec<String>) -> Result<(), Stor
     Ok(archive.report(&lines).map_err(WriteFault::from)?)
 }
 
-/// Returns the suffix with which a line of the repair report refers to the list of losses.
+/// Returns the text that is appended to a line of the repair report to name the file that lists the
+/// lost data.
 pub(crate) fn list_hint() -> String {
     format!(", listed in {LIST_FILE}")
 }
@@ -142,8 +143,8 @@ impl LossScan<'_> {
         Ok(())
     }
 
-    /// Returns whether a message may have been lost with no remaining evidence other than its
-    /// idempotency key.
+    /// Returns whether some lost messages may have gone undetected, because both their bodies and
+    /// their index entries are gone. Only their idempotency keys would then remain.
     fn may_miss_messages(&self, suspects: &SuspectKeyspaces) -> bool {
         let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
         let found = self.intact.len() + self.losses.messages.len();

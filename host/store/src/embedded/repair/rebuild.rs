@@ -31,8 +31,8 @@ use crate::embedded::index::message::{MessageInfo, Placement};
 /// The number of rows or messages that a repair writes in one batch.
 const CHUNK: usize = 4096;
 
-/// How many commit numbers a repair skips, so that no state revision of a lost commit is used
-/// again.
+/// The amount by which a repair advances the commit counter. Commit numbers serve as revisions of
+/// plugin state, so the numbers of lost commits must not be reused.
 const LOST_COMMITS_MAX: u64 = 1 << 32;
 
 /// The keyspaces that can be rebuilt entirely from the message bodies and state rows.
@@ -313,8 +313,8 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    /// Returns the highest revision of any plugin state value. It is a lower bound for the commit
-    /// counter, which may have been lost.
+    /// Returns the highest revision of any stored plugin state value. Revisions are commit numbers,
+    /// so this is a lower bound for the commit counter if the stored counter was lost.
     fn last_revision(&self, view: &View) -> u64 {
         let rows = self
             .engine

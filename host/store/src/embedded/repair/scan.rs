@@ -125,8 +125,9 @@ pub(crate) fn scan_bodies(
 
 /// Reconstructs the ids of messages whose bodies are lost.
 ///
-/// An id consists of an origin and a sequence number, but the indexes store only the sequence
-/// number. The origin is taken from another message that was put between the same two restarts.
+/// A message id consists of the store's id (its origin) and a sequence number, but the indexes hold
+/// only the sequence number. The store's id can change only at a restart, so it is taken from an
+/// intact message of the same run.
 #[derive(Default)]
 pub(crate) struct Origins(BTreeMap<u64, u32>);
 
@@ -135,8 +136,9 @@ impl Origins {
         self.0.insert(id.sequence.0 >> SEQUENCE_BITS, id.origin);
     }
 
-    /// Returns the id of the message with this sequence number, or `None` if no intact message from
-    /// the same run of the store reveals its origin.
+    /// Reconstructs the id of the lost message with this sequence number. Returns `None` if no
+    /// intact message was put during the same run of the store, because part of the id is copied
+    /// from such a message.
     pub(crate) fn id(&self, sequence: u64) -> Option<MessageId> {
         let origin = *self.0.get(&(sequence >> SEQUENCE_BITS))?;
         let sequence = Sequence(sequence);

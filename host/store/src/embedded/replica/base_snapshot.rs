@@ -24,16 +24,16 @@ const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The approximate size of a message in a base snapshot, excluding its body, in bytes.
 const MESSAGE_BYTES: u64 = 96;
 
-/// The amount of shared log that pruning keeps, in layers (flush-sized spans). It exceeds the
-/// amount that a host replays after a restart.
+/// The amount of recent log that is kept in the database when old entries are deleted, as a
+/// multiple of the `layer_bytes` option. It is more than a host has to replay after a restart.
 const LAYERS_KEPT: u64 = LAYERS_TO_WAIT as u64 + 1;
 
 /// The number of periodic runs that the snapshot writer skips after a failure.
 const STEPS_AFTER_FAILURE: u32 = 10;
 
-/// The key of the status note with which a follower requests a new base snapshot. A follower does
-/// so if it cannot read the log or the current snapshot. The note's value is the number of the log
-/// entry that the snapshot must include.
+/// The key of the status note with which a follower asks the store's owner for a new base snapshot.
+/// A follower asks if it cannot read the log or the current snapshot. The note's value is the
+/// number of the log entry that the new snapshot must include.
 pub(crate) const WANTED: &str = "wants-base";
 
 pub(crate) struct BaseSnapshotWriter {

@@ -49,7 +49,8 @@ pub(crate) struct LocalCopy {
     pub(crate) log: Arc<SharedLog>,
     /// Tables that the caller supplied, which are used instead of those in the directory.
     external_tables: Option<Arc<dyn Tables>>,
-    /// The id of the last base snapshot whose size was compared with the copy's disk use.
+    /// The id of the last base snapshot whose size was compared with this copy's disk usage. The
+    /// comparison detects that the store has shrunk.
     compared: u64,
     pub(crate) options: EmbeddedOptions,
     /// The locked data directory. It is the last field, so that the lock is released last.

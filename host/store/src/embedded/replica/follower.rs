@@ -250,8 +250,8 @@ impl Follower {
         }
     }
 
-    /// Flushes and compacts the copy as needed. A follower that lags prefetches more of the log
-    /// meanwhile.
+    /// Flushes and compacts this host's copy of the store as needed. If the copy is behind, more
+    /// log entries are prefetched from the database in the meantime.
     fn maintain(&mut self, state: &State) -> Result<(), Fault> {
         let (log, options) = (&self.log, &self.copy.options);
         let flushing = self.copy.engine().filter(|engine| {

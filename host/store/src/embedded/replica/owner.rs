@@ -54,7 +54,8 @@ impl EmbeddedStore {
         started
     }
 
-    /// Ends this host's term as the owner and releases the lease. The committer must have stopped.
+    /// Gives up this host's ownership of the shared store and releases the lease. The commit thread
+    /// must already have stopped.
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
@@ -150,8 +151,11 @@ impl StoreState {
         self.maintenance.has_flush_failed() || log.is_some_and(|log| log.refusal.is_database_full())
     }
 
-    /// Pauses new work if the lease renewal is overdue, and resigns if the copy is damaged. The
-    /// disk guard calls this, because the committer may be blocked on the database.
+    /// Checks that this host can continue as the store's owner. It pauses new work if the lease
+    /// renewal is overdue, and gives up ownership if the local copy is damaged.
+    ///
+    /// The periodic disk check calls this, because the commit thread may be blocked on the
+    /// database.
     pub(crate) fn watch_lease(&self, engine: &Engine) {
         let Some(log) = &self.shared_log else { return };
         if let Some(what) = engine.damage().filter(|what| new_copy_may_help(log, what)) {

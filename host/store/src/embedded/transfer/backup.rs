@@ -22,8 +22,9 @@ use crate::embedded::state::StoreState;
 use crate::embedded::{EmbeddedStore, closed};
 use crate::{Store as _, StoreError};
 
-/// The keyspaces that a backup scans, in order, each with an optional key prefix. A message is
-/// found through its state row if it has one, and otherwise through the `Ready` or `Group` index.
+/// The keyspaces that a backup scans, in order, each with an optional key prefix. Messages that
+/// have a state row are found through that row. All other messages are found through the `Ready` or
+/// `Group` index.
 const SECTIONS: [(Space, Option<u8>); 7] = [
     (Space::Meta, Some(layout::RECORD)),
     (Space::Ready, None),
@@ -124,8 +125,9 @@ impl BackupSnapshot {
         })
     }
 
-    /// Emits the message at `at`, or the rest of its body. Returns `false` if `emit` is full, and
-    /// stores the offset in `at` if the body is incomplete.
+    /// Writes the message at position `at` to the backup, or continues writing its body. Returns
+    /// `false` if `emit` has no room for more. If the body is then incomplete, `at` records where
+    /// to continue.
     fn emit_message(
         &self,
         engine: &Engine,

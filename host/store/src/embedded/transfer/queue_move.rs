@@ -47,7 +47,9 @@ impl Index {
         Ok(messages)
     }
 
-    /// Returns the first `max` sequence numbers of each of a queue's indexes and priorities.
+    /// Returns the sequence numbers of the messages that could be among a queue's `max` oldest.
+    /// These are all in-flight messages, and the first `max` entries of each index at each
+    /// priority.
     fn fronts(
         &self,
         engine: &Engine,

@@ -16,11 +16,11 @@ use crate::{Store as _, StoreError};
 
 impl EmbeddedStore {
     /// Creates a store in an empty directory, fills it from a backup, and closes it. The store gets
-    /// a new origin number, and new messages are ordered after the restored ones.
+    /// a new id. Messages that are put later are ordered after the restored ones.
     ///
     /// # Errors
-    /// After an error or a kill, the directory holds part of the backup. The caller must prevent it
-    /// from being used.
+    /// If the restore fails or the process is killed, the directory holds only part of the backup.
+    /// The caller must prevent it from being used.
     pub fn restore<R: BufRead>(
         path: &Path,
         options: &EmbeddedOptions,
@@ -81,8 +81,8 @@ impl EmbeddedStore {
         Ok(())
     }
 
-    /// Closes the store so that, once reopened, it only allocates sequence numbers above that of
-    /// `id`.
+    /// Closes the store, and ensures that messages put after it is reopened get higher sequence
+    /// numbers than the message `id`.
     fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
         if self.next_id().origin == id.origin {
             return Err(RestoreError::store(
