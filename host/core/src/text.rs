@@ -139,7 +139,7 @@ mod tests {
         };
         check(b"a\ncaf\xe9", "line 2, column 4 is not UTF-8");
         check(b"\xff\xfea\0b", "line 1, column 2 is not UTF-8");
-        check(b"\xff\xfe\0\0a\0\0\0", "line 1, column 1 holds a NUL");
+        check(b"\xff\xfe\0\0a\0\0\0", "line 1, column 1 contains a NUL");
         assert_eq!(decode_latin1(b"caf\xe9 \x80").as_deref(), Some("café €"));
         assert_eq!(decode_latin1(b"\0asm\xe9"), None);
     }

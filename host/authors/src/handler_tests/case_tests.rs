@@ -55,11 +55,11 @@ fn every_unknown_name_of_every_case_is_a_fault() {
     assert_eq!(failure.exit, Exit::Usage);
     let has = |text: &str| failure.faults.iter().any(|fault| fault.contains(text));
     assert!(
-        has("\"messages[0].corelation-id\" is not known"),
+        has("\"messages[0].corelation-id\" is not a known field"),
         "{failure:?}"
     );
-    assert!(has("\"queu\" is not known"), "{failure:?}");
-    assert!(has("\"puts[0].txt\" is not known"), "{failure:?}");
+    assert!(has("\"queu\" is not a known field"), "{failure:?}");
+    assert!(has("\"puts[0].txt\" is not a known field"), "{failure:?}");
     assert!(has("has 0 messages"), "{failure:?}");
     assert_eq!(failure.faults.len(), 4, "{failure:?}");
 }

@@ -80,7 +80,7 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ),
     (
         "DEFTYPE",
-        "all queues are permanent; oncue has no temporary queues",
+        "all queues are permanent, and temporary queues are not supported",
     ),
     ("CFSTRUCT", "this attribute applies only to IBM MQ for z/OS"),
     ("STGCLASS", "this attribute applies only to IBM MQ for z/OS"),
