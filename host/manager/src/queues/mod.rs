@@ -376,7 +376,7 @@ impl ManagerState {
     /// accept it.
     pub fn alarm_parked(&self, queue: &QueueName, message: MessageId) {
         tracing::error!(
-            %queue, %message,
+            %queue, message_id = %message,
             "message parked: neither its backout queue nor the dead-letter queue can take it"
         );
         self.emit(|| HostEvent::Parked {

@@ -99,7 +99,7 @@ impl Manager {
             tracing::warn!(
                 manager = self.shared.name, queue = %record.queue, process = %record.process,
                 version = record.digest, task = %record.id,
-                message = record.messages.last().map(|last| tracing::field::display(last.id)),
+                message_id = record.messages.last().map(|last| tracing::field::display(last.id)),
                 trace = record.trace, worker = record.worker.as_ref().map(|it| it.as_str()),
                 outcome = outcome.as_str(), detail = record.detail.as_deref().unwrap_or(""),
                 "a task failed"

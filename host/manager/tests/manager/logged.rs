@@ -12,7 +12,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use crate::rig::Rig;
-use crate::values::{ready, update};
+use crate::values::{ready, trapped, update};
 
 /// Keeps the messages of all events, in order.
 #[derive(Clone, Default)]
@@ -134,4 +134,17 @@ fn scheduled_puts_that_a_step_of_years_drops_are_named() {
         rig.settle();
     });
     assert_eq!(lines.len(), 1);
+}
+
+/// A second field named `message` would replace the text in a JSON log.
+#[test]
+fn the_text_is_the_only_message_field_of_a_failed_task() {
+    let lines = logged("a task failed", || {
+        let mut rig = Rig::new();
+        rig.plugin("echo", &[], &[("echo", &[])]);
+        rig.put("echo", "one");
+        let task = rig.next_task();
+        rig.run_session(&task, |_, _| trapped());
+    });
+    assert_eq!(lines, ["a task failed"]);
 }
