@@ -186,7 +186,8 @@ operations! {
     RemoveMessage => change(OnQueue(Operate), "message-remove").at_home(Refuse),
     /// Makes a parked or waiting message available immediately.
     ReleaseMessage => change(OnQueue(Operate), "message-release").at_home(Refuse),
-    /// Puts an edited copy of a message. Also needs the right `put` on the copy's queue.
+    /// Puts an edited copy of a message. Also needs the right `put` on the copy's queue, and
+    /// `operate` on the original's queue if the original is to be removed.
     ResendMessage => change(OnQueue(Browse), "message-resend").at_home(Refuse),
     /// Retries a queue's failed messages immediately, skipping their retry delays.
     RetryMessages => bulk(OnQueue(Operate), "queue-retry").at_home(Refuse),

@@ -278,7 +278,8 @@ attributes! {
          promote it.";
     rollout_failures = rollout.failures: u32, "rollout.failures", UNIT_COUNT, "3",
         "A new version is rolled back after it fails on this many messages that the current \
-         version then handles successfully.";
+         version then handles successfully. If the current version also has failures, the new \
+         one must fail significantly more often.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
         "Queues the handler may put to. * matches any characters.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",

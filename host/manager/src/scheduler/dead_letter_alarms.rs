@@ -73,7 +73,8 @@ fn add(origins: &mut Origins, origin: &QueueName, count: u64) {
     }
 }
 
-/// Raises each count in `origins` to at least that in `other`.
+/// Raises each count in `origins` to at least that in `other`. New queues are added only while
+/// `origins` has fewer than [`MAX_LISTED`] entries.
 fn merge(origins: &mut Origins, other: &Origins) {
     for (origin, count) in other {
         let known = origins.get(origin).copied().unwrap_or(0);

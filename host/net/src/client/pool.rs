@@ -68,7 +68,7 @@ impl<T> Pool<T> {
         })
     }
 
-    /// Takes the most recently used connection that is still open.
+    /// Takes the most recently used connection that is still open and has not been idle too long.
     pub async fn take(&self) -> Option<Connection<T>> {
         loop {
             let mut kept = self.idle.lock().pop()?;

@@ -265,7 +265,7 @@ typedef struct oncue_handler_types_failure_t {
 // Moves the message to the backout queue immediately, with this reason, and never retries it.
 #define ONCUE_HANDLER_TYPES_FAILURE_REJECT 1
 // Retries the message after this many milliseconds, without counting a failed attempt. After
-// the queue's `defer-max-age` (1 day by default), deferring counts as `retry`.
+// the queue's `defer-max-age` (1 day by default), deferring moves it to the backout queue.
 #define ONCUE_HANDLER_TYPES_FAILURE_DEFER 2
 
 typedef struct {

@@ -103,7 +103,8 @@ impl FetchSize {
 }
 
 /// Returns how many messages one task may fetch while leaving some for the queue's other tasks.
-/// There is no limit on uncommitted messages, because no new task is started for those.
+/// There is no limit if the queue has no committed messages, because no new task is started for
+/// uncommitted ones.
 fn share(session: &LiveSession) -> usize {
     let depth = session.queue_state.depth();
     if depth == 0 {
