@@ -9,7 +9,8 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// mimalloc, with failures reported so that the abort that follows is not blamed on a plugin.
+/// A wrapper around mimalloc that records failed allocations. A failed allocation aborts the
+/// process, and the record keeps a running plugin from being blamed for that crash.
 struct Allocator;
 
 fn reported(allocation: *mut u8) -> *mut u8 {
@@ -39,11 +40,13 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// The delay before freed memory is returned to the system, in milliseconds. It is longer than the
-/// store takes to fill its next memtable, so that the store can reuse the same pages.
+/// How long the allocator keeps freed memory before returning it to the operating system, in
+/// milliseconds. The store fills its next memtable within this time, so it can reuse the same
+/// pages.
 const KEPT_MILLIS: std::ffi::c_long = 10_000;
 
-/// `mi_option_purge_delay` of mimalloc 3, which the crate does not name.
+/// The numeric id of mimalloc 3's `mi_option_purge_delay` option. The Rust bindings have no
+/// constant for it.
 const PURGE_DELAY: mi_option_t = 15;
 
 /// Sets the allocator's purge delay, unless `MIMALLOC_PURGE_DELAY` overrides it. Call this once,

@@ -14,7 +14,8 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Returns the stamp of a file, following symbolic links, or `None` if the file does not exist.
+    /// Reads the metadata used to detect changes to a file, following symbolic links. Returns
+    /// `None` if the metadata cannot be read, for example because the file does not exist.
     pub fn of(path: &Path) -> Option<Self> {
         let meta = std::fs::metadata(path).ok()?;
         Some(Self {

@@ -17,32 +17,35 @@ pub const HOST: &str = "host";
 /// The identity name in the audit log for changes made through files in the plugins directory.
 pub const PLUGINS_DIRECTORY: &str = "plugins-directory";
 
-/// A permission. A role gives it on all queues, and a grant gives it on some queues. `Observe` and
-/// `Admin` come only from a role.
+/// A permission that a caller can have. A caller's role gives rights on all queues, and a grant
+/// gives a right on selected queues. The rights `Observe` and `Admin` can come only from a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Right {
     /// Allows putting messages.
     Put,
-    /// Allows getting messages under leases, and settling those leases.
+    /// Allows getting messages from a queue under a lease, and then acknowledging or returning
+    /// them.
     Get,
     /// Allows reading messages: their fields, bodies and dead-letter records, and task logs.
     Browse,
     /// Allows defining, altering and deleting queues.
     Define,
-    /// Allows pausing, triggering and clearing a queue, and removing, releasing, discarding and
-    /// redriving its messages. On all queues, it also allows pausing the host or a process and
-    /// rolling back plugins.
+    /// Allows operating a queue: pausing, triggering and clearing it, and removing, releasing,
+    /// discarding and redriving its messages.
+    ///
+    /// A caller that has this right on all queues may also pause the host, pause a process and roll
+    /// back a plugin.
     Operate,
-    /// Allows binding a process to a queue, and defining processes, which decides what code runs
-    /// and what it may access.
+    /// Allows creating process definitions and binding them to a queue. The caller thereby controls
+    /// which code runs and what that code may access.
     Bind,
-    /// Allows running the queue's tasks as a worker, which receives the messages, the plugin and
-    /// its state.
+    /// Allows a remote worker to run the queue's tasks. The worker receives the messages, the
+    /// plugin and the plugin's stored state.
     Work,
     /// Allows another queue manager to deliver messages to the queue over a channel.
     Transfer,
-    /// Allows reading the host's status, ledger, definitions, plugins, tasks and metrics, but no
-    /// messages.
+    /// Allows reading the host's status, resource usage, definitions, plugins, tasks and metrics.
+    /// It does not allow reading messages.
     Observe,
     /// Allows everything that no other right covers, such as reading the audit log and managing
     /// tokens.
@@ -158,7 +161,8 @@ impl FromStr for Role {
     }
 }
 
-/// An identity's rights on specific queues, as name patterns like those in a manifest's grants.
+/// The rights that an identity has on specific queues. Each right has a list of queue name
+/// patterns, in the same syntax as in a plugin manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
     /// The queues that the identity may put to.
@@ -179,7 +183,8 @@ pub struct Grants {
     pub transfer: Vec<Pattern>,
     /// The secrets whose values the identity may receive as a worker.
     pub secrets: Vec<Pattern>,
-    /// The only queue manager name under which the identity may deliver over a channel.
+    /// The queue manager name that the identity must use when it sends messages over a channel.
+    /// `None` means that no name is prescribed.
     pub sends_as: Option<ManagerName>,
 }
 
@@ -198,7 +203,8 @@ impl Grants {
         }
     }
 
-    /// Returns the non-empty pattern lists, each with its key in the tokens file.
+    /// Returns each non-empty list of name patterns, with its key in the tokens file (such as `put`
+    /// or `secrets`).
     pub fn lists(&self) -> impl Iterator<Item = (&'static str, &[Pattern])> {
         let rights = Right::ALL.map(|right| (right.as_str(), self.of(right)));
         let lists = rights.into_iter().chain([("secrets", &*self.secrets)]);
@@ -264,8 +270,8 @@ impl Identity {
         all.into_iter().flatten().collect()
     }
 
-    /// Returns whether the identity may see the queue's existence and state, which any right on the
-    /// queue allows.
+    /// Returns whether the identity may see that the queue exists, and its state. Any right on the
+    /// queue is enough.
     #[must_use]
     pub fn sees(&self, queue: &QueueName) -> bool {
         Right::ALL.iter().any(|right| self.may_on(*right, queue))

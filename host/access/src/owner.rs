@@ -8,21 +8,23 @@ use std::path::Path;
 
 const ROOT: u32 = 0;
 
-/// The operating system user that runs the host for a data directory.
+/// The operating system user under which the host runs in a given data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner {
     /// The numeric user id.
     pub user: u32,
     group: u32,
-    /// Whether a host has run in the directory. If not, `user` is the owner of the directory
-    /// itself.
+    /// Whether a host has ever run in the data directory. If none has, `user` is simply the
+    /// directory's owner.
     pub has_served: bool,
 }
 
 impl Owner {
-    /// Determines the host's user from the owner of the audit log's directory, which every host
-    /// creates itself. The data directory's owner is only a fallback, because that directory may be
-    /// a volume owned by root.
+    /// Finds the operating system user that the host runs as. This is the owner of the audit log
+    /// directory, because the host creates that directory itself.
+    ///
+    /// If there is no audit log directory, the owner of `data` is used. That is less reliable,
+    /// because `data` may be a mounted volume that root owns.
     ///
     /// # Errors
     /// Fails if the directory's metadata cannot be read.
@@ -37,9 +39,9 @@ impl Owner {
         })
     }
 
-    /// Returns whether a private file created by user `writer` would be unreadable to the host. If
-    /// no host has used the directory yet, a non-root `writer` is assumed to be the user that will
-    /// run the host.
+    /// Returns whether the host would be unable to read a private (mode 0600) file that the user
+    /// `writer` creates. If no host has run in the data directory yet, a non-root `writer` is
+    /// assumed to be the host's future user.
     #[must_use]
     pub fn is_shut_out_by(&self, writer: u32) -> bool {
         self.user != writer && self.user != ROOT && (self.has_served || writer == ROOT)

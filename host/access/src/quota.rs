@@ -20,34 +20,37 @@ use crate::throttle::Throttle;
 
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// The party whose quota a request counts against. It is a keyed hash of a token's name or a
-/// client's network, or `None` if only the pool's total applies.
+/// Identifies the client whose quota a request counts against. The value is a keyed hash of the
+/// token's name or of the client's network address. `None` means that no per-client quota applies,
+/// only the overall limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Holder(Option<u64>);
 
 impl Holder {
-    /// The quota holder shared by all clients that this host cannot authenticate itself, and whose
-    /// requests it forwards.
+    /// The single quota shared by all unidentified clients. These are clients that this host cannot
+    /// authenticate, and whose requests it forwards to another host.
     pub const UNKNOWN: Self = Self(Some(0));
 
-    /// Returns the holder for an identity.
+    /// Returns the quota key of an authenticated identity.
     pub fn of(identity: &Identity) -> Self {
         Self::named(&identity.name)
     }
 
-    /// Returns the holder for the identity with this name.
+    /// Returns the quota key of the identity with this name.
     #[inline]
     pub fn named(name: &str) -> Self {
         Self((name != LOCAL).then(|| KEY.hash_one(name)))
     }
 
-    /// Returns the holder for the unauthenticated clients of one network.
+    /// Returns the quota key that all unauthenticated clients on the same network as `address`
+    /// share.
     pub fn of_address(address: IpAddr) -> Self {
         Self(Some(KEY.hash_one(network_of(address))))
     }
 }
 
-/// Returns the network of an address. An IPv6 client usually controls a whole /64.
+/// Returns the key by which clients are grouped for limits: the whole address for IPv4, and the /64
+/// prefix for IPv6. One IPv6 client usually controls a whole /64.
 pub fn network_of(address: IpAddr) -> u128 {
     match address.to_canonical() {
         IpAddr::V4(address) => u128::from(u32::from(address)),
@@ -55,19 +58,20 @@ pub fn network_of(address: IpAddr) -> u128 {
     }
 }
 
-/// Returns one token's quota, which is three quarters of the `available` amount that other tokens
-/// are not using.
+/// Returns the most that one token may use of a shared resource: three quarters of `available`.
+/// `available` is the amount that other tokens are not using.
 pub fn share_of(available: usize) -> usize {
     available - available.div_ceil(4)
 }
 
-/// A bounded resource, with the amount that each token currently holds.
+/// A limited resource, such as request permits or bytes, that all clients share. It tracks how much
+/// each token is using.
 #[derive(Debug)]
 pub struct Pool {
     total: usize,
-    /// The name of the pool's unit for error messages, in the plural.
+    /// The plural noun by which error messages refer to the pool's units, such as "bytes".
     unit: &'static str,
-    /// The name of the setting that raises the total, if there is one.
+    /// The name of the setting that controls the pool's size, if there is one.
     setting: Option<&'static str>,
     held: Mutex<PoolUsage>,
     freed: Notify,
@@ -79,8 +83,8 @@ struct PoolUsage {
     all: usize,
     /// The amount that each token holds. Tokens that hold nothing have no entry.
     by_token: HashMap<u64, usize>,
-    /// Whether a request was denied units since units were last released. Such a request may be
-    /// waiting to be notified.
+    /// Whether a request may be waiting for free capacity. It is set when a request does not fit,
+    /// and cleared when capacity is next released.
     has_waiters: bool,
 }
 
@@ -88,12 +92,13 @@ struct PoolUsage {
 #[derive(Clone, Copy, Debug)]
 enum Full {
     Pool,
-    /// The token's share is used up. The value is the amount that the token holds.
+    /// The token has used up its quota. The value is the number of units that the token holds.
     Token(usize),
 }
 
 impl Pool {
-    /// Creates a pool of `total` units. Errors mention `unit`, and `setting` if it is given.
+    /// Creates a pool of `total` units. When the pool is full, the error message calls the units
+    /// `unit` and suggests raising `setting`.
     pub fn new(total: usize, unit: &'static str, setting: Option<&'static str>) -> Arc<Self> {
         Arc::new(Self {
             total,
@@ -105,7 +110,8 @@ impl Pool {
         })
     }
 
-    /// Returns an empty share of the pool for `holder`.
+    /// Creates a reservation of zero units, which can grow later and counts against the quota of
+    /// `holder`.
     pub fn share(self: &Arc<Self>, holder: Holder) -> Share {
         Share {
             pool: Arc::clone(self),
@@ -146,7 +152,7 @@ impl Pool {
     }
 }
 
-/// The part of a pool that one request holds. It is released on drop.
+/// The units that one request has reserved from a pool. They are released on drop.
 #[derive(Debug)]
 pub struct Share {
     pool: Arc<Pool>,
@@ -155,14 +161,16 @@ pub struct Share {
 }
 
 impl Share {
-    /// Returns the holder whose quota this share counts against.
+    /// Returns the client whose quota this reservation counts against.
     pub fn holder(&self) -> Holder {
         self.holder
     }
 
-    /// Waits until the pool has room for `rest`, the total that the request may still need, and
-    /// then takes `more` units. This prevents a deadlock between partly read bodies, because the
-    /// request that grew last can always finish.
+    /// Reserves `more` additional units for a request body that is being read.
+    ///
+    /// `rest` is the total that the request may still need, and the call first waits until that
+    /// much is free. The request that grew last can therefore always finish, so partly read bodies
+    /// cannot deadlock each other.
     ///
     /// # Errors
     /// Returns `too-many-requests` if no room became free within `wait_max`.

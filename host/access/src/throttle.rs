@@ -26,7 +26,8 @@ impl Throttle {
     }
 }
 
-/// Events per second that an identity may cause once its burst is used up.
+/// The number of rate-limited log or audit entries per second that one identity may cause after its
+/// initial burst.
 const SUSTAINED_RATE: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
 /// A separate rate limiter for each identity. The number of limiters is bounded, because only
@@ -46,8 +47,9 @@ impl IdentityThrottle {
         }
     }
 
-    /// Counts an event. Returns `None` if it exceeds the limit, and otherwise the number of events
-    /// that were rejected since the identity's last accepted one.
+    /// Counts one event against the rate limit of the identity `name`. Returns `None` if the event
+    /// exceeds the limit. Otherwise returns the number of events rejected since the last accepted
+    /// one.
     pub fn check(&self, name: &str) -> Option<u64> {
         let mut by_name = self.by_name.lock();
         let (limiter, rejected) = by_name

@@ -42,7 +42,7 @@ const MAX_PATTERNS: usize = 1_000;
 /// The maximum size of the tokens file, in bytes.
 const MAX_FILE: u64 = 8 << 20;
 
-/// Permission bits with which others could write the file.
+/// The Unix permission bits that let the group or other users write a file.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 const HEAD: &str = "# The tokens of this host, written by \"oncue token\". Only their hashes are \
@@ -59,7 +59,7 @@ pub enum TokensError {
     #[error("tokens file \"{path}\" cannot be {what}: {source}")]
     Io {
         path: PathBuf,
-        /// The operation that failed: `read` or `written`.
+        /// The verb for the error message: `read` or `written`.
         what: &'static str,
         source: io::Error,
     },
@@ -70,7 +70,7 @@ pub enum TokensError {
     )]
     Denied {
         path: PathBuf,
-        /// The operation that was denied: `read` or `written`.
+        /// The verb for the error message: `read` or `written`.
         what: &'static str,
         /// The id of the user that the host runs as.
         user: u32,
@@ -366,8 +366,9 @@ fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the name of a new token, which must not impersonate the host in the audit log or in a
-/// message's `put-by` field. Existing tokens keep their names.
+/// Validates the name of a new token. Names that the host uses for itself are rejected, so that a
+/// token cannot pose as the host in the audit log or in a message's `put-by` field. Existing tokens
+/// are not subject to this check.
 pub fn check_new_name(name: &str) -> Result<(), &'static str> {
     let lower = name.to_ascii_lowercase();
     if [LOCAL, HOST, PLUGINS_DIRECTORY].contains(&lower.as_str())
@@ -424,8 +425,8 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     Ok(token)
 }
 
-/// Replaces a token's rights and expiry but keeps its secret. Fails if the token has changed since
-/// it was read as `known`.
+/// Replaces a token's rights and expiry but keeps its secret. `known` is the token as the caller
+/// last read it. The call fails if the stored token has changed since then.
 pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
     change(path, |tokens| {
         let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {

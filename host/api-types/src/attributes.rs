@@ -12,7 +12,8 @@ use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// Builds the schema of an attributes object from an attribute table.
+/// Builds the OpenAPI schema of a JSON object that has one property for each attribute in `table`.
+/// `what` is the schema's description.
 fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
     let mut object = ObjectBuilder::new()
         .schema_type(Type::Object)

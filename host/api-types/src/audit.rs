@@ -30,10 +30,11 @@ api_types! {
         /// The number of messages that were removed or moved.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub messages: Option<u64>,
-        /// For a resend, the queue and id of the new copy, as `QUEUE/ID`.
+        /// The new message that a resend created, as `QUEUE/ID`. Absent for other actions.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub copy: Option<String>,
-        /// For a plugin change, the digest of the version that is active afterwards, if any.
+        /// The digest of the plugin version that is active after a plugin change. Absent for other
+        /// actions.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub digest: Option<String>,
         /// `done` on success, otherwise the error code.
@@ -60,7 +61,7 @@ api_types! {
         /// and if the log was read forwards.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub previous: Option<String>,
-        /// Whether more entries already follow this page.
+        /// Whether the audit log has more entries after this page.
         pub more: bool,
     }
 }

@@ -1,7 +1,8 @@
 //! Backups in progress.
 
 api_types! {
-    /// A backup in progress, which is a snapshot of the store that the host keeps open.
+    /// A backup in progress. The host keeps a snapshot of the store open while the client downloads
+    /// it.
     pub struct Backup {
         pub id: String,
         /// The time of the snapshot, in milliseconds since the Unix epoch.
@@ -11,7 +12,7 @@ api_types! {
         pub messages: u64,
         /// The total size of the message bodies, in bytes. The backup file is larger.
         pub body_bytes: u64,
-        /// The time since the backup was last read, in milliseconds.
+        /// The time since a client last read from this backup, in milliseconds.
         pub idle: u64,
     }
 

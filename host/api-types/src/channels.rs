@@ -49,11 +49,13 @@ api_types! {
         pub sent_messages: u64,
         /// The number of failed send attempts since the host started.
         pub failed_tries: u64,
-        /// The number of messages that became dead letters at the receiver, since the first batch.
+        /// The total number of messages sent over this channel that the receiver moved to its
+        /// dead-letter queue.
         pub dead_letters: u64,
         /// The channel's attributes. A token without the right `observe` sees only the defaults.
         pub attributes: ChannelAttributes as ChannelAttributesJson,
-        /// The source of each attribute that an operator has set.
+        /// Where each attribute's value came from, by attribute name. Only attributes that an
+        /// operator has set are listed.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
     }
 
@@ -72,7 +74,7 @@ api_types! {
     pub struct SenderView as Sender {
         /// The name of the sending queue manager.
         pub name: ManagerName as String,
-        /// The name of the token to which the sender's name is bound.
+        /// The name of the only token that may send under this queue manager's name.
         pub identity: Option<String>,
         /// The sequence number of the last batch received.
         pub last_batch: u64,
@@ -99,9 +101,11 @@ api_types! {
         pub name: ManagerName as String,
         /// The round-trip time, in milliseconds.
         pub round_trip: u64,
-        /// The sequence number of the last batch that the receiver has from this manager.
+        /// The sequence number of the last batch that the remote queue manager received from this
+        /// one.
         pub last_batch: u64,
-        /// The reason why the channel would stop if it sent a batch now, if any.
+        /// A problem that would stop the channel as soon as it sent a batch, or null if there is
+        /// none.
         pub mismatch: Option<String>,
         /// An error for each of the channel's addresses that failed the ping.
         pub failing: Vec<String>,

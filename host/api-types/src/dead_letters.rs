@@ -7,7 +7,7 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Timestamp;
 
 api_types! {
-    /// A summary of the dead letters on a queue, in groups.
+    /// A summary of the dead letters on a queue, grouped by where and why they failed.
     pub struct DeadLettersView as DeadLetters {
         /// The dead-letter or backout queue.
         pub queue: QueueName as String,
@@ -22,16 +22,19 @@ api_types! {
         pub more: bool,
         /// The time at which this summary was taken.
         pub now: Timestamp as u64,
-        /// The backout queues of this host that are not empty. They may hold more dead letters.
+        /// This host's non-empty backout queues. A backout queue receives messages that failed too
+        /// often, so these queues may hold more dead letters.
         pub backout_queues: BTreeSet<QueueName> as Vec<String>,
     }
 
-    /// A group of dead letters with the same origin queue, reason and process.
+    /// A group of dead letters that failed on the same queue, in the same process and for the same
+    /// reason.
     pub struct DeadLetterGroup {
         /// The reason for dead-lettering: `backout`, `rejected`, `consumer`, `deferred`,
         /// `hop-limit`, `undeliverable`, `in-doubt` or `not-permitted`.
         pub reason: &'static str as String,
-        /// The outcome of the last attempt, if the reason is `backout`.
+        /// How the last attempt ended. Set only if `reason` is `backout`, which means that the
+        /// messages failed too many times.
         pub outcome: Option<&'static str> as Option<String>,
         /// The queue on which the messages failed.
         pub queue: QueueName as String,
@@ -43,18 +46,19 @@ api_types! {
         pub oldest: Timestamp as u64,
         /// The put time of the newest message in the group.
         pub newest: Timestamp as u64,
-        /// The time at which the most recent dead letter was moved here.
+        /// The time at which the group's most recent dead letter arrived on the dead-letter or
+        /// backout queue.
         pub last: Timestamp as u64,
         /// The id of the most recent dead letter.
         pub message: MessageId as String,
-        /// The start of the most recent dead letter's error message.
+        /// The error message of the group's most recent dead letter, truncated if it is long.
         pub detail: String,
     } internal {
         /// A hash of the error message, if the dead letters are also grouped by cause.
         pub cause: Option<u64>,
     }
 
-    /// The result of a redrive.
+    /// The result of a redrive, which moves dead letters back to their original queues.
     pub struct Redriven {
         /// The number of messages that were moved back to their original queues.
         pub redriven: u64,
@@ -70,7 +74,7 @@ api_types! {
         /// The plugins whose next version is still compiling. Until it is ready, the previous
         /// version handles the redriven messages.
         pub compiling: Vec<PluginName> as Vec<String>,
-        /// The plugins whose latest file was rejected, so that the previous version handles the
+        /// The plugins whose latest file failed to load. Their previous versions handle the
         /// redriven messages. Absent if empty.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub quarantined: Vec<PluginName> as Vec<String>,
@@ -88,11 +92,11 @@ api_types! {
     pub struct Imported {
         /// The number of dead letters added to the queue.
         pub imported: u64,
-        /// The number of dead letters skipped because the original message is still on this queue,
-        /// or on a queue that the caller may browse.
+        /// The number of dead letters that were not imported because the original message still
+        /// exists. The host looks on this queue and on the queues that the caller may browse.
         pub present: u64,
-        /// The number of dead letters skipped because they were imported to this queue under the
-        /// same label within the last year.
+        /// The number of dead letters skipped as duplicates. A duplicate was already imported to
+        /// this queue within the last year, by an import with the same label.
         pub repeated: u64,
         /// The number of dead letters skipped because they have expired.
         pub expired: u64,

@@ -1,10 +1,11 @@
 //! The macro that defines a response type in both of its forms.
 
-/// Defines each struct for the host, and again in a module `client` for readers of its JSON.
+/// Defines each API struct twice: a strict version that the host serialises, and a lenient version
+/// in a `client` module that clients deserialise.
 ///
-/// Two forms are needed because tolerance cannot be shared: `#[serde(default)]` on the host's
-/// struct would make every field optional in the OpenAPI document, and the host's names,
-/// enumerations and attributes refuse values that they do not know.
+/// One struct cannot serve both purposes. Clients need `#[serde(default)]`, which would make every
+/// field optional in the OpenAPI document. Clients must also accept unknown values, which the
+/// host's name, enum and attribute types reject.
 ///
 /// - `struct QueueView as Queue` names the OpenAPI schema.
 /// - `name: QueueName as String` gives the field's type on the host, then its type in JSON. The
@@ -67,7 +68,7 @@ macro_rules! api_types {
     };
 }
 
-/// Expands to the first of one or two types.
+/// Takes one or two types and expands to the first.
 macro_rules! first_type {
     ($first:ty $(, $second:ty)?) => {
         $first

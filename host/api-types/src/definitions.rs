@@ -4,13 +4,16 @@ use oncue_core::definition::Raw;
 use serde::Serialize;
 
 api_types! {
-    /// The changes that applying a set of definitions made, or would make.
+    /// The changes made by applying a set of definitions. For a dry run, these are the changes that
+    /// would be made.
     pub struct Changes {
-        /// The changes, with those to processes first. Empty if the definitions already match.
+        /// The list of changes, with process definitions first. Empty if the host already has these
+        /// definitions.
         pub changes: Vec<DefinitionChange>,
     }
 
-    /// A change to one attribute that an operator has set, or the creation of a definition.
+    /// One change to the definitions: either a new definition, or an operator-set attribute that is
+    /// added, changed or removed.
     #[derive(PartialEq)]
     pub struct DefinitionChange {
         /// The kind of change: `+` for added, `~` for changed, `-` for removed.

@@ -10,13 +10,14 @@ api_types! {
         /// Whether the queue or plugin is currently failing: an attempt failed recently, messages
         /// are still waiting, and processing has not recovered since.
         pub failing: bool,
-        /// The number of failed attempts in the last hour. The count restarts with the host.
+        /// The number of failed attempts in the last hour. The count is reset when the host
+        /// restarts.
         pub last_hour: u64,
-        /// The number of messages that failed here and are now on the dead-letter queue or a
-        /// backout queue.
+        /// The number of messages that failed on this queue or in this plugin, and are now on the
+        /// dead-letter queue or a backout queue.
         pub dead_letters: u64,
-        /// Whether there may be more dead letters, because only the first 10 000 messages of each
-        /// such queue are counted.
+        /// Whether the dead-letter count may be too low. Only the first 10 000 messages of each
+        /// dead-letter or backout queue are examined.
         pub more_dead_letters: bool,
         /// The latest failure.
         pub last: LastFailure,
@@ -45,8 +46,9 @@ api_types! {
 }
 
 impl FailuresView {
-    /// Combines two failure summaries. If only one is currently failing, its last failure is kept.
-    /// Otherwise the more recent last failure is kept.
+    /// Merges two failure summaries and adds up their counts. The merged `last` failure comes from
+    /// the summary that is currently failing. If both or neither are failing, the more recent
+    /// failure is used.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let is_other = (other.failing, other.last.time) > (self.failing, self.last.time);

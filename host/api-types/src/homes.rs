@@ -4,16 +4,18 @@ use oncue_core::home::MovePhase;
 use oncue_core::names::QueueName;
 
 api_types! {
-    /// This manager's view of a queue's home, which is the queue manager that stores the queue's
-    /// messages.
+    /// Where a queue's messages are stored, as far as the responding queue manager knows. The queue
+    /// manager that stores them is called the queue's home.
     pub struct HomeView as Home {
         /// The name of the queue.
         pub queue: QueueName as String,
-        /// The queue manager that stores the queue's messages. During a move, this is the old home.
+        /// The name of the queue manager that stores the queue's messages. While the queue is being
+        /// moved, this is the manager that it is leaving.
         pub home: String,
-        /// Whether this queue manager is the home.
+        /// Whether the responding queue manager is the one that stores the queue's messages.
         pub is_here: bool,
-        /// A human-readable summary of the home and of any move.
+        /// A human-readable summary of where the queue's messages are stored, and of any move in
+        /// progress.
         pub sentence: String,
         /// The progress of moving the queue from or to this manager, if a move is under way.
         pub moving: Option<MoveView>,
@@ -21,14 +23,15 @@ api_types! {
 
     /// The progress of a queue's move to another queue manager.
     pub struct MoveView as Move {
-        /// The name of the queue manager that will be the new home.
+        /// The name of the queue manager that the queue is moving to.
         pub to: String,
-        /// The phase of the move. At the old home it is `copying`, `pausing`, `switching`,
-        /// `opening` or `cancelling`. At the new home it is `receiving` or `flushing`.
+        /// The phase of the queue's move. The source manager reports `copying`, `pausing`,
+        /// `switching`, `opening` or `cancelling`. The destination manager reports `receiving` or
+        /// `flushing`.
         pub phase: MovePhase as String,
-        /// The number of messages that have arrived at the new home.
+        /// The number of messages that have arrived at the destination queue manager.
         pub moved: u64,
-        /// The number of messages still to be moved. Only the old home reports it.
+        /// The number of messages still to be moved. Only the source queue manager reports it.
         pub left: Option<u64>,
         /// A description of what is blocking the queue's move, or the error from its last attempt.
         pub hindrance: Option<String>,

@@ -12,26 +12,27 @@ api_types! {
         pub shared: bool,
         /// A one-line summary of which host owns the store and which hosts could take over.
         pub summary: String,
-        /// The name of the owner, or null if the responding host knows of no live owner.
+        /// The name of the host that currently owns (runs) the store. Null if the responding host
+        /// knows of no live owner.
         pub owner: Option<String>,
         /// The name of the host that produced this response.
         pub answered_by: String,
-        /// The error if the responding host cannot read the database. The lists then show the last
-        /// known state.
+        /// The error that prevents the responding host from reading the shared database, if any.
+        /// When it is set, the other fields show the last known state.
         pub database_error: Option<String>,
         /// Up to 256 hosts, with the owner first and unresponsive hosts last.
         pub hosts: Vec<HostView>,
-        /// Up to 10 messages, each naming a running host that cannot forward requests to another
-        /// host, and the reason.
+        /// Up to 10 descriptions of connectivity problems. Each names a running host that cannot
+        /// forward requests to another host, and gives the reason.
         pub unreached: Vec<String>,
-        /// Up to 100 changes of owner, newest first.
+        /// The last 100 or fewer times that a host took over the store, newest first.
         pub takeovers: Vec<TakeoverView>,
     } internal {
         /// The alarms that running hosts have reported, each with a description of its cause.
         pub causes: Vec<(Alarm, String)>,
     }
 
-    /// A host of a store.
+    /// One of the hosts that use a store.
     #[derive(Default)]
     pub struct HostView as Host {
         /// The host's name.
@@ -40,14 +41,15 @@ api_types! {
         pub url: Option<String>,
         /// The version of oncue that the host runs.
         pub version: String,
-        /// The host's role: `owner`, `follower`, or `silent` if it has sent no heartbeat for the
-        /// length of the lease.
+        /// The host's role. The `owner` runs the store, and a `follower` is on standby. A `silent`
+        /// host has sent no heartbeat for longer than the ownership lease lasts.
         pub role: HostRole as String,
-        /// Whether the host is a follower that could become the owner now.
+        /// Whether this is a standby host that is ready to take over the store now.
         pub can_take_over: bool,
-        /// The reason why this follower cannot take over, if any.
+        /// The reason why this standby host cannot take over the store, if any.
         pub trouble: Option<String>,
-        /// The time since a follower's copy of the store was last up to date, in milliseconds.
+        /// The replication lag of a standby host: the time since its copy of the store was last up
+        /// to date, in milliseconds.
         pub lag: Option<u64>,
         /// How far the host's clock is ahead of the database's clock, in milliseconds.
         pub clock_offset: i64,
@@ -66,7 +68,7 @@ api_types! {
         /// The reason for the change: `first`, `handover`, `released`, `lease-expired` or
         /// `resumed`.
         pub reason: String,
-        /// False if the previous owner did not release the store cleanly.
+        /// Whether the previous owner released the store in an orderly way, as opposed to failing.
         pub planned: bool,
         /// A human-readable description of the reason.
         pub detail: &'static str as String,
@@ -87,7 +89,7 @@ pub enum HostRole {
     #[default]
     Owner,
     Follower,
-    /// The host has sent no heartbeat for the length of the lease.
+    /// The host has sent no heartbeat for longer than the store's ownership lease lasts.
     Silent,
 }
 
@@ -104,7 +106,8 @@ impl HostRole {
     }
 }
 
-/// The largest difference from the database's clock that is not reported, in milliseconds.
+/// How far a host's clock may differ from the database's clock before the difference is reported,
+/// in milliseconds.
 const CLOCK_TOLERANCE: u64 = 5_000;
 
 impl HostsView {
@@ -128,7 +131,7 @@ impl HostsView {
         self.hosts.iter().filter(move |host| host.role == role)
     }
 
-    /// Returns the number of followers that could take over.
+    /// Returns the number of standby hosts that are ready to take over the store.
     #[must_use]
     pub fn candidates(&self) -> u64 {
         self.hosts.iter().filter(|host| host.can_take_over).count() as u64

@@ -1,19 +1,20 @@
 //! A message's lineage.
 
 api_types! {
-    /// A message's ancestors and all of their descendants.
+    /// A message's family tree: its ancestors and all of their descendants. A message's parent is
+    /// the message whose handler put it.
     pub struct LineageJson as Lineage {
         /// The tree of messages in depth-first order. A message's parent is the nearest earlier
         /// entry with a lower depth.
         pub messages: Vec<RelativeJson>,
         /// Whether the lineage has more than the 200 messages shown.
         pub truncated: bool,
-        /// Whether the first message has a parent that the host no longer remembers or the caller
-        /// may not browse.
+        /// Whether the first listed message has a parent that is not shown. Either the host no
+        /// longer remembers the parent, or the caller may not browse the parent's queue.
         pub earlier_unknown: bool,
     }
 
-    /// One message of a lineage.
+    /// One message in a lineage, the tree that shows which messages caused which.
     pub struct RelativeJson as Relative {
         /// The message's id.
         pub id: String,
@@ -32,7 +33,8 @@ api_types! {
         /// The message's state on its current queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub state: Option<&'static str> as Option<String>,
-        /// The error that made the message a dead letter, if it still is one.
+        /// The error that caused the message to be dead-lettered. Absent unless the message is
+        /// currently a dead letter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub detail: Option<String>,
     }

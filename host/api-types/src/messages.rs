@@ -54,7 +54,8 @@ api_types! {
         pub backout_count: u32,
         /// The number of times that the host crashed while the message was in flight.
         pub interrupted_count: u32,
-        /// The length of the chain of handlers that led from an application's original put to this
+        /// The number of hops from an application's original put to this message. The count grows
+        /// by one each time a handler puts a follow-up message or a queue manager relays the
         /// message.
         pub hop_count: u8,
         /// The producer of the message, such as a token's name, or `process/NAME` for a handler.
@@ -65,15 +66,15 @@ api_types! {
         /// The record of why the message was moved to a backout or dead-letter queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub dead_letter: Option<DeadLetterJson>,
-        /// The error of the last failed attempt, shown when browsing. The host forgets it at a
-        /// restart.
+        /// The error from the last failed attempt to process the message. It appears only when
+        /// browsing, and is lost when the host restarts.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub last_error: Option<Box<LastErrorJson>> as Option<LastErrorJson>,
         /// The lease on the message, in the response to a get.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub lease: Option<LeaseJson>,
-        /// A one-line excerpt of the body, if requested: its start, or the text around a search
-        /// match. Absent for a binary body without a match.
+        /// A one-line excerpt of the body, if the request asked for one. It shows the text around a
+        /// search match, or else the start of the body. Absent for a binary body without a match.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub preview: Option<String>,
         /// The body, if it is UTF-8.
@@ -82,8 +83,8 @@ api_types! {
         /// The body in base64, if it is not UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub body_base64: Option<String>,
-        /// Whether the body was omitted because it, or all bodies in the list together, exceed 16
-        /// MiB. Fetch it with `GET /v1/queues/{queue}/messages/{id}`.
+        /// Whether the body was left out because of the 16 MiB limit, which applies to all bodies
+        /// in the response together. Fetch the body with `GET /v1/queues/{queue}/messages/{id}`.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub body_omitted: bool,
     }
@@ -96,7 +97,7 @@ api_types! {
         pub until: u64,
     }
 
-    /// The last failed attempt on a message that is not a dead letter.
+    /// The most recent failed attempt to process a message that has not been dead-lettered.
     pub struct LastErrorJson as LastError {
         /// The outcome of the attempt, or `consumer` if an external consumer failed.
         pub reason: &'static str as String,
@@ -114,7 +115,8 @@ api_types! {
         /// The reason for dead-lettering: `backout`, `rejected`, `consumer`, `deferred`,
         /// `hop-limit`, `undeliverable`, `in-doubt` or `not-permitted`.
         pub reason: &'static str as String,
-        /// The outcome of the last attempt, if the reason is `backout`.
+        /// How the last attempt ended. Set only if `reason` is `backout`, which means that the
+        /// message failed too many times.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub outcome: Option<&'static str> as Option<String>,
         /// The message's original queue, to which a redrive returns it.
@@ -140,21 +142,26 @@ api_types! {
         pub task: Option<String>,
         /// The time at which the message became a dead letter.
         pub time: u64,
-        /// Whether the message expired while it was a dead letter. A redrive skips it by default.
+        /// Whether the message's expiry time passed while it was a dead letter. By default, a
+        /// redrive (a move back to the original queue) skips such a message.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub expired: bool,
-        /// Whether a copy of the message was resent. A redrive skips it by default.
+        /// Whether a copy of this dead letter was already resent. By default, a redrive (a move
+        /// back to the original queue) skips such a message.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub resent: bool,
     }
 
     /// One page of a queue's messages, without their bodies.
     pub struct PageJson {
-        /// The messages, ordered by priority and then by arrival, with waiting messages last. This
-        /// can differ from the delivery order, because groups and `fifo` queues deliver by arrival
-        /// only.
+        /// The messages, ordered by priority and then by arrival. Messages that are waiting, such
+        /// as delayed ones, come last.
+        ///
+        /// This is not always the delivery order, because message groups and `fifo` queues ignore
+        /// priority.
         pub messages: Vec<MessageJson>,
-        /// The number of messages scanned. Present only with `search` or `preview`.
+        /// The number of messages scanned. Present only if the request had the `search` or
+        /// `preview` parameter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub scanned: Option<usize>,
         /// The cursor of the next page; absent at the end.
@@ -173,9 +180,10 @@ api_types! {
 
     /// The result of putting several messages in one unit of work.
     pub struct UnitAnswerJson as UnitAnswer {
-        /// The target queues whose home is another manager, as `QUEUE@HOME`. A unit of work never
-        /// spans stores, so these messages are stored on a transmission queue and arrive later with
-        /// new ids.
+        /// The destination queues that are stored on another queue manager, each as `QUEUE@HOME`.
+        ///
+        /// A unit of work cannot span two managers. Messages for these queues are therefore
+        /// committed to a local transmission queue, and arrive later with new ids.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub transmitted: Vec<String>,
         /// The result of each put, in request order.
@@ -199,7 +207,7 @@ api_types! {
     }
 }
 
-/// The values of one property.
+/// The value of a message property: one string, or a list if the property was given several times.
 #[derive(Clone, Debug, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum Property {

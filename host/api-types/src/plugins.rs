@@ -11,11 +11,11 @@ api_types! {
     pub struct PluginView as Plugin {
         /// The plugin's name.
         pub name: PluginName as String,
-        /// The component's file.
+        /// The file that contains the plugin's WebAssembly component.
         pub file: String,
         /// The plugin's state: `compiling`, `ready`, `quarantined` or `missing`.
         pub state: &'static str as String,
-        /// The reason why the plugin is quarantined.
+        /// The reason why the plugin is quarantined (its file was rejected), if it is.
         pub reason: Option<String>,
         /// The digest of the active version.
         pub digest: Option<String>,
@@ -62,12 +62,14 @@ api_types! {
     pub struct RolloutView as Rollout {
         /// The version that was active before the rollout and handles the remaining messages.
         pub current: VersionView,
-        /// The new version, which is in the plugin's file.
+        /// The new version that is being rolled out. It is the version in the plugin's file on
+        /// disk.
         pub next: VersionView,
         /// The number of messages that failed in the new version and then succeeded in the current
         /// one.
         pub regressions: u64,
-        /// The most recent regression.
+        /// The most recent message that failed in the new version and then succeeded in the current
+        /// one.
         pub last_regression: Option<Regression> as Option<RegressionView>,
         /// How long the new version has been receiving messages, in milliseconds.
         pub time: u64,
@@ -83,7 +85,8 @@ api_types! {
         pub share: u8,
         /// The number of calls that succeeded.
         pub handled: u64,
-        /// The number of calls that were aborted, or returned retry, reject or defer.
+        /// The number of handler calls that did not succeed: the call was aborted, or the handler
+        /// returned `retry`, `reject` or `defer`.
         pub failed: u64,
         /// The total fuel consumed by all calls.
         pub fuel: u64,
@@ -101,7 +104,8 @@ api_types! {
 
     /// The result of rolling back a plugin.
     pub struct RolledBack {
-        /// The digest of the version that is now active, until the plugin's file changes.
+        /// The digest of the version that the plugin was rolled back to. It stays active until the
+        /// plugin's file changes.
         pub digest: String,
     }
 
@@ -112,11 +116,12 @@ api_types! {
     }
 }
 
-/// The key in [`PluginView::facts`] that is present while an active plugin's next version is
-/// loading.
+/// The name of an entry in [`PluginView::facts`]. The entry exists while a new version of an active
+/// plugin is being loaded.
 pub const NEXT_VERSION: &str = "next version";
 
-/// The key in [`PluginView::facts`] that is present while a rollback pins a plugin to a version.
+/// The name of an entry in [`PluginView::facts`]. The entry exists while the plugin is pinned to an
+/// earlier version by a rollback.
 pub const PINNED: &str = "pinned";
 
 impl VersionView {
@@ -134,7 +139,7 @@ impl VersionView {
 }
 
 impl PluginView {
-    /// Returns whether the plugin is active while its next version is being read and compiled.
+    /// Returns whether a new version of this active plugin is being read and compiled.
     #[must_use]
     pub fn awaits_next(&self) -> bool {
         self.facts.iter().any(|(name, _)| name == NEXT_VERSION)

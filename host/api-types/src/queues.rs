@@ -24,15 +24,17 @@ api_types! {
         pub running: u32,
         /// The number of tasks that the trigger should start but has not started yet.
         pub owed: u64,
-        /// The trigger rule's decision: `fire` to start a task, or `hold`.
+        /// Whether the queue's trigger would start a task now: `fire` if so, and `hold` if not.
         pub verdict: &'static str as String,
-        /// A code for the reason why no task starts.
+        /// A code that says why the queue is not starting a task.
         pub reason: Option<&'static str> as Option<String>,
-        /// A human-readable description of why no task starts.
+        /// A human-readable explanation of why the queue is not starting a task.
         pub reason_text: Option<String>,
-        /// Whether triggering is enabled: `on`, `off by operator` or `off by depth`.
+        /// Whether triggering is enabled: `on`, `off by operator` or `off by depth`. The last means
+        /// that a depth trigger turned itself off when it fired.
         pub control: &'static str as String,
-        /// Whether a depth trigger has fired and its task has yet to start.
+        /// Whether the queue reached its trigger depth and fired, but the resulting task has not
+        /// started yet.
         pub start_owed: bool,
         /// Whether an operator has paused the queue.
         pub paused: bool,
@@ -40,7 +42,7 @@ api_types! {
         pub waiting_inputs: u32,
         /// Age of the oldest ready message, in milliseconds.
         pub oldest_age: Option<u64>,
-        /// How long the queue has had work without completing a message, in milliseconds.
+        /// How long the queue has had messages to process without finishing any, in milliseconds.
         pub stalled_for: Option<u64>,
         /// The names of the queue's active alarms.
         pub alarms: Vec<&'static str> as Vec<String>,
@@ -54,7 +56,8 @@ api_types! {
         pub counts: Counts as CountsView,
         /// The queue's effective attributes.
         pub attributes: QueueAttributes as QueueAttributesJson,
-        /// The source of each attribute that does not have its default value.
+        /// Where each attribute's value came from, such as a manifest or an operator. Attributes
+        /// left at their defaults are not listed.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
         /// Warnings about settings that are valid but probably unintended, such as a schedule on a
         /// queue without a process.
@@ -69,7 +72,8 @@ api_types! {
         pub in_unit: i64,
         /// The number of messages leased to consumers.
         pub leased: i64,
-        /// The number of leased messages that were taken by a get without a selector.
+        /// The number of messages leased by consumers that accept any message, that is, whose get
+        /// request had no selector (filter).
         pub leased_open: i64,
         /// The number of messages whose delivery delay has not passed.
         pub delayed: i64,
@@ -107,7 +111,8 @@ api_types! {
 
     /// The result of retrying a queue's failed messages immediately.
     pub struct Retried {
-        /// The number of messages whose retry delay was ended.
+        /// The number of failed messages that were made ready now instead of waiting out their
+        /// retry delay.
         pub retried: u64,
     }
 
@@ -129,7 +134,8 @@ api_types! {
         pub queues: Vec<QueueName> as Vec<String>,
         /// The process's effective attributes.
         pub attributes: ProcessAttributes as ProcessAttributesJson,
-        /// The source of each attribute that does not have its default value.
+        /// Where each attribute's value came from, such as a manifest or an operator. Attributes
+        /// left at their defaults are not listed.
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
         /// Warnings about settings that are valid but probably unintended.
         pub warnings: Vec<String>,
@@ -148,15 +154,16 @@ api_types! {
     pub struct Explanation {
         /// The name of the queue.
         pub queue: QueueName as String,
-        /// The trigger rule's decision: `fire` to start a task, or `hold`.
+        /// Whether the queue's trigger would start a task now: `fire` if so, and `hold` if not.
         pub verdict: &'static str as String,
-        /// A code for the deciding reason why no task starts.
+        /// A code for the main reason why the queue is not starting a task.
         pub reason: Option<&'static str> as Option<String>,
         /// A human-readable summary of the decision.
         pub sentence: String,
         /// Every condition of the trigger rule with its current value, in evaluation order.
         pub conditions: Vec<ConditionView>,
-        /// The step numbers in the trigger flowchart that the queue's last trigger went through.
+        /// The path that the queue's last trigger took, as step numbers of the trigger flowchart in
+        /// the documentation.
         pub last_trace: Vec<u8>,
         /// The time at which the trigger last fired.
         pub last_fired: Option<Timestamp> as Option<u64>,
@@ -169,8 +176,9 @@ api_types! {
         /// The time at which this explanation was produced.
         pub now: Timestamp as u64,
     } internal {
-        /// The handler's last error message, and the byte offset in `sentence` at which it belongs.
-        /// It can reveal message content, so it is omitted until [`Self::reveal_cause`] inserts it.
+        /// The handler's last error message, and the byte offset at which to insert it into
+        /// `sentence`. The error may reveal message content, so it stays hidden until
+        /// [`Self::reveal_cause`] is called.
         pub cause: Option<(usize, String)>,
     }
 
@@ -184,7 +192,7 @@ api_types! {
         pub decides: bool,
         /// The condition's current value.
         pub value: String,
-        /// Where the value comes from.
+        /// Where the condition's value comes from.
         pub source: String,
     }
 }

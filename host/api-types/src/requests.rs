@@ -31,10 +31,12 @@ pub struct FilterRequest {
     #[schema(minimum = 1, maximum = 100_000)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-    /// Also redrives dead letters that are marked as `expired`. They no longer expire afterwards.
+    /// Whether a redrive also moves dead letters that have expired. Their expiry time is then
+    /// removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_expired: Option<bool>,
-    /// Also redrives dead letters that are marked as `resent`, which delivers them a second time.
+    /// Whether a redrive also moves dead letters that were already resent as a copy. Those messages
+    /// are then delivered a second time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_resent: Option<bool>,
 }
@@ -67,16 +69,20 @@ pub struct ExtendRequest {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[schema(as = MoveOrder)]
 pub struct MoveRequest {
-    /// The name of the new home. Naming the old home cancels a move.
+    /// The name of the queue manager to move the queue to. Naming the manager that the queue is
+    /// moving from cancels the move.
     pub to: String,
-    /// Confirms that the state of the queue's plugin will stay at the old home.
+    /// Confirms that the plugin's stored key-value state may stay behind on the source queue
+    /// manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leave_state: Option<bool>,
-    /// Confirms that the plugin will continue with the state that it already has at the new home.
+    /// Confirms that the plugin may use the key-value state that it already has on the destination
+    /// queue manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reuse_state: Option<bool>,
-    /// Changes the home immediately and only on this manager, ending its side of any move. Message
-    /// order is not preserved.
+    /// Reassigns the queue immediately, without coordinating with the other queue manager. Only
+    /// this manager is changed, and it abandons any move in progress. Message order is not
+    /// preserved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force: Option<bool>,
 }

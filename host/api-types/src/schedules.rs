@@ -25,12 +25,13 @@ api_types! {
         /// How missed runs are handled: `once` makes up for them with one run, and `skip` drops
         /// them.
         pub missed: &'static str as String,
-        /// Whether a message is put while the previous one is still on the queue: `allow` or
-        /// `skip`.
+        /// What the schedule does if its previous message is still on the queue: `allow` puts the
+        /// next message anyway, and `skip` does not.
         pub overlap: &'static str as String,
         /// The next three runs.
         pub runs: Vec<ScheduledRun>,
-        /// Reasons why a run may not be processed, such as a paused queue.
+        /// Warnings that scheduled messages may not be processed, for example because the queue is
+        /// paused.
         pub warnings: Vec<String>,
     }
 

@@ -40,7 +40,7 @@ api_types! {
         pub dead_letters: u64,
         /// The number of active alarms.
         pub alarms: u64,
-        /// `ok`, or a code for why the store is not accepting writes.
+        /// The store's health: `ok`, or a code that says why it is not accepting writes.
         pub store: &'static str as String,
         /// A one-line summary of which host owns the store and which hosts could take over.
         pub hosts: String,
@@ -65,15 +65,16 @@ api_types! {
         pub wasmtime: String,
     }
 
-    /// The resource ledger, which compares the host's capacity for tasks with what is reserved.
+    /// The host's resources for running tasks: the total capacity, and how much of it is reserved.
     pub struct LedgerView as Ledger {
         /// The total resources available for tasks.
         pub capacity: ResourcesView,
         /// The resources reserved by running tasks.
         pub reserved: ResourcesView,
-        /// The number of task starts refused for lack of resources since the host started.
+        /// The number of times that a task could not start for lack of resources, since the host
+        /// started.
         pub refused: u64,
-        /// The refused task starts, by the resource that was lacking.
+        /// How often a task could not start, broken down by the resource that was lacking.
         pub refusals: RefusalsView,
         /// The resources reserved by each process definition.
         pub by_process: BTreeMap<String, ResourcesView>,
@@ -81,24 +82,27 @@ api_types! {
         pub waiting: Vec<QueueName> as Vec<String>,
     }
 
-    /// The number of refused task starts, by the resource that was lacking.
+    /// Counts of how often a task could not start, one for each resource that can run out.
     #[derive(Copy, Default, PartialEq, Eq)]
     pub struct RefusalsView as Refusals {
-        /// The number of task starts refused because no task slot was free.
+        /// The number of times that a task could not start because the limit on concurrent tasks
+        /// was reached.
         pub slots: u64,
-        /// The number of task starts refused because the memory budget for tasks was used up.
+        /// The number of times that a task could not start because the memory budget for tasks was
+        /// used up.
         pub memory: u64,
-        /// The number of task starts refused because the fuel budget for tasks was used up.
+        /// The number of times that a task could not start because the fuel (instruction) budget
+        /// for tasks was used up.
         pub fuel: u64,
-        /// The number of task starts refused because the machine had too little free memory,
-        /// regardless of the budget.
+        /// The number of times that a task could not start because the machine itself was low on
+        /// memory, regardless of the memory budget.
         pub headroom: u64,
     }
 
     /// An amount of task slots, memory and fuel.
     #[derive(Copy, Default, PartialEq, Eq)]
     pub struct ResourcesView as Resources {
-        /// The number of task slots.
+        /// The number of task slots. Each running task occupies one slot.
         pub slots: u64,
         /// The amount of memory, in bytes.
         pub memory: u64,
@@ -122,7 +126,7 @@ api_types! {
         pub queue: Option<QueueName> as Option<String>,
         /// The plugin that the alarm concerns, if any.
         pub plugin: Option<String>,
-        /// The target that the alarm concerns, if any.
+        /// The target (an external service that handlers call) that the alarm concerns, if any.
         pub target: Option<TargetName> as Option<String>,
         /// The time at which the alarm was raised.
         pub since: Timestamp as u64,

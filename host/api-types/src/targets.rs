@@ -4,16 +4,17 @@ use oncue_core::names::{QueueName, TargetName};
 use oncue_core::time::Timestamp;
 
 api_types! {
-    /// All targets.
+    /// The list of targets. A target is an external service that handlers call.
     pub struct TargetsView as Targets {
         /// The total number of targets, including those that are not listed.
         pub defined: usize as u64,
-        /// Up to 1 000 targets, with open circuits first and then sorted by name.
+        /// Up to 1 000 targets. Those whose circuit breaker is open come first, and the rest are
+        /// sorted by name.
         pub targets: Vec<TargetView>,
     }
 
-    /// An external service that the handlers of one or more queues call. The strictest of those
-    /// queues' limits apply to it.
+    /// An external service that the handlers of one or more queues call. Each of those queues can
+    /// set limits for the service, and the strictest limits apply.
     pub struct TargetView as Target {
         /// The target's name.
         pub name: TargetName as String,
@@ -33,13 +34,15 @@ api_types! {
         pub detail: Option<String>,
         /// The number of times that the circuit has opened since the host started.
         pub opened: u64,
-        /// The earliest time of the next probe, while the circuit is open.
+        /// The earliest time at which the open circuit breaker will let a trial task through. Null
+        /// unless the breaker is open.
         pub next_probe: Option<Timestamp> as Option<u64>,
     }
 }
 
 impl TargetView {
-    /// Returns whether the target's circuit is open, with or without a probe in progress.
+    /// Returns whether the target's circuit breaker is open. This includes the time during which a
+    /// trial task is running.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.next_probe.is_some()

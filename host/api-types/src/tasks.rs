@@ -38,13 +38,15 @@ api_types! {
         pub committed: u64,
         /// The number of messages that failed.
         pub failed: u64,
-        /// The individual outcomes of the task's first messages.
+        /// The outcome of each message that the task handled. For a long task, only the first
+        /// messages are listed.
         pub messages: Vec<MessageOutcome>,
         /// The number of messages that the task put, for each queue.
         #[serde(default)]
         #[schema(required = true)]
         pub puts: Vec<PutCount>,
-        /// The step numbers in the trigger flowchart that led to the task's start.
+        /// The path that led to the task's start, as step numbers of the trigger flowchart in the
+        /// documentation.
         pub steps: Vec<u8>,
         /// The time from the event that fired the trigger until the task started, in milliseconds.
         pub start_latency: u64,
@@ -82,7 +84,7 @@ api_types! {
         pub fuel: u64,
         /// Largest linear memory of any instance, in bytes.
         pub peak_memory: u64,
-        /// Time inside the guest, in microseconds.
+        /// The time spent running WebAssembly code, in microseconds.
         pub guest_micros: u64,
         /// The end of the task's log.
         pub log_tail: String,

@@ -14,7 +14,8 @@ api_types! {
         /// The host itself, named `host`, followed by the workers sorted by name. The list includes
         /// drained workers, and workers that disconnected within the last hour.
         pub workers: Vec<WorkerView>,
-        /// The names of the drained hosts of a shared store.
+        /// The names of the hosts that an operator has drained (taken out of service), when several
+        /// hosts share a store.
         pub drained_hosts: Vec<String>,
     }
 
@@ -33,7 +34,8 @@ api_types! {
         pub identity: Option<String>,
         /// The machine's labels, excluding the built-in ones.
         pub labels: Vec<Label> as Vec<String>,
-        /// The number of threads that run tasks. Additional tasks share these threads.
+        /// The number of threads that run tasks. If there are more tasks than threads, the tasks
+        /// share the threads.
         pub threads: u32,
         /// The total resources that the machine offers for tasks.
         pub capacity: ResourcesView,
@@ -45,8 +47,8 @@ api_types! {
         pub processes: BTreeMap<ProcessName, u64> as BTreeMap<String, u64>,
         /// The plugin versions that the host has told the worker to load.
         pub components: Vec<WorkerComponent>,
-        /// Up to 20 descriptions of problems, such as a lost connection, a plugin that failed to
-        /// load, or failing task starts.
+        /// Up to 20 descriptions of the worker's problems, such as a lost connection, a plugin that
+        /// failed to load, or tasks that fail to start.
         pub troubles: Vec<String>,
         /// The number of requests that the worker has made since it joined.
         pub exchanges: u64,
@@ -66,7 +68,8 @@ api_types! {
         pub state: &'static str as String,
     }
 
-    /// Whether an operator has drained a machine. The setting survives restarts.
+    /// Whether an operator has drained a machine, which stops it from receiving new tasks. The
+    /// setting survives restarts.
     pub struct Drain {
         /// The machine's name.
         pub machine: String,
@@ -81,7 +84,8 @@ pub enum WorkerState {
     /// The worker accepts tasks.
     #[default]
     Ready,
-    /// The worker is drained or stopping, but still has running tasks.
+    /// The worker receives no new tasks and is finishing its running ones, because it was drained
+    /// or is shutting down.
     Draining,
     /// The worker has no tasks and receives no new ones.
     Drained,

@@ -42,7 +42,8 @@ pub struct Project {
     pub folder: PathBuf,
     /// The project's name.
     pub name: String,
-    /// The name of the plugin: the file stem of the manifest, or of the component if there is none.
+    /// The plugin's name. It is the manifest's file name without its extension. If the project has
+    /// no manifest, the component's file name is used instead.
     pub plugin: PluginName,
     /// The shell command that builds the component. `None` if the component is built externally.
     pub build: Option<String>,
@@ -50,7 +51,7 @@ pub struct Project {
     pub component: PathBuf,
     /// The path of the plugin's manifest.
     pub manifest: Option<PathBuf>,
-    /// The folder of golden test cases.
+    /// The folder of test cases for `oncue test`.
     pub cases: Option<PathBuf>,
     /// Paths to watch for changes in addition to the source code. If the list is empty, the whole
     /// project folder is watched.

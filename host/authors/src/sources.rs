@@ -8,10 +8,11 @@ use oncue_terminal::render::Screen;
 
 use crate::project::{PROJECT_FILE, Project};
 
-/// The names of folders that build tools create. They are ignored at any depth.
+/// The names of folders that build tools create. Changes inside them are ignored, wherever they are
+/// in the project.
 const TOOL_FOLDERS: &[&str] = &["target", "node_modules", "__pycache__", "venv"];
 
-/// The top-level folder into which the templates' build scripts write.
+/// The name of the project folder to which the templates' build scripts write their output.
 const OUT: &str = "out";
 
 /// The suffixes of editors' temporary files.

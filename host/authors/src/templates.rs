@@ -78,8 +78,8 @@ pub(crate) const SHARED: &[File] = &[
     ),
 ];
 
-/// The manifest template for every language except Go. Go has its own because a Go project can also
-/// be built as a plain program.
+/// The manifest template for every language except Go. Go's template has a separate manifest, which
+/// also covers building the handler as an ordinary command-line program.
 const MANIFEST: File = text!("{{name}}.toml", "shared/manifest.toml");
 
 /// Extends a list of template files with the runtime and build files that the JavaScript and

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use oncue_terminal::exit::{Exit, Failure};
 
-/// Embeds files of the repository, each with its path below the given folder.
+/// Embeds repository files in the binary as `(path, text)` pairs. Each path is relative to the
+/// folder under which it is listed.
 macro_rules! files {
     ($($folder:literal => [$($path:literal),* $(,)?]),* $(,)?) => {
         &[$($(($path, include_str!(concat!("../../../", $folder, "/", $path)))),*),*]

@@ -21,8 +21,8 @@ use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use serde_json::json;
 
-/// The number of instance slots in the sandbox. Few are needed, because components are checked one
-/// at a time.
+/// The maximum number of WebAssembly instances in the sandbox. Few are needed, because components
+/// are checked one at a time.
 const SLOTS: u32 = 16;
 
 /// The attributes that `plugin check` prints, which cover a plugin's resource limits and grants.
@@ -135,7 +135,8 @@ fn inspection_table(inspection: &Inspection) -> Table {
     table
 }
 
-/// Reports the cost of compiling, instantiating and calling a component as rows passed to `fact`.
+/// Adds table rows that show the cost of compiling, instantiating and calling a component. The
+/// callback `fact` adds one row, given its label and text.
 fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
     if let Some(time) = inspection.compile_time {
         let size = inspection.compiled_size.map(format_bytes);

@@ -34,7 +34,8 @@ struct AuditRow {
     is_done: bool,
     /// The id of the affected message, or the number of affected messages.
     messages: String,
-    /// The number of earlier denied requests that were left out of the log.
+    /// The number of denied requests just before this entry that were not logged, because of the
+    /// audit log's rate limit.
     unwritten: u64,
     request: String,
 }
@@ -68,7 +69,8 @@ impl AuditRow {
     }
 }
 
-/// Returns the URL of the page for the object of an audited action.
+/// Returns the URL of the console page for the queue, channel or plugin that an audit entry refers
+/// to.
 fn page_of(action: &str, object: &str) -> Option<String> {
     let (what, _) = action.split_once('-')?;
     let section = match what {
@@ -94,7 +96,8 @@ struct AuditPage {
     newest: Option<String>,
 }
 
-/// Returns the URL of the audit page with the given filter, ending before the cursor `before`.
+/// Returns the URL of the audit log page that shows the entries matching `wanted`. If the cursor
+/// `before` is not empty, the page shows only entries older than that cursor.
 fn here(wanted: &AuditFilter, before: &str) -> String {
     let refused = if wanted.refused { "1" } else { "" };
     let fields = [

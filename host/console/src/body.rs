@@ -18,7 +18,8 @@ const MAX_JSON: u64 = 256 << 10;
 /// The maximum size of pretty-printed JSON in bytes. Longer output falls back to plain text.
 const MAX_PRETTY_BYTES: usize = 256 << 10;
 
-/// Returns how many leading bytes [`Body::read`] needs to display a body of `size` bytes.
+/// Returns how many bytes to read from the start of a `size`-byte message body in order to display
+/// it with [`Body::read`].
 pub(super) fn wanted(size: u64) -> u64 {
     if size <= MAX_JSON { size } else { MAX_SHOWN }
 }
@@ -35,8 +36,11 @@ pub(super) struct Body {
 }
 
 impl Body {
-    /// Formats `bytes`, the start of a body of `size` bytes, in the requested format. The default
-    /// is JSON if the body is valid JSON, text if it is UTF-8, and a hex dump otherwise.
+    /// Formats a message body for display. `bytes` may be only the start of the body, and `size` is
+    /// its full length.
+    ///
+    /// `asked` selects `text` or `hex`. Any other value selects JSON for valid JSON, text for
+    /// UTF-8, and a hex dump for the rest.
     pub(super) fn read(bytes: &[u8], size: u64, asked: &str) -> Self {
         let is_whole = bytes.len() as u64 == size;
         let shown = usize::try_from(MAX_SHOWN)

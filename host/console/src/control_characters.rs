@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use oncue_core::printable::is_active;
 
-/// The delimiters of form field values. Templates escape `<` and `"` in all data, so data cannot
-/// contain a delimiter.
+/// The HTML strings that start and end a form field's value. Templates escape `<` and `"` in all
+/// data, so untrusted text cannot imitate these strings.
 const FIELDS: [(&str, &str); 2] = [(" value=\"", "\""), ("<textarea", "</textarea>")];
 
 fn needs_mark(character: char) -> bool {
@@ -48,15 +48,16 @@ fn hidden_in(stored: &str) -> BTreeSet<char> {
     stored.chars().filter(|it| needs_mark(*it)).collect()
 }
 
-/// Prepares `text` for a form field. Invisible characters that occur in the `stored` value are
-/// replaced by visible marks.
+/// Replaces invisible control characters in `text` with visible marks such as `⟨U+202E⟩`, for
+/// editing in a form field. Only characters that occur in the saved value, `stored`, are replaced.
 pub(super) fn mark_field(text: &str, stored: &str) -> String {
     hidden_in(stored)
         .into_iter()
         .fold(text.to_owned(), |text, it| text.replace(it, &mark_of(it)))
 }
 
-/// Reverses [`mark_field`] on the text that the browser sent back.
+/// Converts visible marks such as `⟨U+202E⟩` in submitted form text back to the control characters
+/// that they stand for. This reverses [`mark_field`].
 pub(super) fn restore_field(text: &str, stored: &str) -> String {
     hidden_in(stored)
         .into_iter()

@@ -4,11 +4,11 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 use super::read::{AuditEntries, AuditFile, AuditQuery, Cursor, MAX_SCAN, entry, time_of};
 
-/// The number of bytes read at a time. It is larger than any line.
+/// The number of bytes read from an audit file at a time. No line of the audit log is this long.
 const CHUNK: u64 = 256 << 10;
 
-/// Reads the newest entries, or those before the query's `before` cursor if it has one. `parts` is
-/// ordered oldest first.
+/// Reads a page of the newest audit entries. If the query has a `before` cursor, the page ends
+/// there instead. `parts` lists the audit files, oldest first.
 pub(super) fn read(parts: &mut [AuditFile], query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut scan = BackwardScan {
         query,
@@ -62,8 +62,9 @@ struct BackwardScan<'a> {
 }
 
 impl BackwardScan<'_> {
-    /// Scans a file backwards from offset `end`. Returns the position at which a limit stopped the
-    /// scan, or `None` if it reached the start of the file or the query's `since` time.
+    /// Scans an audit file backwards from byte offset `end`. Returns a cursor to resume from if the
+    /// scan hit its entry or byte limit. Returns `None` if it reached the start of the file or
+    /// entries older than `query.since`.
     fn scan_file(&mut self, part: &mut AuditFile, mut end: u64) -> io::Result<Option<Cursor>> {
         let stop = |offset| {
             let file = part.inode;

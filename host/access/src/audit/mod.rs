@@ -25,7 +25,8 @@ pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read}
 /// The name of the audit log's directory within the data directory.
 pub const DIRECTORY: &str = "audit";
 
-/// The name of the current audit file. Rotated files get a numeric suffix, highest for the oldest.
+/// The name of the current audit file. Rotated files get a numeric suffix; the oldest file has the
+/// highest number.
 const FILE: &str = "audit.jsonl";
 
 /// The size in bytes at which the audit file is rotated.
@@ -40,7 +41,7 @@ pub const MAX_OBJECT: usize = 300;
 /// The `result` of an audit entry for an operation that succeeded.
 pub const DONE: &str = "done";
 
-/// Returns an entry with the current time.
+/// Creates an audit entry, stamped with the current time.
 pub fn new_entry(action: &str, object: &str, result: &str) -> Entry {
     Entry {
         time: SystemClock.now().0,

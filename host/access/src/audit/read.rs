@@ -20,8 +20,8 @@ pub(super) const MAX_SCAN: u64 = 16 << 20;
 /// An upper bound on the length of a line in the audit log, in bytes.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 
-/// The name of this list, embedded in its pagination cursors so that cursors of other lists are
-/// rejected.
+/// The tag embedded in the audit log's pagination cursors. A cursor issued by another API listing
+/// has a different tag and is rejected.
 const LIST: [&str; 1] = ["audit"];
 
 /// A query for a page of the audit log.
@@ -42,11 +42,11 @@ pub struct AuditQuery {
 /// case. An empty string matches every entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditFilter {
-    /// A substring of the identity's name.
+    /// Text that the caller's name must contain.
     pub identity: String,
-    /// A substring of the action.
+    /// Text that the entry's action must contain.
     pub action: String,
-    /// A substring of the name of the object that was acted on.
+    /// Text that the name of the affected object (such as a queue) must contain.
     pub object: String,
     /// Selects only requests that were denied or failed.
     pub refused: bool,
@@ -79,7 +79,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// The position that is reported while the log has no files.
+    /// The placeholder cursor that a query returns when the audit log has no files yet.
     pub(super) const START: Self = Self { file: 0, offset: 0 };
 }
 
@@ -116,7 +116,7 @@ pub struct AuditEntries {
     /// The cursor from which to read earlier entries. It is `None` at the start of the log and for
     /// a forward query.
     pub previous: Option<Cursor>,
-    /// Whether more entries already follow this page.
+    /// Whether the audit log has more entries after this page.
     pub more: bool,
 }
 
@@ -199,7 +199,7 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     }
 }
 
-/// Reads the complete lines among the `most` bytes that start at `offset`.
+/// Reads up to `most` bytes of an audit file from `offset`, and drops any incomplete last line.
 fn lines(part: &mut AuditFile, offset: u64, most: u64) -> io::Result<Vec<u8>> {
     part.file.seek(SeekFrom::Start(offset))?;
     let mut bytes = Vec::new();

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::DONE;
 
-/// The fields of an audit entry that decide whose share of the log it counts against.
+/// The caller and result of an audit entry. Log space is divided among callers by these two fields.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Attribution {
@@ -22,9 +22,11 @@ struct Attribution {
     result: String,
 }
 
-/// The key by which space in the audit log is divided: an identity (`None` for all anonymous
-/// clients) and whether the request succeeded. Failures are counted separately, so that they cannot
-/// push out the same caller's successful changes.
+/// An account that receives its own share of audit log space: a caller's name, and whether the
+/// requests succeeded. All anonymous clients share the name `None`.
+///
+/// Failed requests have a separate account so that they cannot evict the same caller's successful
+/// changes from the log.
 type Account = (Option<String>, bool);
 
 fn account_of(line: &[u8]) -> Account {
@@ -80,8 +82,9 @@ fn select<'a>(lines: impl Iterator<Item = &'a [u8]>, max_bytes: u64) -> Vec<u8> 
     kept
 }
 
-/// Returns the largest per-account size limit such that `totals`, each capped at that limit, sum to
-/// at most `capacity`.
+/// Divides `capacity` bytes fairly among accounts, and returns the most that one account may keep.
+/// `totals` holds the number of bytes that each account wants. Space that a small account does not
+/// need goes to the larger ones.
 fn fair_share(mut totals: Vec<u64>, mut capacity: u64) -> u64 {
     totals.sort_unstable();
     for (served, total) in totals.iter().enumerate() {

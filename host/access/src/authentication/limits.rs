@@ -12,15 +12,17 @@ use crate::quota::network_of;
 /// The burst size of an identity's rate limit, as a multiple of its requests per second.
 const BURST: u32 = 2;
 
-/// The number of failures that an address may cause in a burst.
+/// The number of failed requests that one client address may make in a burst before it is
+/// rate-limited.
 const FAILURE_BURST: NonZeroU32 = NonZeroU32::new(20).expect("above zero");
 
-/// The number of failures per second that an address may cause after its burst is used up.
+/// The number of failed requests per second that one client address may make after its initial
+/// burst.
 const FAILURES_PER_SECOND: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
 
-/// The number of failure counters. Addresses are hashed onto them, so memory use does not grow with
-/// the number of addresses. A collision does not affect a client with a valid token, because only
-/// failures are counted.
+/// The number of counters that track failed requests. Each client address is hashed to one counter,
+/// so memory use is fixed. Two addresses may share a counter. That cannot block a client with a
+/// valid token, because successful requests never consult the counters.
 const COUNTERS: usize = 1_024;
 
 /// Creates the rate limiter for one identity.
@@ -29,7 +31,7 @@ pub(super) fn of_identity(rate: NonZeroU32) -> DefaultDirectRateLimiter {
     RateLimiter::direct(Quota::per_second(rate).allow_burst(burst))
 }
 
-/// Rate-limits failures by client address or identity name.
+/// A rate limiter for failed requests, keyed by client address or identity name.
 pub(super) struct Failures {
     counters: Vec<DefaultDirectRateLimiter>,
     hasher: RandomState,

@@ -67,7 +67,8 @@ struct AuthInner {
     stamp: Mutex<Option<Stamp>>,
     /// The error from the last attempt to load the tokens file, if that attempt failed.
     fault: ArcSwapOption<String>,
-    /// The shared store's tokens, which apply while the local tokens file cannot be updated.
+    /// The tokens from the database that several hosts share. They replace the local tokens file
+    /// while that file cannot be updated.
     shared: ArcSwapOption<tokens::shared::TokenSet>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,
@@ -75,8 +76,8 @@ struct AuthInner {
     local_limit: Option<DefaultDirectRateLimiter>,
     sessions: Sessions,
     failures: limits::Failures,
-    /// Rate-limits the audit entries for denied requests. `unwritten` counts the entries that were
-    /// skipped since the last one was written.
+    /// The rate limiter for audit entries about denied requests. The next field, `unwritten`,
+    /// counts the entries that this limiter has suppressed since the last one was written.
     refusals: limits::Failures,
     unwritten: AtomicU64,
     /// Notifies waiting callers whenever a token or session may have become invalid.
@@ -142,7 +143,7 @@ fn now() -> u64 {
 }
 
 impl Access {
-    /// Returns access control that grants every caller all rights.
+    /// Creates an `Access` with authentication turned off, so that every caller has all rights.
     #[must_use]
     pub fn open() -> Self {
         Self::new(Mode::Off, None, None)
@@ -226,8 +227,8 @@ impl Access {
         self.0.path.as_deref().and_then(Stamp::of)
     }
 
-    /// Locks the metadata that the tokens file had when it was last read. The lock is held during a
-    /// reload.
+    /// Locks and returns the tokens file's metadata as of the last read. A reload holds this lock
+    /// until it finishes.
     fn lock_loaded_stamp(&self) -> MutexGuard<'_, Option<Stamp>> {
         self.0.stamp.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -281,11 +282,12 @@ impl Access {
         }
     }
 
-    /// Authenticates a caller, and counts a failure against its address.
+    /// Authenticates a caller. A failed attempt counts against the rate limit of the caller's
+    /// address.
     ///
     /// # Errors
-    /// `not-authorized`; `foreign-origin` for a wrong CSRF token; `rate-limited` if the address has
-    /// failed too often.
+    /// Returns `not-authorized` for an invalid credential, `foreign-origin` for a wrong CSRF token,
+    /// and `rate-limited` if the address has failed too often.
     pub fn authenticate(
         &self,
         credential: Credential<'_>,
@@ -299,8 +301,8 @@ impl Access {
         principal.map_err(|error| self.failed(address, error))
     }
 
-    /// Returns the identity of a token. Unlike authentication, an invalid token does not count
-    /// against the failure rate limit.
+    /// Looks up the identity that a token belongs to. Unlike [`Self::authenticate`], this does not
+    /// count an invalid token as a failed attempt.
     pub fn peek(&self, token: Option<&str>) -> Option<Arc<Identity>> {
         if !self.is_enforced() {
             return Some(Arc::clone(&self.0.local));
@@ -382,8 +384,9 @@ impl Access {
         ApiError::new(Code::RateLimited, detail)
     }
 
-    /// Counts a denied request against the audit log's rate limit. Returns `None` if the entry must
-    /// be skipped, and otherwise the number of entries skipped since the last one was written.
+    /// Decides whether a denied request is written to the audit log, which rate-limits such
+    /// entries. Returns `None` to skip the entry. Otherwise returns the number of entries skipped
+    /// since the last one was written.
     pub fn refused(&self, name: Option<&str>, address: Option<IpAddr>) -> Option<u64> {
         let is_written = match (name, address) {
             (Some(name), _) => self.0.refusals.count_name(name),

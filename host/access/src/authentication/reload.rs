@@ -8,8 +8,8 @@ use crate::tokens::shared::TokenSet;
 use crate::tokens::{Tokens, TokensError};
 
 impl Access {
-    /// Uses a shared store's tokens from memory instead of the tokens file, while that file cannot
-    /// be updated. Passing `None` switches back to the file.
+    /// Makes the host use the given tokens from the shared database instead of its own tokens file.
+    /// This is needed while that file cannot be updated. Passing `None` switches back to the file.
     pub fn apply_shared(&self, set: Option<&TokenSet>) {
         if self.0.shared.load().as_deref() != set {
             self.0.shared.store(set.cloned().map(Arc::new));
@@ -86,10 +86,11 @@ impl Access {
         }
     }
 
-    /// Handles a tokens file that cannot be used. If the file is unreadable, all tokens stop
-    /// working, because any of them may have been revoked. After a syntax error or a wrong file
-    /// mode, the previous tokens stay in effect. In both cases a host that required no tokens
-    /// starts to require them.
+    /// Decides which tokens apply after the tokens file failed to load.
+    ///
+    /// If the file is unreadable, all tokens stop working, because any of them may have been
+    /// revoked. If it has a syntax error or unsafe permissions, the previous tokens stay in effect.
+    /// Either way, authentication is required from now on.
     fn handle_unusable_file(&self, error: &TokensError) {
         let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
         let closes = is_unreadable || self.has_no_tokens();
@@ -115,7 +116,8 @@ impl Access {
         self.0.fault.load().as_deref().cloned()
     }
 
-    /// Returns the message for callers while an unusable tokens file locks everyone out.
+    /// Returns the error message for clients if the host is rejecting all requests because its
+    /// tokens file is unusable.
     pub fn why_closed(&self) -> Option<&'static str> {
         let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
         is_closed

@@ -13,8 +13,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::tokens::{Hash, hash_of};
 
-/// The maximum number of console sessions. At the limit, a new login evicts the longest-idle
-/// session of the token that has the most sessions.
+/// The maximum number of web console sessions. At the limit, a new login evicts one session. It
+/// picks the token with the most sessions, and ends that token's least recently used session.
 const MAX_SESSIONS: usize = 1_000;
 
 /// The maximum lifetime of a session, in milliseconds (12 hours).
@@ -93,7 +93,7 @@ impl Sessions {
         id
     }
 
-    /// Returns the session with this id, and restarts its idle time.
+    /// Returns the session with this id, and resets its idle timeout.
     pub(super) fn of(&self, id: &str, now: u64) -> Option<ActiveSession> {
         let id = hash_of(id);
         self.with(|sessions| {
@@ -126,9 +126,11 @@ impl Sessions {
 }
 
 impl super::Access {
-    /// Ends all sessions on this host and serialises them for another host, or returns `None` if
-    /// there are none. No cookie can be derived from the result. `common` is the current time in
-    /// milliseconds on a clock that both hosts share.
+    /// Ends all console sessions on this host and serialises them, so that another host can resume
+    /// them. Returns `None` if there are no sessions. The result holds only hashes of the session
+    /// ids, so it cannot be used to forge a cookie.
+    ///
+    /// `common` is the current time in milliseconds, on a clock that both hosts share.
     #[must_use]
     pub fn take_sessions(&self, common: u64) -> Option<Vec<u8>> {
         let all = moved(self.0.sessions.with(std::mem::take), super::ran(), common);
@@ -145,8 +147,8 @@ impl super::Access {
     }
 }
 
-/// Returns the unexpired sessions, with their deadlines converted to another clock. `now` and
-/// `other` are the current time on the old and the new clock.
+/// Drops expired sessions, and converts the deadlines of the rest from one clock to another. `now`
+/// is the current time on the source clock, and `other` is the current time on the target clock.
 fn moved(
     all: impl IntoIterator<Item = (Hash, Session)>,
     now: u64,

@@ -14,7 +14,8 @@ use super::{Access, Principal, now, ran};
 use crate::identity::Identity;
 use crate::tokens::Hash;
 
-/// The longest interval between two checks of a credential, in case the system clock is changed.
+/// The longest time between two checks of a waiting caller's credential. Periodic checks detect a
+/// token that has expired early because the system clock was changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The credential with which a caller was authenticated.
@@ -32,7 +33,7 @@ pub(super) enum Proof {
     },
 }
 
-/// Watches the credentials of a caller whose request is waiting.
+/// Detects when a caller's credentials become invalid during a long-running request.
 #[derive(Clone, Debug)]
 pub struct WaitingCaller {
     access: Access,
@@ -69,8 +70,8 @@ impl WaitingCaller {
         }
     }
 
-    /// Adopts and returns the token's current rights. Returns `None` if the token is no longer
-    /// valid or the caller did not use a bearer token.
+    /// Reloads the caller's rights from its bearer token, and returns the updated identity. Returns
+    /// `None` if the token is no longer valid or the caller did not use a bearer token.
     pub fn renew(&mut self) -> Option<Arc<Identity>> {
         let Proof::Token(token) = &self.proof else {
             return None;

@@ -22,22 +22,22 @@ pub const POLL: Duration = Duration::from_millis(200);
 /// other hosts.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of recorded revocations at which new tokens are rejected. Existing tokens can still
-/// be revoked beyond this number.
+/// The limit on remembered token revocations. Once it is reached, no new token is accepted.
+/// Existing tokens can still be revoked.
 const MAX_REVOKED: usize = 100_000;
 
-/// The tokens of a shared store.
+/// The access tokens that all hosts of a shared store use, as stored in the database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TokenSet {
-    /// The valid tokens, or `None` until some host has a tokens file.
+    /// The valid tokens. `None` means that no host has had a tokens file yet.
     tokens: Option<Vec<TokenEntry>>,
-    /// The last 16 hexadecimal digits of the hash of each revoked token.
+    /// The revoked tokens, each identified by the last 16 hexadecimal digits of its hash.
     revoked: BTreeSet<String>,
 }
 
 impl TokenSet {
-    /// Returns the tokens in this set, with the changes in this host's local files applied if those
-    /// files are readable.
+    /// Returns the tokens that this host should accept: the shared set, plus any changes made in
+    /// the local tokens file at `path`. A local file that cannot be read is ignored.
     pub(crate) fn in_effect(&self, path: &Path) -> Option<Tokens> {
         let local = Local {
             path: path.to_owned(),
@@ -91,8 +91,8 @@ pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(
     remember(path, &set)
 }
 
-/// Returns whether the tokens file belongs to a host of a shared store and has a change that the
-/// store has not received yet.
+/// Returns whether the local tokens file has a change that has not reached the shared store's
+/// database yet. Always returns false on a host with a local store.
 #[must_use]
 pub fn is_pending(path: &Path) -> bool {
     let tokens = Tokens::read(path).ok().flatten().map(|it| it.written());
@@ -103,7 +103,8 @@ pub fn is_pending(path: &Path) -> bool {
             .is_none_or(|it| it.tokens != tokens)
 }
 
-/// Returns whether the token was revoked here, and not all hosts have confirmed that.
+/// Returns whether the token was revoked on this host and other hosts have yet to confirm the
+/// revocation.
 pub(super) fn is_revocation_pending(path: &Path, name: &str) -> bool {
     let set = remembered(path).ok().flatten().unwrap_or_default();
     let mut tokens = set.tokens.iter().flatten();
@@ -115,7 +116,8 @@ fn is_of_shared_store(path: &Path) -> bool {
     merged_set_path(path).exists() && path.with_file_name("copy").exists()
 }
 
-/// Waits until the host has published a change and the other hosts have had time to see it.
+/// Waits until the running host has written a token change to the shared database, and the other
+/// hosts have had time to read it.
 pub(super) fn wait(path: &Path) {
     if !is_of_shared_store(path) {
         return;
@@ -127,8 +129,8 @@ pub(super) fn wait(path: &Path) {
     std::thread::sleep(POLL * 2);
 }
 
-/// A snapshot of a host's tokens file, and of the shared store's token set as this host last merged
-/// it.
+/// A snapshot of this host's two token files: `tokens.toml`, and the cached copy of the shared
+/// token set in `tokens-shared.json`.
 #[derive(Debug)]
 pub struct Local {
     path: PathBuf,
@@ -138,10 +140,11 @@ pub struct Local {
 }
 
 impl Local {
-    /// Reads the tokens file and the last merged set under the lock.
+    /// Reads the tokens file and the cached copy of the shared token set, while holding the data
+    /// directory's lock.
     ///
     /// # Errors
-    /// Fails if the last merged set cannot be read.
+    /// Fails if the cached copy cannot be read.
     pub fn read(path: &Path) -> Result<Self, TokensError> {
         let _lock = lock(path)?;
         Ok(Self {
@@ -156,7 +159,8 @@ impl Local {
         })
     }
 
-    /// Returns whether both files are unchanged since this snapshot was taken.
+    /// Returns whether the tokens file and the cached shared token set are unchanged on disk since
+    /// this snapshot was taken.
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.stamps
@@ -166,8 +170,8 @@ impl Local {
             ]
     }
 
-    /// Returns whether a token was revoked on this host since the last call to [`Self::adopt`]. The
-    /// revoke command reports success only after the next such call.
+    /// Returns whether a token was revoked on this host since [`Self::adopt`] last updated the
+    /// local files. `oncue token revoke` waits for that update before it reports success.
     #[must_use]
     pub fn has_new_revocation(&self) -> bool {
         self.remembered.as_ref().is_some_and(|set| {
@@ -215,8 +219,8 @@ impl Local {
         set
     }
 
-    /// Updates the local files to match the store's set, unless they have changed since this
-    /// snapshot.
+    /// Rewrites the local token files to match the shared token set. Does nothing if the files have
+    /// changed since this snapshot was taken.
     ///
     /// # Errors
     /// Fails if the files cannot be written.

@@ -130,7 +130,8 @@ fn read(path: &PathBuf) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Fails if `out` is the same file as `source`, which may be the author's only copy.
+/// Fails if the output path `out` is the same file as the input `source`. Overwriting the input
+/// could destroy the author's only copy.
 fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
     let same = fs::canonicalize(out)
         .is_ok_and(|out| fs::canonicalize(source).is_ok_and(|source| source == out));

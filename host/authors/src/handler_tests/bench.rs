@@ -29,23 +29,24 @@ use super::ledger::LedgerStore;
 use super::observed::{BUCKET, ORIGIN, Observed, is_by_handler};
 use super::probe::{CallProbe, InjectedFault};
 
-/// The capacity of a run's in-memory store, in bytes.
+/// The capacity of the in-memory store used by a handler test, in bytes.
 const MAX_BYTES: u64 = 1 << 30;
 
 /// The number of sandbox worker threads: one is reserved for short tasks, and one runs any task.
 const WORKERS: usize = 2;
 
-/// How often to check whether a run has finished, if no event arrives sooner.
+/// How often to check whether a test run has finished, if no event arrives sooner.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The timeout for one run. It is just above one hour, the largest deadline that a task can have.
+/// The timeout for one test run. It is just above one hour, which is the longest that a task may
+/// run.
 const MAX_RUN: Duration = Duration::from_secs(3_700);
 
 /// The minimum step by which the test clock is advanced so that failed messages can be retried, in
 /// milliseconds.
 const MIN_CLOCK_STEP: u64 = 60_000;
 
-/// The maximum number of concurrent tasks in a run. This is far more than one queue needs.
+/// The maximum number of concurrent tasks in a test run. This is far more than one queue needs.
 const SLOTS: u32 = 16;
 
 /// A loaded plugin with its sandbox, ready to be run any number of times.
@@ -74,7 +75,8 @@ impl Bench {
         })
     }
 
-    /// Starts a queue manager with the job's queues and process defined, but puts no messages yet.
+    /// Starts a queue manager for one test run, and defines the queues and the process that `job`
+    /// describes. No messages are put yet.
     pub(super) fn begin(
         &self,
         job: &Job,
@@ -83,10 +85,10 @@ impl Bench {
         ActiveRun::start(self, job, injected)
     }
 
-    /// Puts all of the job's messages and runs the handler until the queue is idle.
+    /// Puts the test's input messages and runs the handler until the queue is idle.
     ///
-    /// The handler may use a queue that a grant pattern allows but that is not defined yet. That
-    /// queue is then defined, and the run restarts.
+    /// The handler may try to use an undefined queue that its manifest's grants allow. In that case
+    /// the queue is defined and the run starts again.
     pub(super) fn run(
         &self,
         job: &mut Job,
@@ -168,8 +170,8 @@ impl<'a> ActiveRun<'a> {
         Ok(())
     }
 
-    /// Adds the queues that the handler used to the job, if the plugin's grants allow them. Returns
-    /// whether any queue was new.
+    /// Extends `job.queues` with every queue that the handler tried to use and has a grant for, so
+    /// that the next run defines those queues. Returns whether any queue was added.
     pub(super) fn add_discovered_queues(&self, job: &mut Job) -> bool {
         let known = job.queues.len();
         let grants = &self.bench.plugin.attributes.grants;
@@ -219,8 +221,9 @@ impl<'a> ActiveRun<'a> {
         self.settle()
     }
 
-    /// Retries the failed messages of a job that was made by [`Job::with_quick_retries`]. Messages
-    /// that the handler put with a delay are not delivered.
+    /// Advances the test clock just far enough to retry failed messages, without delivering
+    /// messages that the handler put with a delay. The run must use the short retry delays of
+    /// [`Job::with_quick_retries`].
     pub(super) fn retry_quickly(&self) -> Result<(), Failure> {
         // Twice the delay covers any jitter.
         self.clock.advance(2 * QUICK_RETRY);
@@ -273,7 +276,7 @@ impl<'a> ActiveRun<'a> {
         ))
     }
 
-    /// Returns whether the run has reached the point at which its fault is injected.
+    /// Returns whether the test's planned fault has been injected yet.
     pub(super) fn was_injected(&self) -> bool {
         self.probe.was_injected() || self.store.was_injected()
     }
@@ -298,7 +301,7 @@ fn refused(error: oncue_manager::ApiError) -> Failure {
     Failure::new(Exit::of_code(error.code), error.message)
 }
 
-/// Writes the job's initial plugin state to the store.
+/// Writes the test case's initial key-value state for the plugin to the store.
 fn seed(store: &MemoryStore, plugin: &str, job: &Job) -> Result<(), Failure> {
     let writes = job.state.iter().map(|(key, value)| StateWrite {
         namespace: plugin.to_owned(),
@@ -317,7 +320,8 @@ fn seed(store: &MemoryStore, plugin: &str, job: &Job) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Defines the job's queues, registers the plugin and starts the tasks that reply to its requests.
+/// Sets up a test run: defines its queues, registers the plugin, and spawns the tasks that send
+/// canned replies to the handler's requests.
 async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
     let (handle, plugin) = (&running.handle, &running.bench.plugin);
     let unserved = QueuePatch::parse_flags(&[("trigger".to_owned(), "none".to_owned())])

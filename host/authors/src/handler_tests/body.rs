@@ -50,10 +50,11 @@ impl InputBody {
         }
     }
 
-    /// Returns the body's bytes. A `file` is resolved relative to `folder`.
+    /// Returns the body's bytes. If the body is given as a file, its path is relative to `folder`.
     ///
     /// # Errors
-    /// Returns an error message without a subject, such as "has invalid base64".
+    /// Returns the end of an error sentence, such as "has invalid base64". The caller prefixes it
+    /// with the name of the body.
     pub(super) fn bytes(&self, folder: &Path) -> Result<Bytes, String> {
         let Self {
             text,
@@ -129,8 +130,8 @@ pub(super) struct ExpectedBody {
 }
 
 impl ExpectedBody {
-    /// Represents `bytes` as an expected body. In text, `mask` replaces the parts that vary between
-    /// runs.
+    /// Converts an actual message body to the form stored in `expected.json`. If the body is text,
+    /// `mask` is applied to replace the parts that vary between runs, such as message ids.
     pub(super) fn of(bytes: &[u8], mask: impl Fn(&str) -> String) -> Self {
         if bytes.len() > MAX_INLINE {
             return Self {

@@ -75,8 +75,8 @@ fn is_null(raw: &Raw) -> bool {
 pub(super) struct CaseMessage {
     #[serde(flatten)]
     pub(super) body: InputBody,
-    /// The queue to put the message on, if it is not the case's queue. This is for handlers that
-    /// get from several queues.
+    /// The queue to put this message on. It defaults to the queue that triggers the handler. Set it
+    /// to test a handler that reads from several queues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) queue: Option<QueueName>,
     /// The message's header fields.
@@ -139,8 +139,9 @@ pub(super) struct Expected {
     /// The plugin's complete key-value state after the run.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) state: BTreeMap<String, ExpectedBody>,
-    /// The calls that the test expects the host to refuse because the plugin lacks a grant, such as
-    /// `put invoices`. If the list is absent, a refused call causes only a warning.
+    /// The handler calls that the test expects to be denied for lack of a grant, such as `put
+    /// invoices`. With this list, any other denied call fails the test. Without it, a denied call
+    /// only causes a warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) refused: Option<Vec<String>>,
 }
@@ -169,8 +170,9 @@ pub(super) struct ExpectedPut {
 }
 
 impl Expected {
-    /// Prepares these actual results for comparison with `wanted`. A body is parsed as JSON if
-    /// `wanted` expects JSON. The list of expected refused calls is copied from `wanted`.
+    /// Normalises a test's actual results so that they can be compared with the expected results
+    /// `wanted`. Each body is parsed as JSON if the expected body is JSON. The `refused` list is
+    /// checked elsewhere, so it is copied from `wanted`.
     pub(super) fn like(mut self, wanted: &Self) -> Self {
         self.refused.clone_from(&wanted.refused);
         let lists = [
@@ -226,7 +228,8 @@ impl Case {
         })
     }
 
-    /// Returns the case's list of calls that the host is expected to refuse, if it has such a list.
+    /// Returns the handler calls that this test case expects to be denied, or `None` if
+    /// `expected.json` has no such list.
     pub(super) fn refused(&self) -> Option<&[String]> {
         self.expected.as_ref()?.refused.as_deref()
     }
@@ -255,7 +258,8 @@ fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Exit::Failed, message)
 }
 
-/// Reads the test case in `folder`, or else those in all subfolders that contain an `input.json`.
+/// Reads the test cases under `folder`. A test case is a folder that contains an `input.json`, and
+/// may be `folder` itself.
 ///
 /// # Errors
 /// Fails if there is no case or if any case is invalid. The error lists all problems of all cases.
@@ -342,9 +346,9 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     Err(unknown.iter().map(told).collect())
 }
 
-/// Collects the paths of unknown JSON fields into `unknown`. `given` is the original JSON, and
-/// `known` is the parsed value serialized again. A non-empty field that is only in `given` is
-/// unknown.
+/// Finds the JSON fields that deserialization ignored, and adds their paths to `unknown`. It
+/// compares the original JSON (`given`) with the result of parsing and re-serializing it (`known`).
+/// A non-empty field that appears only in `given` was ignored.
 fn unknown_names(path: &str, given: &Value, known: &Value, unknown: &mut Vec<String>) {
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {

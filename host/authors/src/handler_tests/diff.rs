@@ -7,7 +7,8 @@ use super::case::{Expected, join};
 /// The maximum number of differences that are reported for one test case.
 pub(super) const MAX_REPORTED: usize = 20;
 
-/// The maximum number of characters shown of a value that differs.
+/// The length in characters to which expected and actual values are truncated in a test failure
+/// report.
 const MAX_SHOWN: usize = 400;
 
 #[derive(Clone, Debug, PartialEq)]

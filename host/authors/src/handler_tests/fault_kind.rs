@@ -5,12 +5,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// The unit of work is rolled back at its commit, and the message is delivered again.
+    /// The handler's unit of work is rolled back instead of committed, and the message is delivered
+    /// again.
     Redelivery,
-    /// One of the handler's puts is refused as if its queue were full. Each put is tried in its own
-    /// run.
+    /// One of the handler's puts is refused as if its queue were full. The test is run once for
+    /// each put.
     RefusedPut,
-    /// The handler is terminated at one of its host calls. Each call is tried in its own run.
+    /// The handler is terminated when it calls the host. The test is run once for each such call.
     CutOff,
     /// The fuel limit is lowered to find the minimum with which the case passes.
     Fuel,

@@ -29,13 +29,14 @@ use super::{fuel, verdict};
 /// this, evenly spaced points are chosen.
 const MAX_RUNS: usize = 200;
 
-/// The number of failed runs after which one kind of fault is no longer injected.
+/// The number of failed test runs after which the test runner stops trying one kind of fault.
 const MAX_FAILED: usize = 3;
 
 /// The maximum number of times that messages are retried after an injected fault.
 const ROUNDS: usize = 3;
 
-/// A job to inject faults into, together with its baseline results from a run without faults.
+/// A test case that is ready for fault injection. It holds the test's input, and baseline results
+/// from a run without faults.
 pub(super) struct Rig<'a> {
     pub(super) bench: &'a Bench,
     pub(super) job: Job,
@@ -51,7 +52,7 @@ pub(super) struct Rig<'a> {
     /// The messages that the handler puts to its own queue and then fails to process, even without
     /// an injected fault.
     failing_follow_ups: Vec<ExpectedPut>,
-    /// The messages that the handler puts in the run without faults, grouped by step. A step is one
+    /// The messages that the handler puts when no fault is injected. There is one list for each
     /// batch of input messages.
     steps: Vec<Vec<ExpectedPut>>,
     calls: (Vec<String>, usize),
@@ -61,8 +62,9 @@ pub(super) struct Rig<'a> {
     pub(super) fuel: u64,
 }
 
-/// The batch of input (step) during which a fault was injected, with snapshots of the run's results
-/// before and after that batch.
+/// A record of when a fault was injected into a test run. `step` is the index of the batch of input
+/// messages that was being handled. `before` and `after` are the run's results on either side of
+/// that batch.
 pub(super) struct Injection {
     pub(super) step: usize,
     pub(super) before: Observed,
@@ -71,13 +73,13 @@ pub(super) struct Injection {
 
 /// The results of a run with an injected fault.
 pub(super) struct FaultRun {
-    /// The step in which the fault was injected, or `None` if the run never reached that point.
+    /// When the fault was injected, or `None` if the run ended before reaching the injection point.
     pub(super) injection: Option<Injection>,
     /// The results at the end of the run, after any retries.
     pub(super) last: Observed,
 }
 
-/// Runs the job with each kind of injected fault, and returns one trial result per kind. `seen`
+/// Reruns a test case with each kind of fault in `kinds`, and returns one result per kind. `seen`
 /// holds the results of the run without faults.
 pub(super) fn run_trials(
     bench: &Bench,
@@ -133,8 +135,9 @@ impl<'a> Rig<'a> {
         Ok(rig)
     }
 
-    /// Runs the job without faults, one batch of input at a time, and records its puts, calls and
-    /// fuel. Returns whether the results are the same as when all input messages are put at once.
+    /// Runs the test without faults, one batch of input at a time, and records the handler's puts,
+    /// host calls and fuel use as the baseline. Returns false if the results differ from those of
+    /// putting all input messages at once.
     fn record_baseline(&mut self) -> Result<bool, Failure> {
         let mut running = self.bench.begin(&self.job, InjectedFault::None)?;
         self.steps.clear();
@@ -162,8 +165,8 @@ impl<'a> Rig<'a> {
         }
     }
 
-    /// Returns whether results must match the baseline in exact order. This is the case if a retry
-    /// cannot reorder messages.
+    /// Returns whether a run with a fault must produce exactly the same output, in the same order,
+    /// as the run without faults. That holds only if retries cannot reorder messages.
     pub(super) fn is_exact(&self) -> bool {
         !self.has_follow_ups && (self.one_by_one || self.job.puts.len() == 1)
     }
@@ -179,12 +182,14 @@ impl<'a> Rig<'a> {
         by_fault.map(|(message, _)| message)
     }
 
-    /// Returns the messages that the handler puts in the given step when no fault is injected.
+    /// Returns the messages that the handler puts for input batch number `step` when no fault is
+    /// injected.
     pub(super) fn step(&self, step: usize) -> &[ExpectedPut] {
         self.steps.get(step).map_or(&[], Vec::as_slice)
     }
 
-    /// Runs the job with one injected fault. If `again` is true, failed messages are then retried.
+    /// Runs the test once with the given fault. If `again` is true, the messages that failed are
+    /// then retried.
     pub(super) fn run_with_fault(
         &mut self,
         injected: InjectedFault,
@@ -261,7 +266,8 @@ impl<'a> Rig<'a> {
         Ok(())
     }
 
-    /// Injects one kind of fault at each possible place in turn, with one run for each place.
+    /// Runs the test once for each commit, put or host call at which this kind of fault can be
+    /// injected, and collects the failures.
     fn inject_everywhere(&mut self, kind: FaultKind) -> Result<Trial, Failure> {
         let (count, of) = match kind {
             FaultKind::Redelivery => (self.commits, "commits"),
@@ -320,7 +326,8 @@ impl<'a> Rig<'a> {
     }
 }
 
-/// Returns the 1-based numbers of the calls, puts or commits at which to inject a fault.
+/// Chooses which of `count` calls, puts or commits get a fault injected, and returns their 1-based
+/// numbers. At most [`MAX_RUNS`] are chosen, evenly spaced.
 fn places(count: usize) -> impl Iterator<Item = usize> {
     let runs = count.min(MAX_RUNS);
     (0..runs).map(move |run| run * count / runs + 1)

@@ -81,8 +81,9 @@ fn passes(rig: &Rig<'_>, seen: &Observed) -> bool {
     differences(&rig.golden, &seen.expected()).is_empty()
 }
 
-/// Checks a run that had too little fuel, and returns the problems found. The handler must fail.
-/// Any message that it put must also appear in the run with enough fuel.
+/// Checks that a handler behaved correctly when it was given too little fuel, and returns the
+/// problems found. The handler must fail. It must not commit any message that it would not put with
+/// enough fuel.
 fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     let ended = |outcome| {
         any_ended(seen, outcome) || seen.tasks.iter().any(|task| task.outcome == Some(outcome))
@@ -110,9 +111,11 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     lines
 }
 
-/// Runs the handler out of fuel, retries with `enough` fuel, and checks that the results are the
-/// expected ones. `enough` is the manifest's limit, because an interpreter's fuel use varies
-/// between runs.
+/// Makes the handler run out of fuel, retries the message with `enough` fuel, and checks that the
+/// final results are correct.
+///
+/// `enough` is the manifest's fuel limit rather than the measured minimum, because an interpreted
+/// handler's fuel use varies between runs.
 fn retry_with_enough_fuel(
     rig: &mut Rig<'_>,
     job: &Job,

@@ -21,12 +21,12 @@ use super::case::{Fields, Input};
 /// runs, so that put times are the same in every run.
 pub(super) const TEST_TIME: Timestamp = Timestamp(1_767_225_600_000);
 
-/// The minimum `backout-threshold` in a run with an injected fault, so that the fault does not use
-/// up a message's attempts.
+/// The minimum number of delivery attempts (`backout-threshold`) in a test run with an injected
+/// fault. It keeps the fault from dead-lettering a message before the message can be retried.
 const MIN_ATTEMPTS: u32 = 10;
 
-/// The retry delay in milliseconds for tests in which retries must happen before the handler's
-/// delayed messages become due.
+/// A very short retry delay, in milliseconds. A test uses it to retry failed messages without also
+/// delivering messages that the handler put with a delay.
 pub(super) const QUICK_RETRY: u64 = 1;
 
 /// The validated input of one test run: messages, definitions and initial state.
@@ -34,26 +34,28 @@ pub(super) const QUICK_RETRY: u64 = 1;
 pub(super) struct Job {
     /// The queue that triggers the handler.
     pub(super) queue: QueueName,
-    /// The attributes that the manifest sets for the triggered queue.
+    /// The attributes that the plugin's manifest sets for the queue under test.
     pub(super) base: QueuePatch,
-    /// The queue attributes that the test case and the test runner override.
+    /// The queue attributes that the test case or the test runner sets, overriding the manifest.
     pub(super) overrides: QueuePatch,
-    /// The process attributes that the test case and the test runner override.
+    /// The process attributes that the test case or the test runner sets, overriding the manifest.
     pub(super) process: ProcessPatch,
     /// The input messages, in order.
     pub(super) puts: Vec<PutRequest>,
     /// The plugin's key-value state before the run.
     pub(super) state: BTreeMap<String, Bytes>,
-    /// The replies to the handler's requests, in order, for each queue that it sends requests to.
+    /// The canned replies to the handler's requests. Each key is a queue that receives requests,
+    /// and its replies are sent in order.
     pub(super) replies: BTreeMap<QueueName, Vec<(Bytes, PutOptions)>>,
-    /// The queues to define in addition to the triggered queue.
+    /// The other queues that the test run needs, besides the queue that triggers the handler.
     pub(super) queues: BTreeSet<QueueName>,
     /// The initial time of the queue manager's clock.
     pub(super) time: Timestamp,
 }
 
 impl Job {
-    /// Builds a job from a test case's input. Body files are resolved relative to `folder`.
+    /// Validates a test case's input and converts it to the setup for a test run. Paths of body
+    /// files are relative to `folder`.
     ///
     /// # Errors
     /// Returns one message for each problem in the input.
@@ -96,15 +98,15 @@ impl Job {
         }
     }
 
-    /// Returns the effective attributes of the triggered queue.
+    /// Returns the effective attributes of the queue under test.
     pub(super) fn attributes(&self) -> QueueAttributes {
         let mut layers = Layered::from_manifest(self.base.clone());
         layers.alter(&self.overrides);
         layers.resolve()
     }
 
-    /// Returns a copy of the job with a backout threshold high enough that an injected fault cannot
-    /// exhaust a message's delivery attempts.
+    /// Returns a copy of this test setup that allows more delivery attempts per message, so that an
+    /// injected fault cannot dead-letter a message.
     pub(super) fn with_spare_attempts(&self) -> Self {
         let mut job = self.clone();
         let threshold = self.attributes().backout_threshold.max(MIN_ATTEMPTS);
@@ -112,7 +114,7 @@ impl Job {
         job
     }
 
-    /// Returns the same job with retry delays of at most [`QUICK_RETRY`].
+    /// Returns a copy of this test setup in which every retry delay is at most [`QUICK_RETRY`].
     pub(super) fn with_quick_retries(&self) -> Self {
         let (mut job, attributes) = (self.clone(), self.attributes());
         for (name, delay) in [
@@ -126,7 +128,7 @@ impl Job {
         job
     }
 
-    /// Returns a copy of the job with a different fuel limit per message.
+    /// Returns a copy of this test setup with a different fuel limit per message.
     pub(super) fn with_fuel(&self, fuel: u64) -> Self {
         let mut job = self.clone();
         job.process.merge(&fuel_patch(fuel));
@@ -233,9 +235,11 @@ impl Job {
         }
     }
 
-    /// Collects the names of all queues that appear in the plugin's grants or in the job's replies,
-    /// messages and attributes. A queue that only matches a grant pattern is added later, when the
-    /// handler uses it.
+    /// Works out which queues the test run must define. These are the queues named in the plugin's
+    /// grants, and in the test's replies, messages and attributes.
+    ///
+    /// A wildcard grant names no queue. A queue that matches it is defined later, when the handler
+    /// first uses it.
     fn find_queues(&mut self, plugin: &SinglePlugin) {
         let grants = &plugin.attributes.grants;
         let granted = grants.put.iter().chain(&grants.get).chain(&grants.browse);
@@ -299,7 +303,8 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     }
 }
 
-/// Converts JSON properties to name and value pairs. A list of strings repeats the property.
+/// Converts a JSON object of message properties to name-value pairs. A list of strings produces one
+/// pair for each string.
 fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
     let mut properties = Vec::new();
     for (name, value) in given {

@@ -19,7 +19,8 @@ use super::probe::InjectedFault;
 pub(super) struct Committed {
     /// Whether the commit is a handler's unit of work.
     pub(super) by_handler: bool,
-    /// The messages that the commit put, whether for a handler, an application or the manager.
+    /// The messages that this commit put on queues. The producer may be a handler, an application
+    /// or the queue manager.
     pub(super) puts: Vec<Put>,
     /// The messages that the commit removed, moved or returned to their queue.
     pub(super) settles: Vec<Settle>,
@@ -38,8 +39,8 @@ pub(super) struct LedgerStore {
 }
 
 impl LedgerStore {
-    /// Wraps the store `behind`. If `injected` is a redelivery fault, the wrapper refuses the
-    /// commit that the fault specifies.
+    /// Wraps the store `behind` to record its commits. If `injected` is `Redeliver(n)`, the wrapper
+    /// refuses the handler's nth commit that consumes messages.
     pub(super) fn new(behind: MemoryStore, injected: InjectedFault) -> Self {
         Self {
             behind,
@@ -55,7 +56,8 @@ impl LedgerStore {
         self.committed.lock().clone()
     }
 
-    /// Returns whether the store has refused a commit to inject a redelivery.
+    /// Returns whether the store has deliberately refused a commit, which makes the manager deliver
+    /// the message again.
     pub(super) fn was_injected(&self) -> bool {
         self.was_injected.load(Ordering::SeqCst)
     }

@@ -45,8 +45,8 @@ pub(super) struct Observed {
     pub(super) follow_ups: Vec<InputMessage>,
     /// The messages that the handler put and committed, in commit order.
     pub(super) puts: Vec<Put>,
-    /// The requests that the handler made. A request is committed at once, outside the unit of
-    /// work.
+    /// The request messages that the handler sent in order to get a reply. Unlike ordinary puts, a
+    /// request is committed immediately, outside the handler's unit of work.
     pub(super) requests: Vec<Put>,
     /// The plugin's key-value state before the run.
     pub(super) before: BTreeMap<String, Bytes>,
@@ -61,9 +61,11 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    /// Assembles the results of a run. `given` lists the input messages, and `follow_ups` lists the
-    /// messages that the handler put to its own queue. Each entry includes the message if it is
-    /// still queued.
+    /// Assembles the results of a test run.
+    ///
+    /// `given` lists the ids of the input messages. `follow_ups` lists the ids of the messages that
+    /// the handler put to its own queue. Each id is paired with the message itself if that message
+    /// is still queued.
     pub(super) fn new(
         given: Vec<(MessageId, Option<Browsed>)>,
         follow_ups: Vec<(MessageId, Option<Browsed>)>,
@@ -238,8 +240,8 @@ impl Observed {
             })
     }
 
-    /// Returns a warning for each queue on which a put exceeded the hop limit and was
-    /// dead-lettered.
+    /// Returns a warning for each put that was dead-lettered because its chain of handlers exceeded
+    /// the hop limit. Identical warnings are merged.
     pub(super) fn hop_limit_warnings(&self) -> BTreeSet<String> {
         let puts = self.puts.iter().chain(&self.requests);
         puts.filter_map(|put| put.dead_letter.as_deref())
@@ -263,8 +265,9 @@ impl Observed {
                 .all(|task| !task.outcome.is_some_and(Outcome::is_failure))
     }
 
-    /// Returns the name of the run's overall outcome. This is the outcome of the first uncommitted
-    /// message, or else of the first failed task. If there is neither, it is `committed`.
+    /// Returns the overall outcome of a test run as a word, such as `committed` or `rejected`. If
+    /// an input message was not committed, the first such message decides the outcome. Otherwise
+    /// the first failed task decides it, if there is one.
     pub(super) fn word(&self) -> &'static str {
         let bad = self
             .messages

@@ -13,8 +13,8 @@ use oncue_terminal::render::time::format_duration;
 
 use super::bench::Bench;
 
-/// The number of instance slots in the sandbox. One task runs at a time, but a finished task may
-/// hold its slot for a moment.
+/// The maximum number of WebAssembly instances in the test sandbox. A test runs one task at a time,
+/// but a finished task's instance may linger briefly.
 const SLOTS: u32 = 16;
 
 /// The environment variable that names the user's cache folder.
@@ -74,7 +74,8 @@ pub(super) fn load(
     Bench::new(loaded, sandbox)
 }
 
-/// Returns the user's cache folder for compiled components, or `None` without a home directory.
+/// Returns the user's cache folder for compiled components, or `None` if the user has no home
+/// directory.
 #[must_use]
 pub fn cache_folder() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);

@@ -11,7 +11,8 @@ use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::probe::{Probe, SessionCall};
 use parking_lot::Mutex;
 
-/// The maximum number of host calls whose descriptions are kept. Further calls are only counted.
+/// The maximum number of a handler's calls to the host that a test run records in detail. Further
+/// calls are only counted.
 const MAX_CALLS: usize = 10_000;
 
 /// The maximum number of queue names that are recorded in one run.
@@ -23,16 +24,16 @@ pub(super) enum InjectedFault {
     /// No fault is injected.
     #[default]
     None,
-    /// The handler is stopped at the host call with this number.
+    /// The handler is terminated at its Nth call to the host.
     CutAt(usize),
-    /// The put or request with this number is refused as if its queue were full.
+    /// The handler's Nth put or request is refused as if the queue were full.
     RefusePut(usize),
     /// The handler's Nth successful commit is refused as a state conflict, so that its messages are
     /// delivered again.
     Redeliver(usize),
 }
 
-/// The host calls that the probe has recorded so far.
+/// The handler's calls to the host that have been recorded so far in a test run.
 #[derive(Debug, Default)]
 struct Observations {
     calls: Vec<String>,
@@ -63,7 +64,7 @@ impl CallProbe {
         (seen.calls.clone(), seen.counted)
     }
 
-    /// Returns whether the probe has injected its fault.
+    /// Returns whether the test's planned fault has been injected into one of the handler's calls.
     pub(super) fn was_injected(&self) -> bool {
         self.seen.lock().was_injected
     }
@@ -73,7 +74,7 @@ impl CallProbe {
         self.seen.lock().puts
     }
 
-    /// Returns the queues that the handler's calls have named.
+    /// Returns the queues that the handler has tried to use.
     pub(super) fn queues(&self) -> BTreeSet<QueueName> {
         self.seen.lock().queues.clone()
     }

@@ -11,9 +11,10 @@ use oncue_runtime::plugin::SinglePlugin;
 use super::case::{Case, EXPECTED};
 use super::observed::Observed;
 
-/// The error code for an invalid queue name. The host rejects an invalid name before it checks
-/// grants, so the task's list of refused calls omits it. The code appears only in the handler's
-/// failure reason.
+/// The error code for an invalid queue name. Tests search for it in the handler's failure reason.
+///
+/// A task's record lists only the calls denied for lack of a grant. A call with an invalid name
+/// fails before the grant check, so it is not in that list.
 const INVALID_NAME: &str = Code::InvalidName.as_str();
 
 /// Returns a line with a suggested fix for each call that the host refused unexpectedly in this

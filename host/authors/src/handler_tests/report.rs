@@ -15,10 +15,10 @@ use super::fault_kind::FaultKind;
 use super::observed::{InputMessage, Observed};
 use super::trial::{CaseReport, Trial};
 
-/// The maximum number of characters shown of a text body.
+/// The length in characters to which a text body is truncated in the report.
 const MAX_SHOWN: usize = 200;
 
-/// The maximum number of bytes shown, in hexadecimal, of a body that is not text.
+/// The number of bytes of a binary body that the report shows, in hexadecimal.
 const MAX_HEX: usize = 64;
 
 /// The maximum number of log lines shown for each task of a failed case. The last lines are kept.
@@ -298,7 +298,8 @@ fn put_json(put: &Put) -> Value {
     json
 }
 
-/// Returns the name under which a trial appears in text and JUnit reports.
+/// Returns the label of a test run in text and JUnit reports: the kind of injected fault, or "as it
+/// is" for the normal run.
 pub(super) fn trial_name(trial: &Trial) -> &'static str {
     trial.fault.map_or("as it is", FaultKind::word)
 }
@@ -347,7 +348,8 @@ pub(super) fn diagnostic_lines(observed: &Observed) -> Vec<String> {
     lines
 }
 
-/// Prints the result of one test case, with a line for each trial.
+/// Prints the result of one test case, with one line for the normal run and one for each kind of
+/// injected fault.
 pub(super) fn case_text(screen: &Screen, report: &CaseReport) -> Result<(), Failure> {
     let word = match (report.passed(), report.blessed) {
         (true, true) => "NEW ",

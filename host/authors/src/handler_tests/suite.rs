@@ -128,8 +128,8 @@ fn check(cases: &[Case], bench: &Bench) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, message).with_faults(faults))
 }
 
-/// Runs a test case normally and, if it passes, with the selected faults. Returns the trials and
-/// whether `expected.json` was changed.
+/// Runs a test case normally and, if it passes, again with each selected kind of fault. Returns the
+/// result of each of these, and whether `--bless` changed `expected.json`.
 fn run_case(
     bench: &Bench,
     case: &Case,
@@ -202,8 +202,9 @@ fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {
     bench.run(job, InjectedFault::None)?.observe()
 }
 
-/// Saves the actual results as the case's expected results. First runs the case again to check that
-/// it is deterministic. If it is not, the inner error lists the differences.
+/// Saves a test case's actual results to `expected.json`. The case is first run a second time to
+/// check that its results are repeatable. If they are not, nothing is saved and the inner error
+/// lists the differences.
 fn bless(
     bench: &Bench,
     case: &Case,

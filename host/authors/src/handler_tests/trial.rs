@@ -15,17 +15,17 @@ use super::report;
 pub(crate) struct Trial {
     /// The kind of fault that was injected, or `None` for the normal run.
     pub(super) fault: Option<FaultKind>,
-    /// A one-line summary that is shown if the trial passed.
+    /// A one-line summary that the report shows if the test passed.
     pub(super) note: String,
-    /// The lines that describe the trial's failures. The list is empty if the trial passed.
+    /// The lines that describe what went wrong. The list is empty if the test passed.
     pub(super) wrong: Vec<String>,
 }
 
-/// The results of all trials of one test case.
+/// The results of one test case: its normal run and its runs with injected faults.
 #[derive(Clone, Debug)]
 pub(crate) struct CaseReport {
     pub(super) name: String,
-    /// The normal run, followed by one trial for each kind of injected fault.
+    /// The result of the normal run, followed by one result for each kind of injected fault.
     pub(super) trials: Vec<Trial>,
     /// Whether `--bless` changed the case's `expected.json`.
     pub(super) blessed: bool,

@@ -152,7 +152,8 @@ fn works_the_queue(rig: &Rig<'_>) -> bool {
     rig.bench.plugin.version.style.works_the_queue()
 }
 
-/// Returns the puts that were committed during the step in which the fault was injected.
+/// Returns the messages that the handler put while processing the batch of input that was hit by
+/// the injected fault.
 fn puts_of_step(injection: &Injection) -> Vec<ExpectedPut> {
     let known = injection.before.puts.len();
     let puts = injection.after.puts.iter().skip(known);
@@ -163,7 +164,8 @@ fn was_there(injection: &Injection, id: oncue_core::message::MessageId) -> bool 
     injection.before.messages.iter().any(|it| it.id == id)
 }
 
-/// Returns whether every input message of the step with the injected fault was committed.
+/// Returns whether the handler committed every message in the batch of input that was hit by the
+/// injected fault.
 fn step_is_committed(injection: &Injection) -> bool {
     let mut step = injection
         .after
@@ -177,7 +179,8 @@ fn outcomes(of: &Expected) -> Vec<&str> {
     of.messages.iter().map(|it| it.outcome.as_str()).collect()
 }
 
-/// Returns the puts in `wanted` that have no match in `got`. Each put in `got` matches only once.
+/// Returns the expected puts (`wanted`) that are missing from the actual puts (`got`). Duplicates
+/// count, so a put that is expected twice must occur twice.
 pub(super) fn missing(wanted: &[ExpectedPut], got: &[ExpectedPut]) -> Vec<ExpectedPut> {
     let mut left: Vec<&ExpectedPut> = got.iter().collect();
     let mut missing = Vec::new();

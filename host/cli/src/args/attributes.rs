@@ -26,7 +26,8 @@ pub(crate) trait AttributeOwner {
     /// The attributes that this kind of object supports.
     const TABLE: &'static [AttributeInfo];
 
-    /// Converts attribute values and resets into a JSON patch, or returns all validation errors.
+    /// Builds a JSON patch that sets the attributes in `pairs` and resets those named in `resets`.
+    /// Returns all validation errors if any attribute is invalid.
     fn patch(pairs: &[(String, String)], resets: &[String]) -> Result<Value, Vec<Fault>>;
 }
 
@@ -59,7 +60,7 @@ impl<O: AttributeOwner> Attributes<O> {
         }
     }
 
-    /// Returns the attributes whose names `keep` accepts.
+    /// Returns a copy that has only the attributes for whose name `keep` returns true.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
         let pairs = self.pairs.iter().filter(|(name, _)| keep(name));
         Self {

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Each help heading with the space-separated names of its commands, in display order.
+/// The command groups in the top-level help, in display order. Each entry is a heading and a
+/// space-separated list of commands.
 const GROUPS: [(&str, &str); 6] = [
     ("Messages", "put get browse message lease dlq redrive"),
     (

@@ -12,7 +12,7 @@ use oncue_terminal::fields::{FieldArgs, queue_name};
 use super::dead_letters::FilterArgs;
 use super::values::{message_id, millis};
 
-/// The default of `--max-size`: four times the default `body-limit` of a host.
+/// The default value of `--max-size`. It is four times a host's default `body-limit` setting.
 pub(super) const MAX_INPUT: &str = "64MiB";
 
 /// Parses a size such as `64MiB`.

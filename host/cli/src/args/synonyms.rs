@@ -3,7 +3,8 @@
 
 use clap::Command;
 
-/// Groups of interchangeable subcommand verbs, such as `list` and `ls`, separated by spaces.
+/// Sets of subcommand verbs that mean the same, such as `list` and `ls`. Each string is one
+/// space-separated set.
 const VERBS: [&str; 8] = [
     "list ls",
     "show describe info inspect view cat",
@@ -15,8 +16,9 @@ const VERBS: [&str; 8] = [
     "rollback revert undo",
 ];
 
-/// Each oncue command with the synonyms that users may type instead. An upper-case placeholder
-/// stands for the remaining arguments.
+/// Maps each oncue command to the names that other tools use for it, so that the CLI can suggest
+/// the right command. An upper-case word such as `QUEUE` is replaced by the user's remaining
+/// arguments.
 const COMMANDS: [(&str, &[&str]); 23] = [
     (
         "browse QUEUE",
@@ -75,7 +77,8 @@ const COMMANDS: [(&str, &[&str]); 23] = [
     ("--version", &["version"]),
 ];
 
-/// The command groups that are searched, in order, when the user types a verb without a group.
+/// The command groups in which to look for a subcommand that the user typed without its group. For
+/// example, `oncue clear` leads to the suggestion `oncue queue clear`. The first match wins.
 const OWNERS: [&str; 4] = ["queue", "lease", "dlq", "plugin"];
 
 /// Returns the subcommand of `group` that is called `word` or is a synonym of it.
@@ -89,7 +92,8 @@ pub(super) fn verb<'a>(group: &'a Command, word: &str) -> Option<&'a Command> {
     names.find_map(|name| group.find_subcommand(name))
 }
 
-/// Returns the command line to suggest when `words` name a command that does not exist.
+/// Returns the command line to suggest if the user typed a command that does not exist. `words`
+/// holds the typed arguments.
 pub(super) fn suggestion<'a>(program: &'a Command, words: &[&'a str]) -> Option<Vec<&'a str>> {
     let group = program.find_subcommand(words.first()?);
     let (typed, rest) = words.split_at_checked(if group.is_some() { 2 } else { 1 })?;

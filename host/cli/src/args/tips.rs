@@ -107,8 +107,8 @@ fn by_option(first: &str, second: &str, third: Option<&str>) -> Option<String> {
     Some(line(&[verb, &format!("--{what}"), &name]))
 }
 
-/// Reorders lines such as `show queue X`, `list plugins` and `queue X show` so that the command
-/// group comes first and the verb second.
+/// Suggests a corrected command line when the words are in the wrong order. For example, `show
+/// queue X` and `queue X show` both become `queue show X`.
 fn of_group(words: &[&str]) -> Option<String> {
     let (first, second) = (*words.first()?, *words.get(1)?);
     if let Some(group) = group(second).or_else(|| group(second.strip_suffix('s')?)) {

@@ -1,8 +1,8 @@
 //! Limits the size of HTTP responses to what a real host can send, so that a misbehaving server
 //! cannot exhaust the client's memory.
 
-/// The maximum size of a JSON response, in bytes. It fits a page of 1,000 messages with all their
-/// properties and 16 MiB of bodies in which every byte is escaped.
+/// The maximum size of a JSON response, in bytes. It allows for the worst case: 1,000 messages with
+/// all their properties, and 16 MiB of bodies in which every byte needs a JSON escape.
 pub(super) const MAX_DOCUMENT: u64 = 256 << 20;
 
 /// The maximum size of a response without a `Content-Length`, in bytes. A host always sends that

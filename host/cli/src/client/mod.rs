@@ -54,7 +54,8 @@ pub(crate) struct Client {
     base: String,
     timeout: Duration,
     token: Option<Token>,
-    /// The reason why the configured access token is not sent to the host, if it is not sent.
+    /// Why the client is withholding its configured access token from this host. `None` if the
+    /// token is sent, or if there is no token.
     withheld: Option<String>,
     ca_file: Option<String>,
 }
@@ -117,7 +118,7 @@ impl Client {
     }
 
     /// Creates a client for `url`, which is `http://HOST:PORT`, `https://HOST:PORT` or `HOST:PORT`.
-    /// Each request may take `timeout` in addition to any long-poll wait.
+    /// `timeout` applies to each request, and is extended for requests that ask the host to wait.
     ///
     /// # Errors
     /// Returns a usage error if the URL is invalid.

@@ -10,7 +10,8 @@ use super::{Client, Request};
 /// The number of entries requested per page, which is the host's maximum.
 const PAGE: usize = 1_000;
 
-/// List endpoints that are not paginated and do not accept a `max` parameter.
+/// The API collections that the host returns in a single response. They do not accept a `max`
+/// parameter.
 const UNPAGED: [&str; 1] = ["channels"];
 
 /// The maximum number of entries fetched for one list.

@@ -16,7 +16,8 @@ use ureq::tls::TlsConfig;
 use super::{CONNECT_TIMEOUT, Client, Request};
 
 impl Client {
-    /// Requests the health endpoint `livez` or `readyz` and returns the client that succeeded.
+    /// Checks a host's health by requesting `livez` or `readyz`. Unless a URL is configured, both
+    /// HTTP and HTTPS are tried. Returns the client whose request succeeded.
     ///
     /// # Errors
     /// Fails if the host does not respond or reports that it is unhealthy.

@@ -64,8 +64,9 @@ fn fault(fault: &Value) -> String {
     }
 }
 
-/// Removes the list of validation errors from the error message `sentence`, because they are
-/// printed as separate lines. If there is only one error, it stays in the message instead.
+/// Separates an error message from its list of validation errors, so that each can be printed on
+/// its own line. Returns the shortened message and the list. A single validation error is left in
+/// the message.
 fn split_faults(sentence: &str, title: &str, faults: Vec<String>) -> (String, Vec<String>) {
     let listed = faults
         .first()

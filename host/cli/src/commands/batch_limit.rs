@@ -5,7 +5,8 @@
 use oncue_core::code::Code;
 use oncue_terminal::exit::Failure;
 
-/// The maximum number of messages per request. There is no limit until the host rejects a batch.
+/// The maximum number of messages to send in one request. It starts as `None` (unlimited), and is
+/// lowered when the host rejects a batch as too large.
 #[derive(Debug, Default)]
 pub(super) struct BatchLimit(Option<usize>);
 

@@ -61,8 +61,8 @@ pub(super) fn request(context: &Context, queue: &str, search: Option<&str>) -> R
         .query("preview", (!context.screen.is_json()).then_some(true))
 }
 
-/// Fetches up to `max` messages, sending more requests whenever the host returns a short page
-/// because it reached its scan limit.
+/// Fetches up to `max` messages. The host scans only a limited number of messages per request, so
+/// this may take several requests.
 fn read(
     context: &Context,
     mut cursor: Option<String>,

@@ -21,11 +21,12 @@ const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The interval between progress polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of polls per printed progress line when stderr is not a terminal.
+/// How many progress polls pass between two printed progress lines, when stderr is not a terminal.
 const POLLS_PER_LINE: u64 = 10;
 
-/// The progress label of a redrive. Unlike other bulk operations, a redrive may wait before it
-/// starts.
+/// The progress label for a redrive, which moves dead letters back to their queues. The label also
+/// selects a different Ctrl-C hint, because a redrive can be cancelled until it starts moving
+/// messages.
 pub(super) const REDRIVING: &str = "redriving";
 
 /// Sends `request` and shows how many messages remain on `queue` until the response arrives.

@@ -224,8 +224,9 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     done(context, &view, &sentence)
 }
 
-/// Pings a channel and returns the response and a summary. Fails if the sender and the receiver
-/// disagree, or if any of the channel's addresses is unreachable.
+/// Pings the queue manager at the other end of a channel, and returns the JSON response and a
+/// summary. Fails if the two managers disagree about the channel's state, or if any of the
+/// channel's addresses is unreachable.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
     let attributes = fetch(context, name).unwrap_or_default().attributes;
     let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();

@@ -15,7 +15,7 @@ use super::Context;
 use crate::args::check::{CheckCommand, CheckQueueArgs};
 use crate::client::{Client, Request};
 
-/// The exit code for an unknown status, which includes usage errors.
+/// The Nagios exit code for "unknown". `oncue check` also uses it for usage errors.
 pub(crate) const UNKNOWN: u8 = CheckState::Unknown as u8;
 
 /// The maximum number of alarms named in the output of `check alarms`.
@@ -41,7 +41,7 @@ impl CheckState {
     }
 }
 
-/// The result of a check.
+/// The result of an `oncue check` monitoring command.
 #[derive(Clone, Debug)]
 struct Verdict {
     state: CheckState,
@@ -133,7 +133,7 @@ fn line(verdict: &Verdict) -> String {
     line
 }
 
-/// Returns the check result for a request that failed.
+/// Converts a failed request to the host into a Nagios check result.
 fn failed(failure: &Failure) -> Verdict {
     let state = match failure.exit {
         Exit::Unreachable | Exit::Failed => CheckState::Critical,
@@ -205,7 +205,8 @@ fn live(context: &Context) -> Verdict {
     }
 }
 
-/// Returns the check status for an active alarm.
+/// Returns the Nagios status for an alarm: critical if it needs an operator, and otherwise a
+/// warning.
 fn severity(needs_a_person: bool) -> CheckState {
     match needs_a_person {
         true => CheckState::Critical,
@@ -234,7 +235,8 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
     }
 }
 
-/// Updates a queue's check result to report the queue's dead letters and alarms.
+/// Adds a queue's dead letters and alarms to its Nagios check result, and raises the severity to
+/// match.
 fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
     if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
         let letters = number_of(count, "dead letter");

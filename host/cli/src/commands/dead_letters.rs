@@ -117,8 +117,8 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints a note about messages that are on the queue but missing from the grouped dead-letter
-/// counts.
+/// Prints a note if the dead-letter summary leaves out some of the queue's messages, because they
+/// have no dead-letter record or the scan limit was reached.
 fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
@@ -234,7 +234,8 @@ fn body(SelectionArgs { id, filter, .. }: &SelectionArgs) -> FilterRequest {
     }
 }
 
-/// Requires an explicit selection, so that omitting an argument never affects all dead letters.
+/// Fails unless the user has selected dead letters by id, by filter or with `--all`. A forgotten
+/// argument therefore cannot affect every dead letter.
 fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure> {
     if selection.filter.detail.as_deref() == Some("") {
         let message = "--detail is empty, which every dead letter matches; give a text, or leave \
@@ -249,9 +250,11 @@ fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Sends a redrive or discard request for each queue in `holders`, until `--max` messages have been
-/// affected. `send` performs one request. `count` names the response field that holds the number of
-/// affected messages.
+/// Redrives or discards the selected dead letters on each queue in `holders`, and stops once
+/// `--max` messages have been affected.
+///
+/// `send` makes the request for one queue. `count` is the name of the response field that says how
+/// many messages were affected.
 fn settle_all(
     context: &Context,
     holders: &[String],
@@ -349,7 +352,7 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     Ok(answer)
 }
 
-/// Prints the result for one queue, unless the output is JSON.
+/// Prints `sentence` as a status message, unless the output format is JSON.
 fn say_done(context: &Context, sentence: &str) {
     if !context.screen.is_json() {
         context.screen.say(sentence);
@@ -365,8 +368,8 @@ fn still_compiling(plugin: &str) -> String {
     )
 }
 
-/// Returns a hint to repeat the command if `matched` reached the per-request limit. Otherwise,
-/// returns an empty string.
+/// Returns a hint to run the command again if it selected as many dead letters as one request can
+/// handle. Otherwise returns an empty string.
 fn limit_hint(matched: u64) -> String {
     if matched < MAX_REDRIVE as u64 {
         return String::new();

@@ -42,7 +42,8 @@ fn conditions(explanation: &Explanation) -> Table {
     table
 }
 
-/// Formats when the trigger last fired, the steps it took, and when it is next evaluated.
+/// Formats the footer of `oncue explain`: when the trigger last fired, its path through the trigger
+/// flowchart, and when it will next be evaluated.
 fn footer(view: &Explanation) -> String {
     let fired = match view.last_fired {
         Some(fired) => {

@@ -60,9 +60,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether the recorded handler has permission to send HTTP requests. The recorded calls
-/// are not used for this, because a corrected handler may send a request that the failed run never
-/// sent.
+/// Returns whether the handler in a recording is allowed to send HTTP requests. This checks the
+/// handler's grants rather than its recorded calls, because a fixed handler may get further and
+/// send a request that the failed run never reached.
 fn may_send_requests(recording: &str) -> bool {
     oncue_authors::handler_tests::replay::parse(recording)
         .is_ok_and(|recording| !recording.process.grants.http.is_empty())
@@ -99,8 +99,8 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     put_json(&folder.join("failure.json"), &failure_report(case))
 }
 
-/// Returns the contents of `failure.json`: the host's export response with the test case data
-/// removed.
+/// Returns the contents of `failure.json`, which describes how the exported task failed. It is the
+/// host's response without the test case's input and expected results.
 fn failure_report(case: &Value) -> Value {
     let mut failure_report = case.clone();
     if let Some(fields) = failure_report.as_object_mut() {

@@ -21,8 +21,8 @@ use crate::client::{HttpResponse, Request, decode};
 /// The host's maximum long-poll wait per request, in milliseconds.
 const MAX_WAIT: u64 = 60_000;
 
-/// The minimum time, in milliseconds, that a failed request counts towards `--wait`. This limits
-/// the number of retries.
+/// The minimum amount, in milliseconds, that each failed request deducts from the remaining
+/// `--wait` time. It keeps requests that fail instantly from being retried without end.
 const LEAST_TRY: u64 = 1_000;
 
 /// Gets messages, prints them, and acknowledges them unless `--keep` is given.

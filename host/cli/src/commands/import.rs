@@ -21,7 +21,8 @@ use crate::client::Request;
 /// The maximum number of dead letters per request.
 const BATCH_LINES: usize = 250;
 
-/// The maximum size of a request in bytes, unless a single line is larger.
+/// The maximum size of one import request, in bytes. A single dead letter that exceeds it is sent
+/// in a request of its own.
 const BATCH_BYTES: usize = 512 << 10;
 
 struct Importer<'a> {

@@ -26,7 +26,7 @@ const DETAIL_LENGTH: usize = 100;
 /// The delay before reconnecting after the event stream ends.
 const RECONNECT: Duration = Duration::from_millis(500);
 
-/// A task's record, with the host's JSON for `-o json`.
+/// A task's record, both parsed and as the original JSON. The JSON is what `-o json` prints.
 struct Record {
     json: Value,
     task: TaskRecord,

@@ -18,12 +18,14 @@ use crate::client::Request;
 /// The body of a `define` or `alter` request.
 pub(super) struct DefinitionPatch {
     pub(super) body: Value,
-    /// The compound attributes, such as `schedule`, that the user changed field by field.
+    /// The multi-field attributes in which the user changed individual fields, such as `schedule`
+    /// for `schedule.cron=...`.
     by_parts: Vec<&'static str>,
 }
 
 impl DefinitionPatch {
-    /// Builds the patch for the definition at `path`. `whom` names it in errors.
+    /// Builds the request body that changes a queue or process definition. `path` is the
+    /// definition's API path, and `whom` describes it in error messages, such as `queue "orders"`.
     pub(super) fn new<O: AttributeOwner>(
         context: &Context,
         path: &[&str],
@@ -68,7 +70,9 @@ impl DefinitionPatch {
         Ok(Self { body, by_parts })
     }
 
-    /// Prints the host's warnings, except those about fields that the user removed explicitly.
+    /// Prints the host's warnings about a changed definition. Warnings that an attribute lost some
+    /// of its fields are skipped if the user edited that attribute field by field, because the
+    /// removal was then deliberate.
     pub(super) fn warn(&self, context: &Context, warnings: &[String]) {
         for warning in warnings {
             let is_about = |name: &&str| warning.starts_with(&dropped_parts_prefix(name));

@@ -22,7 +22,8 @@ use crate::client::{Request, decode, decode_header, property_header};
 /// The maximum number of messages that are put in one unit of work (transaction).
 const MAX_UNIT_MESSAGES: usize = 500;
 
-/// The total body size, in bytes, at which a batch of puts is sent as one unit of work.
+/// The size limit for one batch of puts. The batch is sent as soon as its bodies total this many
+/// bytes.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
 /// If a message has more fields than this, all its properties are packed into one HTTP header,
@@ -72,7 +73,8 @@ fn looks_like_json_lines(body: &[u8]) -> bool {
     lines.next().is_some_and(is_json) && lines.next().is_some_and(is_json)
 }
 
-/// Converts the message field options to JSON for a single message.
+/// Converts the command-line options that set message fields, such as `--priority`, to the JSON for
+/// a single message.
 pub(super) fn fields_json(args: &FieldArgs) -> Result<Map<String, Value>, Failure> {
     let fields = Fields::new(args);
     let mut json = fields.json(1)?;
@@ -124,8 +126,8 @@ impl Fields {
     }
 
     /// Returns the JSON fields for message `number` of a batch. The number is appended to the
-    /// idempotency key, because otherwise all messages after the first would be dropped as
-    /// duplicates.
+    /// idempotency key. Otherwise all messages would share one key, and the host would drop all but
+    /// the first as duplicates.
     fn json(&self, number: u64) -> Result<Map<String, Value>, Failure> {
         let mut json = Map::new();
         let mut properties: Map<String, Value> = Map::new();

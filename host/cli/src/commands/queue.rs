@@ -92,8 +92,8 @@ fn table(queues: &[QueueView]) -> Table {
     table
 }
 
-/// Returns a cell with the queue's trigger type, followed by the `trigger-control` value if that is
-/// not `on`.
+/// Returns a table cell with the queue's trigger type. If triggering is turned off, the cell also
+/// says so.
 fn trigger(queue: &QueueView) -> Cell {
     let kind = plain(&queue.attributes["trigger"]);
     match queue.control.as_str() {

@@ -72,8 +72,8 @@ fn table(page: &SchedulesPage) -> Table {
     table
 }
 
-/// Returns a suffix for a UTC time that gives the same time in the schedule's time zone. The suffix
-/// is empty if that zone is UTC.
+/// Returns the text to print after a UTC time: a comma, and the same time in the schedule's time
+/// zone (`local`). Returns an empty string if that zone is UTC.
 pub(super) fn beside_utc(local: Option<&str>) -> String {
     let local = local.filter(|local| !local.ends_with(" UTC"));
     local.map(|local| format!(", {local}")).unwrap_or_default()

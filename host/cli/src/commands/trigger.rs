@@ -51,8 +51,8 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     done(context, &answer, &format!("{what} {state}{note}"))
 }
 
-/// Returns a note that the change applies only to this queue manager, if another queue manager
-/// holds the queue. Otherwise, returns an empty string.
+/// Returns a note for the user if the queue is stored on another queue manager, because the change
+/// then affects only this one. Otherwise returns an empty string.
 fn only_here(answer: &Value) -> Result<String, Failure> {
     let queue: QueueView = decode(answer)?;
     if queue.reason.as_deref() != Some("home-elsewhere") {

@@ -18,7 +18,8 @@ use crate::client::Client;
 /// names.
 pub(crate) const REQUEST: &str = "__names";
 
-/// A placeholder for the word being completed, used to find which argument clap assigns it to.
+/// A placeholder that replaces the word being completed. Parsing the command line with it reveals
+/// which argument the user is typing.
 const MARKER: &str = "oncue.completing";
 
 /// The request timeout for completion, kept short because the user is waiting at the prompt.
@@ -75,8 +76,8 @@ fn names(words: &[String]) -> Option<Vec<String>> {
     Some(fitting.map(|name| format!("{option}{name}")).collect())
 }
 
-/// Returns the API collection, such as `queues`, that supplies completions for the argument
-/// containing `MARKER`.
+/// Finds the argument that the user is completing, which is the one set to [`MARKER`]. Returns the
+/// API collection that lists its possible values, such as `queues`.
 fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
     if let Some((name, inner)) = matches.subcommand() {
         return list_of(command.find_subcommand(name)?, inner);

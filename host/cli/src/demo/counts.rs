@@ -12,10 +12,12 @@ use crate::client::{Client, Request};
 /// The number of messages or tasks requested per page.
 const PAGE: u64 = 1_000;
 
-/// The maximum number of pages fetched per count, in case the host's pagination loops.
+/// The maximum number of pages fetched for one list. It stops the demo if the host keeps returning
+/// pages forever.
 const MAX_PAGES: u64 = 10_000;
 
-/// The number of most recent messages that are read to find the final total for each order kind.
+/// How many of the newest messages on the `totals` queue the demo reads to find the final total for
+/// each kind of order.
 const MAX_TOTALS: usize = 200;
 
 /// The totals in the demo's summary line.

@@ -19,8 +19,8 @@ const START_TIME: Duration = Duration::from_secs(60);
 /// deadline.
 const STOP_TIME: Duration = Duration::from_secs(45);
 
-/// How long to wait for the host to exit after the demo receives a signal, which may have reached
-/// the host too.
+/// How long the demo waits for its host process to exit by itself after a signal such as Ctrl-C.
+/// The terminal usually sends that signal to the host as well.
 const SIGNALLED_TIME: Duration = Duration::from_secs(2);
 
 /// The interval at which the child process is polled while waiting for it to exit.
@@ -137,9 +137,10 @@ impl HostProcess {
         self.end()
     }
 
-    /// Stops the host after the demo has received a signal. Waits first for the host to exit by
-    /// itself, because a terminal sends the signal to the host too. A second signal would force an
-    /// immediate exit.
+    /// Stops the host process after the demo has received a signal such as Ctrl-C.
+    ///
+    /// The terminal usually signals the host as well, and a second signal would make the host exit
+    /// without a clean shutdown. So this first gives the host time to exit by itself.
     ///
     /// # Errors
     /// Fails if the host does not exit cleanly.

@@ -31,11 +31,11 @@ use host::HostProcess;
 /// The number of orders that are put in one unit of work (transaction).
 const UNIT: u64 = 10;
 
-/// The total time that the demo pauses between orders. The pauses let the queues empty, so that the
-/// triggers fire again.
+/// The combined length of all pauses that the demo makes while putting orders. Each pause lets the
+/// queues empty, so that their triggers fire again.
 const PAUSES: Duration = Duration::from_secs(4);
 
-/// The maximum pause between two units of work.
+/// The longest pause that the demo makes between two batches of orders.
 const MAX_PAUSE: Duration = Duration::from_millis(80);
 
 /// The maximum time to wait for a plugin to compile and go live.
@@ -259,7 +259,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Waits for the first order to be handled, and prints the trigger steps that it caused.
+    /// Waits for the demo's first order to be handled, and prints how each queue's trigger fired.
     fn show_first_trigger(&self) -> Result<(), Failure> {
         self.step("put", "one order; nothing was running:")?;
         self.drain()?;

@@ -143,7 +143,8 @@ fn pace(put: u64, took: Duration) -> String {
     )
 }
 
-/// Formats one trigger firing as a line with its steps and timings.
+/// Formats a line that describes how a trigger started `task`: its path through the trigger
+/// flowchart, the start latency and the run time.
 pub(super) fn first_trigger(queue: &str, task: &TaskRecord) -> String {
     let (steps, latency) = (join(&task.steps), format_duration(task.start_latency));
     let took = format_duration(task.ended.unwrap_or(0).saturating_sub(task.started));

@@ -19,7 +19,8 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// A running command. Dropping it terminates the command's whole process group.
 pub(super) struct RunningCommand {
-    /// The child process, or `None` once it has been reaped and its pid may have been reused.
+    /// The child process. It becomes `None` once the process has been reaped, so that a reused pid
+    /// is never signalled.
     child: Arc<Mutex<Option<Child>>>,
 }
 

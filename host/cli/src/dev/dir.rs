@@ -15,7 +15,8 @@ use oncue_terminal::exit::{Exit, Failure};
 /// The name of the directory that `oncue dev` creates inside the project.
 const FOLDER: &str = ".oncue";
 
-/// The cache entries that `--fresh` keeps, because they are slow to recreate and hold no user data.
+/// The entries of the data directory that `oncue dev --fresh` does not delete. They are caches that
+/// are slow to rebuild and hold no user data.
 const KEPT: &[&str] = &["plugins-cache", "fuel-rate"];
 
 /// The locked `.oncue` directory of a running `oncue dev`.

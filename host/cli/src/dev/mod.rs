@@ -44,8 +44,9 @@ use watcher::Watcher;
 /// The capacity of the channel that delivers events to the main loop.
 const WAITING_EVENTS: usize = 64;
 
-/// The maximum number of consecutive builds during which watched files change. After that many,
-/// `dev` assumes that the build itself modifies the files and stops rebuilding.
+/// The limit on back-to-back rebuilds. A rebuild follows whenever watched files change during a
+/// build. After this many in a row, `oncue dev` assumes that the build itself writes those files,
+/// and waits for another change.
 const MAX_CHAIN: u32 = 3;
 
 /// The maximum number of changed files named in a message.
@@ -65,7 +66,7 @@ enum Event {
     Changed(Vec<PathBuf>),
     /// The build finished. Holds the build's result and duration.
     Built(Ended, Duration),
-    /// The golden test run finished. Holds the test command's result.
+    /// `oncue test` finished running the project's test cases, with this exit status.
     Tested(Ended),
 }
 
@@ -146,7 +147,8 @@ async fn serve_project(
     }
 }
 
-/// Loads the host's settings from the command line, the overrides of `dev`, and the usual sources.
+/// Loads the settings for the host that `oncue dev` runs. It starts from the usual flags,
+/// environment and settings file, and overrides the directories and the values in [`OWN_SETTINGS`].
 fn settings(globals: &Globals, args: &DevArgs, place: &DevDir) -> Result<Config, Failure> {
     let mut flags = globals.flags();
     flags.extend(args.flags());
@@ -166,7 +168,7 @@ struct DevLoop<'a> {
     reporter: Reporter<'a>,
     host_events: broadcast::Receiver<HostEvent>,
     events: mpsc::Sender<Event>,
-    /// Whether the golden test cases are run after each build.
+    /// Whether `oncue test` runs the project's test cases after each build.
     with_cases: bool,
     watcher: Option<Watcher>,
     build: Option<RunningCommand>,
@@ -332,7 +334,8 @@ impl DevLoop<'_> {
         }
     }
 
-    /// Starts `oncue test` on the golden cases, cancelling any run from an earlier build.
+    /// Starts `oncue test` on the project's test cases, cancelling any test run from an earlier
+    /// build.
     fn run_cases(&mut self) -> Result<(), Failure> {
         self.test = None;
         let cases = self.project.cases.as_ref();

@@ -5,8 +5,8 @@ use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_manager::Handle;
 
-/// The queue description that marks a queue as created by `oncue dev`. Descriptions are persistent,
-/// so the mark survives restarts.
+/// The description that `oncue dev` gives to the queues it creates. It lets `oncue dev` recognise
+/// those queues later, even after a restart.
 const MADE_HERE: &str = "Made by oncue dev for the handler's puts";
 
 fn patch(trigger: Raw, description: Raw) -> QueuePatch {
@@ -15,9 +15,11 @@ fn patch(trigger: Raw, description: Raw) -> QueuePatch {
     QueuePatch::parse(&table).expect("attributes that there are")
 }
 
-/// Creates the handler's missing output queues and returns their names. If a queue that `dev`
-/// created earlier has become the handler's input queue, its trigger is reset to the manifest's
-/// value.
+/// Creates any missing queues that the handler may put to, with triggering off, and returns their
+/// names.
+///
+/// A queue created this way may later become the handler's input queue. Its trigger is then
+/// restored to the manifest's value.
 pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName> {
     let served = handle
         .plugins()

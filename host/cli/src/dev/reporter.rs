@@ -24,7 +24,7 @@ const MAX_SHOWN_PUTS: usize = 3;
 /// The maximum number of messages browsed on a queue to find the messages that a task put.
 const MAX_BROWSED: usize = 1_000;
 
-/// The maximum number of characters shown of a message body.
+/// The length in characters to which a message body is truncated for display.
 const BODY_LENGTH: usize = 160;
 
 /// The maximum number of bytes read from a message body for display.
@@ -63,7 +63,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Prints `line`, or with `-o json` an object made of `kind` and `fields`.
+    /// Prints an event as the text `line`. With `-o json`, prints a JSON object with `kind` and
+    /// `fields` instead.
     pub(super) fn say(&self, kind: &str, line: &str, fields: Value) -> Result<(), Failure> {
         if self.screen.is_json() {
             let mut object = json!({ "kind": kind });

@@ -15,10 +15,10 @@ use std::time::SystemTime;
 use oncue_authors::project::{PROJECT_FILE, Project};
 use oncue_authors::sources::is_code;
 
-/// The maximum number of files in a snapshot.
+/// The maximum number of project files that `oncue dev` watches.
 const MAX_FILES: usize = 20_000;
 
-/// The maximum number of directories in a snapshot.
+/// The maximum number of project directories that `oncue dev` watches.
 const MAX_FOLDERS: usize = 2_000;
 
 /// The maximum size of a file that is compared by content. Larger files are compared by size and
@@ -94,9 +94,11 @@ fn printed_to() -> Vec<Identity> {
 }
 
 impl Tree {
-    /// Returns the files to watch for a project: its `watch` list, or its whole directory if the
-    /// list is empty. Source code, the manifest and the project file are always included, and the
-    /// test cases are included if `with_cases` is set.
+    /// Determines which of a project's files to watch for changes.
+    ///
+    /// The project's `watch` list is used, or the whole project directory if that list is empty.
+    /// Source code, the manifest and the project file are always watched. Test cases are watched if
+    /// `with_cases` is set.
     pub(super) fn of(project: &Project, with_cases: bool) -> Self {
         let mut roots = if project.watch.is_empty() {
             vec![project.folder.clone()]
@@ -120,7 +122,8 @@ impl Tree {
         }
     }
 
-    /// Takes a new snapshot. Files whose size and modification time match `before` are not reread.
+    /// Takes a new snapshot of the watched files. A file is not read again if its size and
+    /// modification time are the same as in the snapshot `before`.
     pub(super) fn scan(&self, before: &TreeSnapshot) -> TreeSnapshot {
         let mut scan = TreeSnapshot::default();
         for root in &self.roots {

@@ -28,11 +28,11 @@ mod seeds;
 /// The time limit for repeating a replay with different random seeds.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The process attributes that are only resource limits. Changing them does not affect the random
-/// numbers that a handler receives.
+/// The process attributes that only set resource limits. A replay that changes nothing else gives
+/// the handler the same random numbers as the recorded run.
 const LIMITS: [&str; 4] = ["deadline", "fuel", "memory", "table-elements"];
 
-/// Parses a recording from JSON.
+/// Parses the JSON recording of a failed handler call.
 ///
 /// # Errors
 /// Returns an error message that the caller prefixes with the file name.
@@ -57,11 +57,12 @@ pub fn parse(text: &str) -> Result<Recording, String> {
     serde_json::from_str(text).map_err(wrong)
 }
 
-/// Replays a recording and prints the verdict. `on_host` lists the paths at which a host on this
-/// machine may keep the component, in order of preference.
+/// Replays a recorded handler failure and prints whether it recurred. `on_host` lists the paths at
+/// which a host on this machine may keep the component, in order of preference.
 ///
 /// # Errors
-/// Fails if the component is not found or is refused, or if the verdict is not the expected one.
+/// Fails if the component is not found or is refused, or if the replay's result is not the one that
+/// the user expects.
 pub fn run(
     screen: &Screen,
     args: &ReplayArgs,
@@ -132,9 +133,12 @@ pub fn run(
     }
 }
 
-/// Checks that the replay of `tried` succeeded because of the new version or manifest. Other
-/// possible causes are a faster machine, a gap in the recording, and different random numbers. May
-/// return a note that describes the extra checks.
+/// Checks that a recorded failure was really fixed by the new plugin version or manifest. `tried`
+/// is the recording with that change applied, and its replay has already succeeded.
+///
+/// The success could instead come from a faster machine, an incomplete recording or different
+/// random numbers. To rule these out, this function runs more replays, and may return a note that
+/// describes them.
 ///
 /// # Errors
 /// Returns the reason why the successful replay does not prove a fix.
@@ -214,8 +218,8 @@ fn load_failed_version(
     load_component(screen, recorded, file, None).ok()
 }
 
-/// Adds the values given with `--state` to the recording. They supply state keys that the recorded
-/// run never read.
+/// Adds the key-value pairs from `--state` to a recording. A changed handler can then read keys
+/// that the recorded handler never read.
 fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure> {
     for text in given {
         let (key, value) = match text.split_once('=') {

@@ -15,10 +15,10 @@ use serde::Serialize;
 
 use crate::args::replay::Verdict;
 
-/// The maximum number of characters shown of a put's body.
+/// The length in characters to which a message body is truncated in the replay report.
 const SHOWN_BODY: usize = 80;
 
-/// The maximum number of puts, and of message ids, that the text report lists.
+/// The maximum number of entries in each list (puts and message ids) of the replay's text report.
 const SHOWN_ITEMS: usize = 10;
 
 #[derive(Serialize)]
@@ -216,7 +216,7 @@ impl End {
     }
 }
 
-/// Returns notes on why a host may behave differently from the replay.
+/// Returns warnings about ways in which a real run on a host could differ from this replay.
 fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {

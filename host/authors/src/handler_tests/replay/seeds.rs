@@ -10,26 +10,32 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use oncue_manager::contract::recording::{Blob, Recording};
 
-/// The maximum number of random seeds to try. If the original, failing version is unavailable, the
-/// new version must succeed with this many seeds.
+/// The maximum number of random seeds with which a failure is replayed to confirm a fix. If the
+/// plugin version that failed is not available for comparison, the new version must succeed with
+/// all of them.
 const MAX_SEEDS: u32 = 1_000;
 
-/// The number of seeds needed to confirm a fix if the original version fails with every seed. The
-/// probability of wrongly confirming a fix is at most 4⁻⁵.
+/// The number of replays that confirm a fix when the failure happens every time. In each replay,
+/// the old plugin version must fail and the new one must succeed with the same random seed. The
+/// chance of a false confirmation is at most 4⁻⁵.
 const CONSECUTIVE_FAILURES: u32 = 5;
 
-/// The number of times that the original version must fail to confirm a fix, if it fails with only
-/// some seeds. The probability of wrongly confirming a fix is at most 2⁻¹².
+/// The number of reproduced failures that confirm a fix when the failure is intermittent. The old
+/// plugin version must fail with this many random seeds, while the new version never fails. The
+/// chance of a false confirmation is at most 2⁻¹².
 const SCATTERED_FAILURES: u32 = 12;
 
-/// The minimum number of random bytes in a reseeded recording. A reused instance read its seed
-/// before the recording began, so a replay can need more random bytes than were recorded.
+/// The minimum number of random bytes supplied to a replay with a new seed.
+///
+/// The recording may contain too few. A reused WebAssembly instance seeds its generator before
+/// recording starts, whereas the replay's fresh instance must do so again.
 const MIN_RANDOM_BYTES: usize = 4 << 10;
 
-/// The largest shift of the wall clock, in nanoseconds.
+/// The maximum offset added to recorded clock readings in a replay, in nanoseconds. The offset
+/// varies the seeds that handlers derive from the time.
 const MAX_CLOCK_SHIFT: u64 = 1_000_000;
 
-/// The result of replaying the new version with one seed.
+/// The result of replaying a recorded failure with the new plugin version and one random seed.
 pub(super) enum Attempt {
     Succeeded,
     /// The replay failed or diverged, for the given reason.
@@ -41,10 +47,10 @@ pub(super) enum Attempt {
 pub(super) enum Doubt {
     /// The new version fails when it is replayed with a different random seed.
     FailsWithOtherSeed(String),
-    /// The original version fails with too few seeds to show that the new version is better.
+    /// The old plugin version fails so rarely that the new version's successes could be luck.
     RareFailure { seeds: u32, failures: u32 },
-    /// The original version is not available for comparison, and time ran out before all seeds were
-    /// tried.
+    /// Time ran out before all random seeds were tried. All are needed because the old plugin
+    /// version is not available for comparison.
     TooFewSeeds { seeds: u32 },
 }
 
@@ -70,16 +76,18 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// Returns whether the handler may have seeded a random number generator from random bytes or from
-/// the clock. Also returns true if the recording has notes, because it may then be incomplete.
+/// Returns whether the recorded handler may have seeded a random number generator, which is the
+/// case if it read random bytes or the clock. A recording that carries notes may be incomplete, so
+/// it also returns true.
 pub(super) fn may_be_seeded(recording: &Recording) -> bool {
     !(recording.random.0.is_empty()
         && recording.clocks.wall.is_empty()
         && recording.notes.is_empty())
 }
 
-/// Returns a copy of the recording with other random bytes. Its wall clock is shifted by less than
-/// a millisecond, which changes seeds that are taken from the clock.
+/// Returns a copy of the recording that gives the handler different random numbers. The random
+/// bytes are replaced. The clock readings are shifted by less than a millisecond, in case the
+/// handler seeds its generator from the time.
 pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     let number = |index: usize| {
         let mut hasher = DefaultHasher::new();

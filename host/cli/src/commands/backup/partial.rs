@@ -38,7 +38,8 @@ impl Partial {
         Ok(Self { path, file })
     }
 
-    /// Returns the id of the interrupted backup in this file and the length of its intact prefix.
+    /// Inspects a partly written backup file so that the download can resume. Returns the backup's
+    /// id and the number of valid bytes at the start of the file.
     pub(super) fn begun(&self, screen: &Screen) -> Option<(String, u64)> {
         let mut reader = Reader::open(BufReader::new(&self.file)).ok()?;
         while let Ok(Some(_)) = reader.read() {

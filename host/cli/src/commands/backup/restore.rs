@@ -23,7 +23,8 @@ use super::{
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
 
-/// The name of the new store inside the staging directory. Hosts never open a store by this name.
+/// The name of the directory in which a restore builds the new store. Hosts never open this
+/// directory, so they cannot start on an incomplete store.
 const PARTIAL: &str = "partial";
 
 pub(in crate::commands) fn run(
@@ -163,8 +164,8 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     Ok(folder)
 }
 
-/// Locks a data directory for a restore and empties its staging directory. Fails if the directory
-/// has a store or a running host.
+/// Locks a data directory for a restore, and removes any partial store left by an earlier restore.
+/// Fails if the directory already has a store or a running host.
 fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     let folder = lock(data)?;
     let hosts = HostLock::for_restore(data)?;

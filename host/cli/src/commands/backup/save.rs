@@ -106,7 +106,7 @@ fn resume_or_begin<'a>(
     Ok((begin(context, args)?, 0))
 }
 
-/// A reader over a backup source that also writes every chunk it reads to `out`.
+/// A reader that fetches a backup in chunks, and copies each chunk to `out` as it is read.
 struct Transfer<'a, 's, W> {
     source: &'a mut Source<'s>,
     offset: u64,
@@ -129,8 +129,8 @@ impl<'a, 's, W: Write> Transfer<'a, 's, W> {
         }
     }
 
-    /// Copies the rest of the backup and validates all of it. `earlier` supplies the bytes that
-    /// were copied before the transfer was resumed.
+    /// Copies the rest of the backup to the output, and validates the whole backup. If the download
+    /// was resumed, `earlier` supplies the part that had already been copied.
     fn run(mut self, earlier: impl Read, screen: &Screen) -> Result<BackupInfo, Failure> {
         let checked = BackupInfo::check(BufReader::new(earlier.chain(&mut self)), screen);
         checked.map_err(|error| self.failure.unwrap_or_else(|| bad_file(self.name, &error)))

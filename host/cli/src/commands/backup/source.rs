@@ -27,11 +27,11 @@ pub(super) enum Source<'a> {
     Directory {
         backup: Box<Backup>,
         _store: Box<Opened>,
-        /// A temporary copy of the store, made if the store has an older format. The backup opens
-        /// the copy, so that the original stays readable by the older version of oncue.
+        /// A temporary copy of a store that has an older format. Opening a store upgrades it, so
+        /// the backup opens this copy, and the older oncue version can still read the original.
         _copy: Option<Box<OlderCopy>>,
     },
-    /// A stopped host's local copy of a shared store.
+    /// A backup taken from a stopped host's local replica of a shared store.
     Copy {
         backup: Box<Backup>,
         _copy: Box<SalvagedCopy>,
@@ -42,8 +42,8 @@ pub(super) enum Source<'a> {
 pub(super) struct Opened(EmbeddedStore);
 
 impl Drop for Opened {
-    /// Closes the store, unless the host had crashed. A crashed store stays marked as unclean, so
-    /// that the next startup still runs crash recovery.
+    /// Closes the store cleanly, unless its host had crashed. In that case the store stays marked
+    /// as unclean, so that the host's next startup still runs crash recovery.
     fn drop(&mut self) {
         if !self.0.take_recovered().unclean {
             self.0.close();

@@ -16,11 +16,12 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::restore::{build, lock};
 use super::{BackupInfo, Context, store_options, unwritable};
 
-/// The name of the temporary store in the data directory. Hosts never open a store by this name.
+/// The name of the temporary directory in which a restore builds the store before uploading it to
+/// the database. Hosts never open this directory.
 const UPLOADING: &str = "uploading";
 
-/// The timeout for database operations during a restore. It can be longer than a host's timeout,
-/// because a restore has no lease to renew.
+/// The timeout for database operations during a restore. A running host needs a shorter timeout to
+/// renew its ownership lease in time, but a restore holds no lease.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(
@@ -51,8 +52,8 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Connects to the database and fails early if it already contains a store. The upload repeats this
-/// check.
+/// Connects to the database, and fails if it already contains a store. This catches the mistake
+/// before the slow restore begins. The upload checks again later.
 fn unused(url: &str) -> Result<Postgres, Failure> {
     let database = Postgres::new(url, DATABASE_TIMEOUT).map_err(failed)?;
     database.prepare().map_err(failed)?;

@@ -39,8 +39,8 @@ pub(super) fn find(
     Ok(holders)
 }
 
-/// Calls `act` for each queue in `holders`, skipping with a note any queue for which permission is
-/// denied. If permission is denied for every queue, returns the first such error.
+/// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a note
+/// and skips that queue. If permission is denied for every queue, returns the first such error.
 pub(super) fn each(
     context: &Context,
     holders: &[String],

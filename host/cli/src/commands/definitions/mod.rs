@@ -33,7 +33,7 @@ impl ObjectKind {
     /// All kinds, in export and apply order. Processes come first because queues refer to them.
     const ALL: [Self; 3] = [Self::Process, Self::Queue, Self::Channel];
 
-    /// Returns the name of the TOML table for this kind.
+    /// Returns the name of the TOML table that holds this kind of definition, such as `queue`.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Process => "process",
@@ -42,7 +42,7 @@ impl ObjectKind {
         }
     }
 
-    /// Returns the path of this kind's collection under `/v1`.
+    /// Returns the API path segment for this kind of definition, such as `queues` in `/v1/queues`.
     pub(super) fn path(self) -> &'static str {
         match self {
             Self::Process => "processes",
@@ -126,9 +126,11 @@ fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
     Ok(all)
 }
 
-/// Returns whether `failure` means that the host is too old to have the requested endpoint. Such a
-/// host responds with "not found" to an administrator and denies access to other callers. Matching
-/// the error text is safe, because those hosts are already released.
+/// Returns whether `failure` means that the host is too old to have the requested endpoint.
+///
+/// An old host responds to an unknown path with "not found" if the caller is an administrator.
+/// Other callers are told that they lack the `admin` right. Matching that text is safe, because
+/// released versions no longer change.
 fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }

@@ -174,8 +174,8 @@ fn read_one(what: ObjectKind, name: &str, raw: &Raw) -> Result<Vec<AttributeEntr
     Ok(entries.collect())
 }
 
-/// Removes the attribute resets (JSON `null` values) from a patch. They are redundant, because
-/// `apply` resets every attribute that the file omits.
+/// Removes the `null` entries from an attribute patch. A `null` resets an attribute, which is
+/// redundant here because `oncue apply` resets every attribute that the file omits.
 fn without_resets<P: Default>(patch: P, merge: fn(&mut P, &P)) -> P {
     let mut merged = P::default();
     merge(&mut merged, &patch);

@@ -18,14 +18,15 @@ use crate::commands::{Context, workers};
 /// The timeout for contacting the host. It is short because `doctor` has other checks to run.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The maximum number of plugins, queues or machines named in one finding.
+/// The maximum number of plugins, queues or machines that one line of `oncue doctor` output lists
+/// by name.
 const NAMED: usize = 5;
 
 const NO_OWNER: &str =
     "Check the database and \"oncue hosts\". Work resumes once a host can reach the database.";
 
-/// Returns a failed check if no host currently owns the shared store. In that state, any further
-/// request to the host would block.
+/// Returns a failed `oncue doctor` check if no host currently owns the shared store. The caller
+/// then skips the other checks, because their requests would block until there is an owner.
 fn without_owner(view: &HostsView) -> Option<Line> {
     let is_ownerless = view.shared && view.owner.is_none();
     is_ownerless.then(|| of_host(Line::fail("host", view.summary.as_str(), NO_OWNER)))

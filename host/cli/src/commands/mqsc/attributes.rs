@@ -12,10 +12,11 @@ use super::parse::{Object, Parameter};
 /// The result of translating one MQSC attribute to oncue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Translation {
-    /// Sets the named oncue attribute to a value in command-line syntax.
+    /// The MQSC attribute maps directly to an oncue attribute. The fields are that attribute's name
+    /// and its value, written as on the command line.
     Sets(&'static str, String),
-    /// Sets the named oncue attribute to the closest supported value, because the MQSC value is out
-    /// of range. The last field is an explanation for the user.
+    /// The MQSC value is outside oncue's range, so the closest supported value is used. The fields
+    /// are the oncue attribute's name, that value, and an explanation for the user.
     Nearest(&'static str, String, &'static str),
     /// The attribute is accepted but has no effect, for the given reason.
     Ignored(String),
@@ -23,7 +24,8 @@ pub(super) enum Translation {
     Refused(String),
     /// The keyword is not an attribute of this object type. The string suggests a fix.
     Unknown(String),
-    /// Enables or disables an alarm, regardless of any threshold that the command sets.
+    /// The MQSC keyword turns an alarm on (`true`) or off (`false`). Turning it off overrides any
+    /// threshold in the same command.
     Switches(&'static Switch, bool),
     /// The keyword is a command option, such as `REPLACE`, rather than an attribute.
     Option(Choice),
@@ -299,9 +301,11 @@ pub(super) fn name(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Formats an oncue attribute as MQSC parameters, each paired with its keyword. Returns no
-/// parameters if MQSC has no equivalent. An alarm attribute gives two parameters: its threshold and
-/// its event switch.
+/// Converts an oncue attribute to the MQSC text that `DISPLAY` prints, as pairs of keyword and
+/// text.
+///
+/// Most attributes give one pair. An alarm attribute gives two: its threshold, and the keyword that
+/// turns the event on or off. An attribute that MQSC lacks gives none.
 pub(super) fn shown(object: Object, ours: &str, value: &str) -> Vec<(&'static str, String)> {
     let Some(switch) = events::over(ours).filter(|_| object != Object::Process) else {
         return shown_alone(object, ours, value).into_iter().collect();

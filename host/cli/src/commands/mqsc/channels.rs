@@ -23,7 +23,8 @@ pub(super) const SETS: [(&str, &str); 6] = [
     ("DESCR", "description"),
 ];
 
-/// Space-separated MQSC channel keywords that have no effect, with the reason.
+/// The MQSC channel keywords that oncue accepts but ignores. Each entry is a space-separated list
+/// of keywords and the reason for ignoring them.
 const IGNORED: [(&str, &str); 12] = [
     ("CHLTYPE", "every oncue channel is a sender channel"),
     ("SHORTRTY LONGRTY", "channels retry without limit"),
@@ -66,7 +67,8 @@ const IGNORED: [(&str, &str); 12] = [
     ),
 ];
 
-/// MQSC channel keywords that support only one value, with that value and the reason.
+/// The MQSC channel keywords for which oncue supports only one value. Each entry holds the
+/// keywords, that value, and the reason why other values are refused.
 const FIXED: [(&str, &str, &str); 7] = [
     ("TRPTYPE", "TCP", "channels use TCP"),
     ("CONVERT", "NO", "bodies are never converted"),
@@ -146,8 +148,8 @@ pub(super) fn manager_of(name: &str) -> &str {
     after.filter(|it| !it.is_empty()).unwrap_or(name)
 }
 
-/// Returns a report line for a new channel. The line explains that the channel is named after the
-/// remote queue manager, and that MQSC cannot set the channel's token.
+/// Returns a note to print when a script defines a channel. The note explains that oncue names the
+/// channel after the remote queue manager, and that the channel's token must be set outside MQSC.
 pub(super) fn assumed(name: &str) -> AttributeReport {
     AttributeReport {
         outcome: Outcome::Assumed,

@@ -14,8 +14,8 @@ use super::{Report, channels};
 use crate::client::decode;
 use crate::commands::Context;
 
-/// One attribute in `DISPLAY` output, with its keyword, its value for `WHERE` comparisons, and its
-/// printed text.
+/// One attribute in the output of an MQSC `DISPLAY` command. `value` is what a `WHERE` clause
+/// compares, and `text` is what gets printed.
 struct Shown {
     keyword: String,
     value: String,

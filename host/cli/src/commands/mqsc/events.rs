@@ -5,7 +5,8 @@
 //! Attributes that a script omits get oncue's defaults, so only an explicit switch disables an
 //! alarm.
 
-/// An MQ event switch, such as `QDPHIEV`, and the oncue alarm attribute that it controls.
+/// Maps an IBM MQ keyword that turns a queue event on or off, such as `QDPHIEV` (queue depth high),
+/// to the corresponding oncue alarm attribute.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Switch {
     pub(super) keyword: &'static str,
@@ -15,7 +16,7 @@ pub(super) struct Switch {
     /// The MQSC keyword that sets the event's threshold, such as `QDEPTHHI`.
     pub(super) level: &'static str,
     pub(super) attribute: &'static str,
-    /// The value of the oncue attribute that disables the alarm.
+    /// The value that turns the alarm off when assigned to its oncue attribute, such as `never`.
     pub(super) none: &'static str,
     /// MQ's default threshold, used when the event is enabled without a threshold.
     pub(super) usual: &'static str,
@@ -52,18 +53,20 @@ pub(super) const SWITCHES: &[Switch] = &[
     },
 ];
 
-/// Returns the event switch with the given MQSC keyword.
+/// Looks up an MQSC keyword that turns a queue event on or off, such as `QDPHIEV`.
 pub(super) fn switch(keyword: &str) -> Option<&'static Switch> {
     SWITCHES.iter().find(|one| one.keyword == keyword)
 }
 
-/// Returns the event switch that controls the given oncue attribute.
+/// Returns the MQSC on/off keyword that corresponds to an oncue alarm attribute, such as
+/// `alarm-depth-high`.
 pub(super) fn over(attribute: &str) -> Option<&'static Switch> {
     SWITCHES.iter().find(|one| one.attribute == attribute)
 }
 
 impl Switch {
-    /// Parses the switch's MQSC value and returns whether it enables the event.
+    /// Parses the value of an MQSC on/off keyword, such as `ENABLED`, and returns whether it turns
+    /// the event on.
     ///
     /// # Errors
     /// Returns a message that lists the valid values.
@@ -75,8 +78,11 @@ impl Switch {
         }
     }
 
-    /// Updates `pairs` to enable or disable the alarm according to `is_on`. `effective` returns an
-    /// attribute's current value, if it is known.
+    /// Turns an alarm on or off by editing `pairs`, the attribute values that an MQSC command will
+    /// set.
+    ///
+    /// Turning it off removes its threshold. Turning it on sets IBM MQ's default threshold, unless
+    /// the command or the queue already has one. `effective` looks up the queue's current value.
     pub(super) fn settle(
         &self,
         is_on: bool,
@@ -100,8 +106,9 @@ impl Switch {
         pairs.push((self.attribute.to_owned(), value.to_owned()));
     }
 
-    /// Returns the MQSC event switch and threshold that `DISPLAY` prints for an oncue alarm value.
-    /// For a disabled alarm, the threshold is IBM MQ's default.
+    /// Converts an oncue alarm value to the two things that MQSC `DISPLAY` prints: the on/off
+    /// parameter, such as `QDPHIEV(ENABLED)`, and the threshold. A disabled alarm shows IBM MQ's
+    /// default threshold.
     pub(super) fn shown<'a>(&self, value: &'a str) -> (String, &'a str)
     where
         'static: 'a,

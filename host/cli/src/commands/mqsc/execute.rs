@@ -48,8 +48,9 @@ impl Translated {
             .any(|told| told.outcome == Outcome::Refused)
     }
 
-    /// Enables or disables alarm thresholds according to the command's event switches, such as
-    /// `QDPHIEV`. `kept` supplies the current values of attributes that the command does not set.
+    /// Applies the command's on/off keywords for queue events, such as `QDPHIEV(ENABLED)`, by
+    /// setting or removing the matching alarm thresholds. `kept` is the existing definition, which
+    /// may already have a threshold.
     fn settle(&mut self, kept: Option<&HostDefinition>) {
         for (switch, is_on) in &self.switches {
             switch.settle(*is_on, &mut self.pairs, |name| {
@@ -242,8 +243,11 @@ impl<'a> Executor<'a> {
         Ok(report(format!("{whom} is deleted"), false))
     }
 
-    /// Looks up a definition on the host. Returns `None` if it does not exist. In a dry run,
-    /// returns `Some(None)` if an earlier command would have created it.
+    /// Looks up a definition on the host. There are three results:
+    ///
+    /// - `Some(Some(_))`: the definition exists.
+    /// - `Some(None)`: this is a dry run, and an earlier command would have created the definition.
+    /// - `None`: the definition does not exist.
     fn find(
         &self,
         what: ObjectKind,
@@ -262,9 +266,9 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// Splits a definition's operator-set attributes into two lists: the attributes that `REPLACE`
-/// resets, and the attributes that it keeps. Attributes that MQSC cannot set, such as a schedule,
-/// are kept.
+/// Works out what `DEFINE ... REPLACE` does to the attributes that an operator had set. Returns the
+/// attributes to reset, and the names of the attributes to keep. An attribute is kept if MQSC has
+/// no keyword for it, as with a schedule.
 fn resets(
     object: Object,
     replaced: Option<&HostDefinition>,
@@ -279,8 +283,9 @@ fn resets(
     (resets.collect(), spared)
 }
 
-/// Returns text for the command's report that lists the attributes preserved by `REPLACE`.
-/// Attributes that `LIKE` overwrote are not listed.
+/// Returns a note that lists the attributes left unchanged by `DEFINE ... REPLACE`, or an empty
+/// string if there are none. `spared` lists the candidates. Any that the command sets anyway (in
+/// `set`, through `LIKE`) are left out.
 fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     spared.retain(|name| set.iter().all(|(known, _)| known != name));
     if spared.is_empty() {

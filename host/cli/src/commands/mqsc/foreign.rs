@@ -1,6 +1,7 @@
 //! Lists the MQ object types that oncue does not support, with the alternative to each.
 
-/// The keywords of unsupported MQ object types, with the message for refusing them.
+/// The IBM MQ object types that oncue does not support. Each entry holds their MQSC keywords and
+/// the error message to show.
 const OBJECTS: &[(&[&str], &str)] = &[
     (
         &["QALIAS", "QA", "QREMOTE", "QR", "QMODEL", "QM"],

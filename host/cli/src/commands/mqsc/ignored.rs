@@ -100,7 +100,8 @@ pub(super) const PROCESS_IGNORED: &[(&str, &str)] = &[
     ("FORCE", "changes take effect immediately"),
 ];
 
-/// The MQ queue attributes that are ignored when empty and refused otherwise, with the reason.
+/// The IBM MQ queue attributes that oncue accepts only with an empty value, each with the reason
+/// why other values are refused.
 pub(super) const QUEUE_EMPTY_ONLY: &[(&str, &str)] = &[
     ("CLUSTER", "oncue has no clusters"),
     ("CLUSNL", "oncue has no clusters"),

@@ -72,8 +72,8 @@ pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<SourceCommand>>
     Some(commands)
 }
 
-/// Splits a script into lines and strips the artifacts of file transfers: any style of line ending,
-/// trailing padding, a final Ctrl-Z, and the byte order marks of concatenated files.
+/// Splits a script into lines, accepting any style of line ending. Also removes debris from file
+/// transfers: trailing spaces, z/OS sequence numbers, byte order marks and a final Ctrl-Z.
 fn lines(script: &str) -> impl Iterator<Item = &str> {
     let lines = script.trim_end_matches('\u{1a}').lines();
     lines

@@ -38,14 +38,14 @@ const MAX_SCRIPT: u64 = 64 << 20;
 /// The maximum number of commands in an MQSC script.
 const MAX_COMMANDS: usize = 500_000;
 
-/// The maximum number of bytes of a command that the JSON report includes. No valid command is
-/// longer.
+/// The length in bytes to which a command's text is truncated in the JSON report. Every valid
+/// command fits.
 const JSON_LENGTH: usize = parse::MAX_COMMAND;
 
 /// The space character in EBCDIC.
 const EBCDIC_BLANK: u8 = 0x40;
 
-/// The maximum number of characters of a command echoed in the text report.
+/// The length in characters to which a command's text is truncated in the text report.
 const SHOWN_LENGTH: usize = 90;
 
 /// The outcome for one attribute of an MQSC command.
@@ -54,7 +54,8 @@ enum Outcome {
     Accepted,
     Ignored,
     Refused,
-    /// The script omitted the attribute, and MQ's default was applied because scripts rely on it.
+    /// The script omitted this attribute, so IBM MQ's default value was used, as the script's
+    /// author would expect.
     Assumed,
 }
 
@@ -91,7 +92,8 @@ struct Report {
     /// A one-sentence summary of the result.
     sentence: String,
     refused: bool,
-    /// The MQ object type of the command, if oncue does not support that type.
+    /// The IBM MQ object type that the command refers to, such as `TOPIC`. Set only if oncue does
+    /// not support that type.
     foreign: Option<String>,
     /// The number of keywords that were not recognized.
     unknown: usize,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::Report;
 
-/// The number of unknown keywords and unparsable commands after which a script is abandoned.
+/// The limit on unknown keywords and unparsable commands in one MQSC script. When it is reached,
+/// the rest of the script is skipped.
 const MAX_UNKNOWN: usize = 1_000;
 
 /// The maximum number of refused commands whose line numbers are listed in the summary.
@@ -25,7 +26,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Counts the command that begins at `line`.
+    /// Adds one command's result to the totals. `line` is the line on which the command starts.
     pub(super) fn add(&mut self, line: usize, report: &Report) {
         if !report.refused {
             self.done += 1;

@@ -26,7 +26,7 @@ const TASKS: usize = 10;
 /// The state of the host at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct TopSnapshot {
-    /// The host's responses, for `-o json`.
+    /// The host's original JSON responses, which `-o json` prints.
     json: Value,
     status: StatusView,
     ledger: LedgerView,
@@ -105,7 +105,7 @@ impl TopSnapshot {
     }
 }
 
-/// The counters of a queue from which its message rates are computed.
+/// A queue's put count and depth at one moment. Two such samples give the queue's message rates.
 #[derive(Clone, Copy, Debug)]
 struct Flow {
     /// The number of messages put since the host started.
@@ -150,7 +150,8 @@ pub(super) struct View {
     pub(super) skipped: usize,
 }
 
-/// A rendered screen of `top`, and the total number of queues available for scrolling.
+/// One rendered screen of `oncue top`. `queues` is the length of the whole queue list, which limits
+/// how far the user can scroll.
 pub(super) struct Frame {
     pub(super) text: String,
     pub(super) queues: usize,
@@ -163,7 +164,7 @@ struct TopRow<'a> {
     rates: Option<Rates>,
 }
 
-/// Draws a frame of at most `height` lines.
+/// Renders one screen of `oncue top`, at most `height` lines tall.
 pub(super) fn draw(
     snapshot: &TopSnapshot,
     before: Option<&TopSnapshot>,

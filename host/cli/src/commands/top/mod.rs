@@ -22,7 +22,8 @@ use frame::{TopSnapshot, View, draw};
 /// The minimum refresh interval in milliseconds. Each refresh sends five requests to the host.
 const MIN_INTERVAL: u64 = 200;
 
-/// The frame height that is used when the output is not a terminal.
+/// The screen height to assume when the output is not a terminal. It is large enough to list every
+/// queue.
 const UNBOUNDED: usize = 100_000;
 
 /// The key legend on the last line of the screen.
