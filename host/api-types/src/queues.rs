@@ -162,8 +162,8 @@ api_types! {
         pub sentence: String,
         /// Every condition of the trigger rule with its current value, in evaluation order.
         pub conditions: Vec<ConditionView>,
-        /// The path that the queue's last trigger took, as step numbers of the trigger flowchart in
-        /// the documentation.
+        /// The path that the queue's last trigger took, as step numbers of the trigger flowchart
+        /// that the console draws.
         pub last_trace: Vec<u8>,
         /// The time at which the trigger last fired.
         pub last_fired: Option<Timestamp> as Option<u64>,
