@@ -56,12 +56,13 @@ struct GroupRow {
     last: String,
     detail: String,
     address: String,
-    /// The URL that lists all dead letters from this group's source queue.
+    /// The URL of the page that lists all dead letters from the same source queue as this row.
     origin: String,
     is_chosen: bool,
 }
 
-/// A selection of dead letters by dead-letter queue, source queue and failure reason.
+/// The filter of the dead letters page. It selects dead letters by the queue that holds them, the
+/// queue that they came from, and the reason that they failed.
 #[derive(Clone, Debug)]
 struct DeadLetterQuery {
     queue: QueueName,
@@ -133,7 +134,8 @@ impl DeadLetterQuery {
         address(path, &fields)
     }
 
-    /// Returns the URL for this selection at `path`, starting from `cursor`.
+    /// Returns a URL that consists of `path`, this filter as query parameters, and the pagination
+    /// `cursor`.
     fn here(&self, path: &str, cursor: &str) -> String {
         let from = self.from.as_ref().map(QueueName::as_str);
         self.address(
@@ -179,7 +181,8 @@ struct DeadLettersPage {
     detail: String,
     is_all: bool,
     cause: Option<u64>,
-    /// A group that has received new dead letters since the caller's redrive.
+    /// A group of dead letters that has grown since the user's last redrive, if there is one. This
+    /// suggests that the redriven messages are failing again.
     again: Option<GroupRow>,
     more_groups: usize,
     groups: Vec<GroupRow>,
@@ -350,10 +353,10 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     format!("{letters} {what}.{stayed}{skipped}{plugins}")
 }
 
-/// Returns the URL of the page that shows the result of a redrive or discard.
+/// Returns the URL to redirect to after a redrive or discard.
 ///
-/// That is the dead letters page with the form's filter, if the caller may open it. It needs more
-/// rights than the action does, so other callers go to the queue's page or to the overview.
+/// This is normally the dead letters page, with the form's filter. A caller may be allowed to
+/// redrive but not to view that page. Such a caller is sent to the queue's page or to the overview.
 fn page_after(viewer: &Viewer, form: &Form) -> String {
     let may_list = viewer.may_open(Operation::BrowseDeadLetters);
     match DeadLetterQuery::of(form) {

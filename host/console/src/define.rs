@@ -132,7 +132,8 @@ impl Draft {
         })
     }
 
-    /// Returns the operator-set attributes after the form's edits. Unedited attributes are kept.
+    /// Applies the form's edits to the queue attributes that operators have set, and returns the
+    /// result. Attributes that the user did not edit keep their values.
     fn layer(&self) -> Result<QueuePatch, Vec<Fault>> {
         let known = self.known.as_ref();
         let mut kept = known.map(operator_values).unwrap_or_default();
@@ -167,7 +168,8 @@ impl Draft {
         Ok(layer)
     }
 
-    /// Runs the dry run and stores the resulting changes in the form for display.
+    /// Computes the changes that the form would make, without applying them, and stores them for
+    /// the preview.
     async fn dry_run(
         &mut self,
         viewer: &Viewer,

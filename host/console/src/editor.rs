@@ -12,8 +12,8 @@ use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
 
-/// The maximum number of bytes read from a form field. Every valid value is shorter, so a truncated
-/// value is always rejected.
+/// The maximum number of bytes read from a form field. Longer input is truncated. No valid value is
+/// this long, so truncated input always fails validation.
 const MAX_FIELD: usize = 256 << 10;
 
 #[derive(Debug, Default)]
@@ -27,7 +27,8 @@ pub(super) struct Field {
     pub(super) placeholder: String,
     pub(super) choices: Vec<&'static str>,
     pub(super) has_lines: bool,
-    /// Whether the field is placed in the collapsed section while it is empty.
+    /// Whether the field is rarely used. While such a field is empty, the form hides it in a
+    /// collapsed section.
     pub(super) is_rare: bool,
     pub(super) is_fixed: bool,
 }
@@ -43,9 +44,10 @@ fn digest_of(text: &str) -> String {
 }
 
 impl Field {
-    /// Creates a field from the submitted form. A field that the user did not edit takes the
-    /// current value `was`, so that the form does not undo changes made by others while it was
-    /// open.
+    /// Creates a field from the submitted form. `was` is the value currently in effect.
+    ///
+    /// If the user did not edit the field, it takes the value `was`. Submitting the form therefore
+    /// does not undo a change that someone else made while the form was open.
     pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
         let sent = form.all(name).next();
         let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
@@ -68,7 +70,7 @@ impl Field {
         self.typed.as_deref().unwrap_or(&self.was)
     }
 
-    /// Returns the text as the form shows it.
+    /// Returns the field's text for display, with control characters replaced by visible marks.
     fn shown(&self) -> String {
         mark_field(self.text(), &self.was)
     }
@@ -104,7 +106,8 @@ pub(super) struct Editor {
     pub(super) runs: Vec<ScheduledRun>,
     pub(super) changes: Option<Vec<Change>>,
     faults: Vec<String>,
-    /// The dotted attribute paths of the values that failed validation.
+    /// The names of the attributes that failed validation. A nested attribute is written as a
+    /// dotted path, such as `schedule.cron`.
     faulty: Vec<String>,
 }
 

@@ -31,7 +31,7 @@ struct FindPage {
     frame: Frame,
     text: String,
     hits: Vec<Hit>,
-    /// The address of a search for the same text in the messages of all queues.
+    /// The URL of a page that searches the messages of all queues for the same text.
     in_messages: Option<String>,
 }
 

@@ -177,8 +177,8 @@ const EDGES: [(Step, Step, &str); 14] = [
     (Step::DecrementPending, Step::ClearIndicator, ""),
 ];
 
-/// The arrows that skip the remaining steps when a task start is held back, as (source step, height
-/// above the row).
+/// The flowchart arrows that bypass the "start the task" box, for when a task cannot be started.
+/// Each entry is the step that the arrow leaves, and how far the arrow rises above the boxes.
 const HELD: [(Step, i32); 2] = [(Step::FindProcess, 14), (Step::FindVersion, 8)];
 
 /// Builds the flowchart and highlights the steps whose numbers are in `trace`.

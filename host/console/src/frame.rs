@@ -13,7 +13,8 @@ use super::{assets, format};
 /// The query parameter that holds the id of the notice to show.
 pub(super) const NOTE: &str = "note";
 
-/// The entries of the navigation bar, as (URL path, label, operation the caller must be allowed).
+/// The entries of the navigation bar, as (URL path, label, operation). An entry is shown only to
+/// callers who may perform its operation.
 const SECTIONS: &[(&str, &str, Operation)] = &[
     ("/", "Overview", Operation::ListQueues),
     ("/queues", "Queues", Operation::ListQueues),
@@ -111,7 +112,8 @@ impl Frame {
         Ok(Self::with(viewer, section, params, status.as_ref()))
     }
 
-    /// Creates the layout from a status that was already fetched, or without a status.
+    /// Creates the page layout without fetching the host's status. The page header shows `status`,
+    /// if it is given.
     pub(super) fn with(
         viewer: &Viewer,
         section: &'static str,
@@ -166,7 +168,8 @@ impl Frame {
         self.sections.is_empty()
     }
 
-    /// Returns the navigation entries as (URL path, label, is current, count to show beside it).
+    /// Returns the entries of the navigation bar. Each has a URL path, a label, a flag that marks
+    /// the current page, and an optional count to show as a badge.
     pub(super) fn sections(&self) -> Vec<(&'static str, &'static str, bool, Option<String>)> {
         let badge = |address| {
             let count = match address {

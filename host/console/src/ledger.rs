@@ -40,7 +40,8 @@ struct Process {
     slots: u64,
     memory: String,
     fuel: String,
-    /// The fuel that the process's running tasks have used so far.
+    /// The fuel (Wasmtime's measure of executed instructions) that this handler's running tasks
+    /// have used so far.
     burning: String,
     done: String,
     tasks: u64,

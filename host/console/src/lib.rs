@@ -88,7 +88,7 @@ use oncue_service::{Service, Session};
 
 use self::state::ConsoleState;
 
-/// Returns the console, for [`oncue_server::ServerOptions::pages`].
+/// Creates the web console. Pass it to the HTTP server in [`oncue_server::ServerOptions::pages`].
 #[must_use]
 pub fn pages() -> Arc<dyn Pages> {
     Arc::new(Console::default())

@@ -17,7 +17,8 @@ use super::params::Params;
 use super::queues::ago;
 use super::viewer::Viewer;
 
-/// A message's lineage, flattened for rendering as nested HTML lists.
+/// A message's lineage (the tree of messages that caused it or that it caused), flattened for
+/// rendering as nested HTML lists.
 pub(super) struct Drawing {
     pub(super) nodes: Vec<Node>,
     pub(super) truncated: bool,
@@ -42,7 +43,8 @@ pub(super) struct Node {
 }
 
 impl Drawing {
-    /// Loads the lineage of a message, limited to the queues that the caller may browse.
+    /// Loads the tree of messages that caused message `id` or were caused by it. Only queues that
+    /// the caller may browse are included.
     pub(super) async fn of(viewer: &Viewer, id: MessageId) -> Result<Self, PageError> {
         let lineage = viewer.messages().lineage(id).await?;
         let now = viewer.now();
@@ -118,7 +120,8 @@ struct GonePage {
     lineage: Drawing,
 }
 
-/// Redirects to a message's page, or renders its recorded lineage if it has left its queue.
+/// Redirects to a message's page. If the message is no longer on any queue, renders its recorded
+/// history and related messages instead.
 pub(super) async fn find(
     viewer: Viewer,
     id: Result<IdPath, Problem>,

@@ -17,8 +17,8 @@ use super::viewer::Viewer;
 /// The minimum interval between two events sent to a page.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of polls without a change after which an event is sent anyway, so that the ages shown
-/// on the page stay current.
+/// The number of polls without a change after which the page is told to refresh anyway. This keeps
+/// relative times such as "5 s ago" up to date.
 const MAX_QUIET_POLLS: u32 = 5;
 
 /// Opens the server-sent event stream for a page.

@@ -76,14 +76,15 @@ impl DeadLetterDetails {
     }
 }
 
-/// Returns the reason code of a dead letter. If the message reached its backout threshold, this is
-/// the outcome of its last attempt.
+/// Returns the code that explains why a message became a dead letter. If the message used up all
+/// its attempts, the code is the outcome of its last attempt.
 fn reason_of(record: &DeadLetter) -> &'static str {
     let (reason, outcome) = record.reason.words();
     outcome.unwrap_or(reason)
 }
 
-/// Returns "expired", "resent" or both if the dead letter has these flags. A redrive skips it then.
+/// Returns a label that says whether the dead letter has expired, was already resent, or both.
+/// Returns `None` if neither applies. A redrive skips dead letters that have such a label.
 fn marks(record: &DeadLetter) -> Option<String> {
     let marks = match (record.expired, record.resent) {
         (true, true) => "expired and resent",

@@ -60,8 +60,10 @@ pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static 
 }
 
 /// Parses the field name and file name from a header such as `form-data; name="a"; filename="b"`.
-/// `multer` is not used for this because it treats backslashes as escapes, which browsers do not,
-/// and would then mistake a file for a text field.
+///
+/// The `multer` crate's parser is not used here. It treats a backslash as an escape character, but
+/// browsers send backslashes unescaped. `multer` could therefore miss the file name and mistake a
+/// file for a text field.
 fn names(headers: &HeaderMap) -> Option<(String, Option<String>)> {
     let sizes = headers
         .iter()

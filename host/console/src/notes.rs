@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 
 use super::page::PageError;
 
-/// The success message or error of an action. An error is rendered only when it is displayed,
-/// because its text depends on the reader's permissions.
+/// The success message or the error of a form action. The error is not converted to text until a
+/// page displays it, because the text depends on the viewing user's permissions.
 type ActionResult = Result<String, PageError>;
 
 /// The maximum number of stored notices. The oldest is dropped when the limit is reached.

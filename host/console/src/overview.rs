@@ -21,7 +21,8 @@ use super::viewer::Viewer;
 /// The maximum number of rows in each section of the overview page.
 const ROWS: usize = 10;
 
-/// The number of failed tasks listed. It is small because failing queues are already listed above.
+/// The number of failed tasks that the overview page lists. The list is short because the page
+/// already has a section for failing queues.
 const FAILED_ROWS: usize = 5;
 
 /// A plugin that is not in the `ready` state.
@@ -87,8 +88,10 @@ struct HostSummary {
 }
 
 impl HostSummary {
-    /// Collects the host-wide figures. Alarms that only repeat an entry of `troubled`, the queues
-    /// listed under "Needs attention", are left out.
+    /// Collects the host-wide figures and alarms for the overview page.
+    ///
+    /// `troubled` holds the queues that the page lists under "Needs attention". Alarms that would
+    /// only repeat that section are left out.
     async fn of(
         viewer: &Viewer,
         status: &StatusView,

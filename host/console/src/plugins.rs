@@ -54,7 +54,8 @@ struct PluginRow {
     fuel: String,
     grants: String,
     failures: Option<Failures>,
-    /// The condition that the next version must meet to be promoted, if a rollout is in progress.
+    /// While a new version of the plugin is being rolled out, describes what must happen before it
+    /// replaces the current version.
     next_waits_for: Option<String>,
 }
 
@@ -118,7 +119,8 @@ impl PluginRow {
     }
 }
 
-/// Returns a one-line summary of the grants of a process definition.
+/// Returns a one-line summary of what a handler is permitted to access: queues, HTTP hosts and
+/// environment variables.
 fn grants(process: &ProcessView) -> String {
     let grants = &process.attributes.grants;
     let mut parts = Vec::new();
@@ -149,7 +151,8 @@ struct PluginsPage {
     others: Vec<PluginRow>,
 }
 
-/// Renders the list of plugins and of process definitions that have no plugin of the same name.
+/// Renders the plugins page. It lists all plugins, followed by the process definitions that do not
+/// belong to a plugin.
 pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     let (plugins, _) = viewer.plugins().list(None, usize::MAX).await?;
     let processes = viewer.processes().list(None, usize::MAX).await?;
@@ -190,8 +193,9 @@ struct PluginPage {
     row: PluginRow,
     is_plugin: bool,
     rollout: Option<super::rollout::Panel>,
-    /// Identifies the versions displayed, so that a rollback from a stale page is rejected. See
-    /// [`versions_of`].
+    /// A string that identifies the plugin versions shown on the page; see [`versions_of`]. The
+    /// rollback form submits it, so that the rollback is rejected if the versions have changed
+    /// since.
     versions: String,
     file: String,
     digest: Option<String>,
@@ -205,7 +209,8 @@ struct PluginPage {
     tasks: Vec<TaskRow>,
 }
 
-/// Converts an error with the "not found" code `absent` into `Ok(None)`.
+/// Converts a lookup's result into an `Option`. An error whose code equals `absent` means "not
+/// found" and becomes `Ok(None)`.
 fn optional<T>(answer: Result<T, ApiError>, absent: Code) -> Result<Option<T>, ApiError> {
     match answer {
         Ok(found) => Ok(Some(found)),
@@ -286,7 +291,8 @@ async fn tasks_of(
     Ok(found)
 }
 
-/// Rolls a plugin back, provided that its versions are still those that the page showed.
+/// Rolls a plugin back to its previous version. Fails if the plugin's versions have changed since
+/// the page was rendered.
 pub(super) async fn roll_back(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,

@@ -29,10 +29,11 @@ use super::viewer::{AllowedActions, Viewer};
 /// The number of recent tasks shown on the queue page.
 const TASKS: usize = 5;
 
-/// The number of messages from the head of the queue shown on the queue page.
+/// The number of messages that the queue page shows from the front of the queue.
 const MESSAGES: usize = 5;
 
-/// The reason code of a queue that has no trigger, because applications read it.
+/// The reason code reported for a queue that has no trigger. Applications get messages from such a
+/// queue directly.
 const NO_TRIGGER: &str = "trigger-type-none";
 
 /// A condition that must be met for the trigger to start a task, formatted for display.
@@ -51,8 +52,11 @@ struct Condition {
 }
 
 impl Condition {
-    /// Formats a condition, given the `reason` code for which the trigger does not fire. Only the
-    /// deciding condition is highlighted, because other unmet conditions were never evaluated.
+    /// Formats one trigger condition for display. `reason` is the code that explains why the
+    /// trigger is not firing.
+    ///
+    /// Of the unmet conditions, only the one that stopped the trigger is highlighted, because the
+    /// trigger never got as far as the others.
     fn of(view: ConditionView, reason: Option<&str>) -> Self {
         let decides = view.decides && !view.holds;
         Self {
@@ -101,8 +105,10 @@ fn label(name: &str) -> String {
     label.to_owned()
 }
 
-/// Returns the text that explains the trigger's status. An empty queue is described as idle, and a
-/// queue without a trigger as read directly by applications, because neither case is a problem.
+/// Returns the sentence that explains the trigger's status on the queue page.
+///
+/// An empty queue and a queue without a trigger are both normal, so they get a neutral sentence
+/// instead of the usual explanation of why no task starts.
 fn sentence_of(explained: &Explanation) -> String {
     let queue = &explained.queue;
     match explained.reason {
@@ -153,8 +159,8 @@ struct QueuePage {
     process: Option<String>,
     badge: TriggerBadge,
     failures: Option<Failures>,
-    /// The time of the next scheduled put, in Unix milliseconds and as text in the schedule's time
-    /// zone.
+    /// The time of the next scheduled put, given twice: as Unix milliseconds, and as text in the
+    /// schedule's time zone.
     next_run: Option<(u64, String)>,
     control: &'static str,
     is_on: bool,
@@ -175,8 +181,8 @@ struct QueuePage {
     has_retries: bool,
     /// A sentence that says which queue manager hosts the queue, if the `home` attribute is set.
     home: Option<String>,
-    /// Whether another queue manager hosts the queue, so the local depth and trigger do not
-    /// describe it.
+    /// Whether another queue manager stores this queue's messages. If so, the local depth and
+    /// trigger status are not meaningful.
     is_away: bool,
     is_transmission: bool,
     /// The channel that sends this transmission queue's messages, if the caller may see it.
@@ -320,7 +326,8 @@ fn about(
     }
 }
 
-/// Appends the "task ended" step to the last trigger's trace if its task is no longer running.
+/// Completes the list of flowchart steps that the last trigger went through. If that trigger
+/// started a task and no task is `running` any more, appends the final "task ended" step.
 fn ended(mut trace: Vec<u8>, running: u32) -> Vec<u8> {
     if trace.last() == Some(&Step::DecrementPending.number()) && running == 0 {
         trace.push(Step::ClearIndicator.number());

@@ -20,8 +20,8 @@ pub(super) struct OnQueue {
     pub(super) viewer: Viewer,
     pub(super) queue: QueueName,
     pub(super) form: Arc<Form>,
-    /// The request body, kept so that the form still counts against the memory limit for request
-    /// bodies.
+    /// The raw request body. Holding it keeps the form's size counted against the server's memory
+    /// limit for request bodies.
     pub(super) payload: Payload,
 }
 
@@ -134,7 +134,8 @@ pub(super) async fn clear(it: OnQueue) -> Response {
     it.back(done.map(notice))
 }
 
-/// Makes a parked or delayed message available immediately.
+/// Makes a message available for delivery immediately. The message may be delayed, or parked (set
+/// aside after failing).
 pub(super) async fn release(
     id: Result<IdPath, Problem>,
     it: OnQueue,

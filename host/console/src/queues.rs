@@ -83,8 +83,8 @@ impl TriggerBadge {
     }
 }
 
-/// Returns whether a reason for not triggering only means that tasks are already handling the
-/// queue.
+/// Returns whether this reason for not starting a task is normal for a queue that running tasks are
+/// already working on.
 fn is_busy(reason: &str) -> bool {
     matches!(
         reason,
@@ -92,7 +92,8 @@ fn is_busy(reason: &str) -> bool {
     )
 }
 
-/// Returns the CSS class that shows the severity of a reason for not triggering.
+/// Returns the CSS class for a badge that says why a queue starts no task. The class reflects how
+/// serious `reason` is.
 pub(super) fn tone_of(reason: &str) -> &'static str {
     match reason {
         "no-process"

@@ -94,7 +94,8 @@ impl Point {
     }
 }
 
-/// The recent samples of one queue at both resolutions, oldest first.
+/// The recent activity samples of one queue, for the ten-minute chart and for the 24-hour chart.
+/// Both lists are ordered oldest first.
 #[derive(Debug, Default)]
 struct Series {
     minutes: VecDeque<Point>,
@@ -224,8 +225,11 @@ impl Rates {
     }
 }
 
-/// Computes a queue's activity since the counters `before`. Any growth in depth counts as messages
-/// put, and the number that left is derived from the puts and the change in depth.
+/// Computes a queue's activity between two samples. `before` holds the earlier sample's puts,
+/// failed attempts and depth.
+///
+/// The number of puts is taken to be at least the growth in depth. The number of messages that left
+/// the queue is the number of puts minus the change in depth.
 fn between(before: (u64, u64, u64), flow: &QueueFlow, time: Timestamp, span: u64) -> Point {
     let (puts, failed, depth) = before;
     let grown = flow.depth.saturating_sub(depth);

@@ -199,8 +199,10 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
     Ok(edit)
 }
 
-/// Returns the typed body, or `None` if it equals the original. Browsers submit line endings as CR
-/// LF, so they are converted back to the original's style.
+/// Returns the message body that the user typed, or `None` if it equals the original body.
+///
+/// Browsers submit every line ending as CR LF, so line endings are converted back to the style that
+/// the original uses.
 fn changed_body(typed: &str, original: &str) -> Option<Bytes> {
     let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
     let line_end = ["\r\n", "\r"]

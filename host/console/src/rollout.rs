@@ -46,7 +46,8 @@ fn per_call(version: &VersionView, sum: u64) -> f64 {
     sum as f64 / (version.handled + version.failed).max(1) as f64
 }
 
-/// Promotes the next version of a plugin, provided that it is still the one that the page showed.
+/// Completes a rollout, so that the plugin's new version handles all messages. Fails if the new
+/// version is no longer the one that the page showed.
 pub(super) async fn promote(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,

@@ -20,7 +20,8 @@ pub(crate) const LOGIN: &str = "/login";
 /// The maximum length in bytes of the path to redirect to after login.
 const MAX_NEXT: usize = 1_000;
 
-/// The maximum size of a login form in bytes. It fits the tokens and a fully escaped redirect path.
+/// The maximum size of a submitted login form, in bytes. This leaves room for the access token, the
+/// CSRF token and a percent-encoded redirect path.
 const MAX_FORM: usize = 4 << 10;
 
 pub(super) async fn show(session: Session) -> impl IntoResponse {

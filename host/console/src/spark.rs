@@ -108,8 +108,8 @@ fn line(
     path
 }
 
-/// Encodes the samples for the chart script as JSON arrays: times in seconds, three rates, and
-/// depths.
+/// Encodes the samples as JSON for the script that draws the chart. There are five arrays: times in
+/// seconds, put rates, removal rates, failure rates and queue depths.
 fn columns(points: &[Point]) -> String {
     let list = |value: &dyn Fn(&Point) -> String| {
         let values: Vec<String> = points.iter().map(value).collect();

@@ -163,7 +163,7 @@ impl Draft {
         }
     }
 
-    /// Runs the dry run and stores the resulting changes in the form for display.
+    /// Validates the form without saving the token, and stores the list of changes for the preview.
     fn dry_run(&mut self, viewer: &Viewer) -> Result<NewToken, PageError> {
         let wanted = self
             .wanted()

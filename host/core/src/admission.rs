@@ -18,16 +18,18 @@ mod resources;
 
 pub use resources::{Demand, RefusalCounts, Resources, Shortage};
 
-/// Milliseconds that a queue waits for resources before freed capacity is set aside for it.
+/// How long a queue may wait for resources, in milliseconds, before it counts as starved. Resources
+/// that become free are then set aside for that queue.
 pub const STARVED_AFTER: Millis = 1_000;
 
-/// The resources reserved for one task. Return it with [`Ledger::give_back`]; do not drop it.
+/// A reservation of resources for one task. Release it with [`Ledger::give_back`]; dropping it is a
+/// bug.
 #[derive(Debug)]
 #[must_use = "a grant must be returned to the ledger, or its resources stay reserved"]
 pub struct Grant {
     id: u64,
     demand: Demand,
-    /// Whether the queue had no other task when this grant was made.
+    /// Whether this reservation was made for a queue that had no other running task.
     is_first: bool,
     returned: bool,
 }
@@ -68,20 +70,21 @@ struct WaitingQueue {
 pub struct Ledger {
     capacity: Resources,
     in_use: Resources,
-    /// The resources that each grant holds. A slot or fuel that a waiting task has released is not
-    /// included.
+    /// The resources that each reservation currently holds, by reservation id. A task that waits
+    /// for a reply may release some resources temporarily, and those are not included.
     grants: BTreeMap<u64, Resources>,
-    /// The maximum number of grants, including those of waiting tasks that have released their
-    /// slot. `None` means that the sandbox has no instance limit.
+    /// The maximum number of WebAssembly instances that can exist at once, or `None` if there is no
+    /// limit. Every reservation needs one instance, even while its task is suspended.
     instances: Option<u32>,
     next_id: u64,
     headroom: Option<u64>,
     refused: RefusalCounts,
     waiting: BTreeMap<QueueName, WaitingQueue>,
-    /// Queues waiting for a slot or memory, longest wait first.
+    /// The queues that are waiting for memory or for a task slot (permission to run one more
+    /// concurrent task), ordered by when they began to wait.
     longest: BTreeSet<(Timestamp, QueueName)>,
-    /// Queues waiting for fuel, longest wait first. Each already runs a task, so no capacity is set
-    /// aside for them.
+    /// The queues that are waiting for fuel (a budget of WebAssembly instructions), ordered by when
+    /// they began to wait. Each already has a running task, so none of them counts as starved.
     short_of_fuel: BTreeSet<(Timestamp, QueueName)>,
 }
 
@@ -95,18 +98,24 @@ impl Ledger {
         }
     }
 
-    /// Limits the number of grants to the sandbox's instance limit. A waiting task releases its
-    /// slot but keeps its sandbox instance, so a free slot does not imply a free instance.
+    /// Limits the number of reservations to the number of WebAssembly instances that the sandbox
+    /// can hold.
+    ///
+    /// The limit on running tasks does not ensure this. A task that waits for a reply stops
+    /// counting as running, but it keeps its instance.
     #[must_use]
     pub fn with_instances(self, instances: Option<u32>) -> Self {
         Self { instances, ..self }
     }
 
-    /// Reserves a slot, memory and fuel for a queue's next task, all or nothing. A refused queue is
-    /// recorded as waiting until it gets a grant or is [forgotten](Self::forget).
+    /// Reserves a task slot, memory and fuel for a queue's next task. Either all three are reserved
+    /// or none is.
+    ///
+    /// On failure, the queue joins the waiting list. It stays there until a reservation succeeds or
+    /// [`Self::forget`] is called.
     ///
     /// # Errors
-    /// Returns the first resource that is short.
+    /// Returns the first resource that is insufficient.
     pub fn reserve(
         &mut self,
         queue: &QueueName,
@@ -151,10 +160,11 @@ impl Ledger {
         })
     }
 
-    /// Resizes a grant to a new demand, all or nothing. The grant's current amounts count as free.
+    /// Changes an existing reservation to the memory and fuel in `demand`. The resources that it
+    /// already holds count as available for the change.
     ///
     /// # Errors
-    /// Returns the unchanged grant and the first resource that is short.
+    /// Returns the unchanged reservation and the first resource that is insufficient.
     pub fn exchange(
         &mut self,
         queue: &QueueName,
@@ -188,15 +198,17 @@ impl Ledger {
         self.in_use = self.in_use.less(own.unwrap_or_default());
     }
 
-    /// Releases the slot of a task that is waiting for a reply. The task keeps its memory and fuel.
+    /// Lets another task run while this task waits for a reply, by releasing this task's
+    /// concurrency slot. The task keeps its reserved memory and fuel.
     pub fn lend_slot(&mut self, grant: &Grant) {
         self.set_slots(grant, 0);
     }
 
-    /// Reacquires the slot of a task whose reply has arrived, even from capacity that is set aside.
+    /// Reacquires a concurrency slot for a task that released its slot to wait for a reply. The
+    /// task may take a slot that was set aside for a starved queue.
     ///
     /// # Errors
-    /// Fails if no slot is free. Call it again when one is released.
+    /// Fails if no slot is free. Try again when a slot is released.
     pub fn retake_slot(&mut self, grant: &Grant) -> Result<(), Shortage> {
         let held = self.holding(grant).slots > 0;
         if !held && self.free().slots == 0 {
@@ -219,8 +231,9 @@ impl Ledger {
         }
     }
 
-    /// Releases a waiting task's fuel, or restores it when the task resumes. Restoring always
-    /// succeeds, even if it exceeds the capacity.
+    /// Releases a task's reserved fuel while the task waits (`is_lent`), or reserves it again when
+    /// the task resumes. Reserving it again always succeeds, even if the total then exceeds the
+    /// capacity.
     pub fn lend_fuel(&mut self, grant: &Grant, is_lent: bool) {
         if let Some(own) = self.grants.get_mut(&grant.id) {
             let others = self.in_use.fuel.saturating_sub(own.fuel);
@@ -229,7 +242,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the resources that a grant holds, excluding those released while its task waits.
+    /// Returns the resources that a reservation currently holds. Resources that its task has
+    /// temporarily released are not included.
     #[must_use]
     pub fn holding(&self, grant: &Grant) -> Resources {
         self.grants.get(&grant.id).copied().unwrap_or_default()
@@ -265,8 +279,10 @@ impl Ledger {
         }
     }
 
-    /// Returns the shortage that would refuse a reservation now, without reserving anything. Set
-    /// `is_first` if the queue has no task, as for [`Self::reserve_first`].
+    /// Checks whether a reservation would succeed now, without making it. Returns the resource that
+    /// is insufficient, or `None` if it would succeed.
+    ///
+    /// Set `is_first` if the queue has no running task; see [`Self::reserve_first`].
     #[must_use]
     pub fn lacks(
         &self,
@@ -284,8 +300,9 @@ impl Ledger {
         )
     }
 
-    /// Adds a queue to this ledger's waiting list after another machine refused its reservation.
-    /// This ledger's refusal counts do not change.
+    /// Puts a queue on this machine's waiting list if this machine lacks the resources for its
+    /// task. Use it after another machine has refused the task. The refusal is not counted again
+    /// here.
     pub fn line_up(&mut self, queue: &QueueName, demand: Demand, is_first: bool, now: Timestamp) {
         match self.lacks(queue, demand, is_first, now) {
             None | Some(Shortage::Headroom { .. }) => self.forget(queue),
@@ -373,10 +390,11 @@ impl Ledger {
         }
     }
 
-    /// Returns the starved queue and its demand. Freed capacity is set aside for that queue.
+    /// Returns the starved queue, if there is one, and the resources that it needs. Resources that
+    /// become free are set aside for that queue.
     ///
-    /// The queue that has waited longest is starved once it has waited more than [`STARVED_AFTER`],
-    /// provided that its demand fits the total capacity.
+    /// The starved queue is the one that has waited longest, provided that it has waited more than
+    /// [`STARVED_AFTER`]. Queues that need more than the total capacity are ignored.
     #[must_use]
     pub fn starved(&self, now: Timestamp) -> Option<(&QueueName, Demand)> {
         // A demand can exceed the capacity only if the capacity was lowered. Skip such queues.
@@ -387,9 +405,10 @@ impl Ledger {
             .find(|(_, demand)| self.could_ever(*demand).is_ok())
     }
 
-    /// Returns the queues that are waiting for resources, longest wait first. Evaluate their
-    /// triggers when capacity is freed. While any queue waits, running tasks end after their time
-    /// slice.
+    /// Returns the queues that are waiting for resources, longest wait first.
+    ///
+    /// When resources become free, the caller should try again to start tasks for these queues.
+    /// While any queue is waiting, running tasks stop at the end of their time slice to make room.
     pub fn waiting(&self) -> impl Iterator<Item = &QueueName> {
         self.longest
             .iter()
@@ -459,13 +478,14 @@ impl Ledger {
         self.in_use
     }
 
-    /// Returns the unreserved resources, including those set aside for a starved queue.
+    /// Returns the resources that no task has reserved. This includes resources that are being held
+    /// back for the queue that has waited longest.
     #[must_use]
     pub fn free(&self) -> Resources {
         self.capacity.less(self.in_use)
     }
 
-    /// Returns the number of outstanding grants, normally one per running task.
+    /// Returns the number of active resource reservations, normally one per running task.
     #[must_use]
     pub fn grants(&self) -> usize {
         self.grants.len()

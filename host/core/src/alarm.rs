@@ -20,15 +20,16 @@ pub mod progress;
 
 pub use list::Alarm;
 
-/// Milliseconds that an error may block task starts before an alarm is raised. The delay hides
-/// brief errors while a plugin is being replaced.
+/// How long an error may prevent tasks from starting before an alarm is raised, in milliseconds.
+/// The delay avoids alarms for brief errors while a plugin is being replaced.
 pub const ERROR_GRACE: Millis = 10_000;
 
 /// Milliseconds that a queue may wait for a worker before an alarm is raised. The delay lets a
 /// worker restart.
 const WORKER_GRACE: Millis = 30_000;
 
-/// The default percentage of `max-depth` at which the `queue-full` alarm clears.
+/// The queue depth at which the `queue-full` alarm clears, as a percentage of `max-depth`. It
+/// applies if the queue does not set `alarm-depth-high`.
 const FULL_AGAIN: u64 = 80;
 
 /// The result of evaluating one alarm.
@@ -52,8 +53,10 @@ pub struct Change {
 }
 
 impl Change {
-    /// Returns how an alarm has changed. `was` says whether the alarm was raised before. `raised`
-    /// is its description if it is raised now.
+    /// Compares an alarm's old and new state. `was` says whether the alarm was raised before.
+    /// `raised` holds the alarm's description if it is raised now.
+    ///
+    /// Returns `None` if the alarm was not raised at either time.
     #[must_use]
     pub fn between(alarm: Alarm, was: bool, raised: Option<String>) -> Option<Self> {
         let news = match (raised, was) {
@@ -80,17 +83,18 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     raised: u16,
-    /// Whether the queue had waiting messages at host startup whose age has not yet been added to
-    /// `carried`.
+    /// Whether the queue's waiting messages may date from before the host started, and their
+    /// earlier waiting time has not yet been recorded in `carried`.
     inherited: bool,
-    /// Seconds that messages had waited before the host started. Set once the queue is found to be
-    /// stuck.
+    /// How many seconds the queue's oldest message had already waited when the host started. It
+    /// stays zero unless the queue needs an operator to get tasks started.
     carried: u32,
-    /// The host's uptime ([`Now::ran`]) when a message was last taken or the queue was last seen
-    /// without eligible messages. Zero before the first alarm check.
+    /// When the queue last made progress, as host uptime ([`Now::ran`]). Progress means that a
+    /// message was taken, or that no message was waiting. The value is zero before the first alarm
+    /// check.
     got: Millis,
-    /// The number of commits that had removed messages from the queue when this state was last
-    /// updated.
+    /// The last seen value of the counter of commits that removed messages from the queue. A
+    /// different value shows that a message has been taken since.
     removals: u64,
 }
 
@@ -98,19 +102,23 @@ pub struct Watch {
 #[derive(Clone, Copy, Debug)]
 pub struct AlarmInput<'a> {
     pub queue: &'a QueueName,
-    /// The queue's state, as the trigger rule sees it.
+    /// The queue's attributes, message counts and task state.
     pub facts: Facts<'a>,
     /// The put time of the oldest eligible message. Needed only if [`Watch::wants_oldest`] is true.
     pub oldest: Option<Timestamp>,
     /// Whether a put was refused because the queue was full, since the last check.
     pub refused: bool,
-    /// The reason why the queue's process could not be started now, even if no start was attempted.
+    /// The reason why the queue's handler cannot be started, if there is one. It is set even if
+    /// nothing has tried to start the handler.
     pub unserved: Option<&'a HoldReason>,
 }
 
 impl Watch {
-    /// Records a change in the queue's message counts. Call it before adding `change` to `counts`.
-    /// `removals` is a counter that grows whenever messages are removed, and `ran` is [`Now::ran`].
+    /// Updates the queue's idle timer when its message counts change. Call it before adding
+    /// `change` to `counts`.
+    ///
+    /// `removals` is a counter that grows whenever messages are removed. `ran` is the host's uptime
+    /// ([`Now::ran`]).
     pub fn notice(&mut self, counts: &Counts, change: &Counts, removals: u64, ran: Millis) {
         let taken = change.in_unit > 0 || change.leased > 0 || self.removals != removals;
         self.removals = removals;
@@ -120,8 +128,8 @@ impl Watch {
         }
     }
 
-    /// Returns whether these counts could raise or clear an alarm. It is called on every change, so
-    /// it must be cheap.
+    /// Returns whether the queue's alarms need to be evaluated, given its message `counts`. This is
+    /// called whenever the counts change, so it must be cheap.
     #[must_use]
     pub fn needs_check(
         &self,
@@ -166,8 +174,8 @@ impl Watch {
         Change::between(alarm, was, raised)
     }
 
-    /// Returns whether the next check needs [`AlarmInput::oldest`]. A healthy queue never needs
-    /// that lookup.
+    /// Returns whether the next alarm check needs the put time of the oldest message
+    /// ([`AlarmInput::oldest`]). This lets the caller skip that lookup for healthy queues.
     #[must_use]
     pub fn wants_oldest(&self, seen: &AlarmInput<'_>, now: Now) -> bool {
         ((self.got == 0 || self.inherited) && is_stuck(seen, now.time))
@@ -372,8 +380,9 @@ fn depth_high(seen: &AlarmInput<'_>, was: bool) -> Option<String> {
     })
 }
 
-/// Describes the `depth-low` event, evaluated when [`depth_high`] clears. There is no event if that
-/// alarm cleared only because its threshold was changed.
+/// Returns the text of the `depth-low` notification, which is sent when the [`depth_high`] alarm
+/// clears. Returns `None` if the depth has not fallen to `alarm-depth-low`, for example because the
+/// alarm cleared when its threshold was changed.
 fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     let attributes = seen.facts.attributes;
     let low = attributes.alarm_depth_low?;

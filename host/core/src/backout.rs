@@ -43,8 +43,8 @@ pub enum Trouble {
     /// The host crashed while the message was in flight. [`charged_by_interruption`] decides
     /// whether this counts as a failed attempt.
     Interrupted {
-        /// Whether the crash counts as a failed attempt. It does if this was the only in-flight
-        /// message that had also been in flight during an earlier crash.
+        /// Whether the crash counts as a failed attempt for this message. It counts only if this
+        /// message, and no other, was also in flight during an earlier crash.
         charged: bool,
     },
     /// The message is not at fault, because the host or another message in its unit of work failed.
@@ -125,14 +125,16 @@ pub struct Case<'a> {
 /// The action to take for a failed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Return the message to its queue unchanged, without a write.
+    /// Return the message to its queue unchanged. Nothing is written to the store.
     Release,
-    /// Apply this disposition in the commit that records the failure.
+    /// Retry, move or park the message as the [`Disposition`] says. The change is written in the
+    /// commit that records the failure.
     Settle(Disposition),
 }
 
 impl Decision {
-    /// Returns whether the message is parked, which needs an operator's attention.
+    /// Returns whether the decision is to park the message. A parked message stays on its queue,
+    /// undelivered, and needs an operator's attention.
     #[must_use]
     pub fn is_parked(&self) -> bool {
         matches!(self, Self::Settle(Disposition::Park(_)))
@@ -230,8 +232,11 @@ pub fn uncharged(
     }
 }
 
-/// Returns the disposition that moves a parked message to a backout or dead-letter queue, or `None`
-/// if neither has room yet. No further failed attempt is counted.
+/// Decides where a parked message goes. A message is parked when it has failed for good but neither
+/// a backout queue nor the dead-letter queue has room.
+///
+/// Returns the move to one of those queues, or `None` if there is still no room. The move does not
+/// count as another failed attempt.
 #[must_use]
 pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     let reason = DeadLetterReason::Backout(Outcome::BackedOut);
@@ -242,12 +247,14 @@ pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     }
 }
 
-/// Returns the disposition that marks a dead letter on `queue` as expired instead of deleting it.
+/// Decides what happens to a dead letter on `queue` that has reached its expiry time. It is marked
+/// as expired instead of being deleted.
 ///
-/// The message moves to the dead-letter queue, because other queues may get a handler or consumer,
-/// which must not process an expired message. A message on a transmission queue stays there,
-/// because only the receiver can open its envelope. The receiver then puts it on its own
-/// dead-letter queue.
+/// The message moves to the dead-letter queue. On any other queue, a handler or consumer might
+/// process it although it has expired.
+///
+/// The exception is a transmission queue, where the message stays. The receiving queue manager
+/// later puts it on its own dead-letter queue.
 #[must_use]
 pub fn keep_expired(
     queue: &QueueName,
@@ -355,8 +362,9 @@ fn defer(case: &Case<'_>, after: Millis) -> Decision {
     })
 }
 
-/// Moves the message to the backout queue, or else to the dead-letter queue, or else parks it. A
-/// message is never moved to its own queue.
+/// Chooses the destination of a message that will not be retried. The first choice is the backout
+/// queue, and the second is the dead-letter queue. The message's own queue is never chosen. If no
+/// destination has room, the message is parked (kept on its queue without being delivered).
 fn leave(
     case: &Case<'_>,
     attempts: Attempts,
@@ -398,15 +406,18 @@ fn leave(
     })
 }
 
-/// Selects which messages of a failed unit of work have a failed attempt counted.
+/// Which messages are charged with a failed attempt when a unit of work (a transaction) fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
-    /// Only the message passed to the handler. The others are released without a failed attempt.
+    /// Only the message that was passed to the handler is charged with a failed attempt. The other
+    /// messages of the unit of work return to their queues unchanged.
     Delivered,
-    /// Every message in the unit. All get the same retry delay and the same destination.
+    /// Every message in the unit of work is charged with a failed attempt. They all get the same
+    /// retry delay and the same destination.
     Whole,
-    /// No message is blamed, because the cause is unknown. The failed unit's messages are isolated
-    /// by limiting later units to one message until all of them are settled.
+    /// No message is charged with a failed attempt, because it is unknown which one caused the
+    /// failure. To find it, later units of work are limited to one message each until all these
+    /// messages have been dealt with.
     Nobody,
 }
 
@@ -423,8 +434,9 @@ pub fn blame(messages: usize, style: Style, trigger: TriggerType) -> Blame {
     }
 }
 
-/// Decides what happens to the messages of a unit that failed as a whole. The message with the most
-/// attempts determines the delay and destination of all, so that they stay together.
+/// Decides what happens to the messages of a unit of work that failed as a whole. The messages stay
+/// together: they all get the retry delay and the destination of the message that has had the most
+/// attempts.
 #[must_use]
 pub fn after_failed_unit(
     case: &Case<'_>,
@@ -459,11 +471,11 @@ pub fn after_failed_unit(
         .collect()
 }
 
-/// Returns, for each message in flight at a host crash, whether the crash counts as a failed
-/// attempt.
+/// Returns, for each message that was in flight when the host crashed, whether the crash counts as
+/// a failed attempt.
 ///
-/// A message is a suspect if it was also in flight during an earlier crash. The crash counts
-/// against a suspect only if there is no other suspect.
+/// The crash counts against a message only if that message, and no other, was also in flight during
+/// an earlier crash.
 #[must_use]
 pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
     let is_suspect = |attempts: &Attempts| attempts.interrupted_count > 0;
@@ -478,14 +490,14 @@ pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
         .collect()
 }
 
-/// Finds the bad message of a failed unit of work by limiting the handler to one message per unit.
-/// It applies to handlers that get messages themselves (the trigger style).
+/// Finds which message made a unit of work fail, by temporarily limiting the handler to one message
+/// per unit of work. It is used for handlers that get messages from the queue themselves.
 ///
-/// The state is not persisted. After a restart, the same messages may fail together once more.
+/// This state is not persisted. After a restart, the same messages may fail together once more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitLimit {
-    /// The unsettled messages of units of work that failed for an unknown cause. There are at most
-    /// `max-unit` times `max-tasks` of them.
+    /// The messages that were in a failed unit of work and have not been committed, retried or
+    /// moved since. The set holds at most `max-unit` × `max-tasks` messages.
     unsettled: BTreeSet<Sequence>,
 }
 
@@ -505,8 +517,8 @@ impl UnitLimit {
         self.unsettled.clear();
     }
 
-    /// Returns the maximum number of messages in the next unit: 1 while the limit applies,
-    /// otherwise `max_unit`.
+    /// Returns how many messages the next unit of work may take. That is 1 while the cause of a
+    /// failure is being isolated, and `max_unit` otherwise.
     #[must_use]
     pub fn messages(&self, max_unit: u32) -> u32 {
         if self.unsettled.is_empty() {

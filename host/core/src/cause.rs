@@ -8,18 +8,19 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 /// The maximum length of a summary, in characters.
 const MAX_SUMMARY: usize = 240;
 
-/// The marker that precedes the tail of a guest's standard error in a failure detail.
+/// The separator in a failure description that comes before the last lines of the handler's
+/// standard error output.
 pub const LAST_WORDS: &str = "; its last words: ";
 
-/// The text in a failure description that separates a denied memory allocation from the resulting
-/// trap.
+/// The separator in the description of a handler that ran out of memory and then trapped. The text
+/// before it describes the refused allocation, and the text after it describes the trap.
 pub const THEN: &str = "; then it ";
 
 /// The prefix of a failure detail that describes a panic.
 pub const PANIC: &str = "panicked or aborted";
 
-/// Reorders a failure detail so that the handler's own output comes first, and drops the generic
-/// panic prefix.
+/// Rewrites a failure description so that it starts with what the handler wrote to standard error.
+/// For a panic, the generic "panicked or aborted" text is dropped.
 #[must_use]
 pub fn words_first(detail: &str) -> String {
     match detail.split_once(LAST_WORDS) {
@@ -32,7 +33,8 @@ pub fn words_first(detail: &str) -> String {
     }
 }
 
-/// Returns the failure detail as [`words_first`] does, on one line and truncated.
+/// Returns a one-line summary of a failure description. The handler's own output comes first (see
+/// [`words_first`]), and long text is truncated.
 #[must_use]
 pub fn summary(detail: &str) -> String {
     let whole = words_first(detail);
@@ -56,8 +58,10 @@ fn text_first(words: &str) -> String {
     )
 }
 
-/// Hashes a failure detail, ignoring words that contain digits, such as ids and amounts. Source
-/// locations and HTTP statuses are not ignored. The hash may change between releases.
+/// Hashes a failure description so that failures with the same cause get the same hash.
+///
+/// Words that contain digits, such as ids and amounts, are ignored unless they are source locations
+/// or HTTP statuses. The hash may change between releases.
 #[must_use]
 pub fn fingerprint(detail: &str) -> u64 {
     let mut hasher = DefaultHasher::new();

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::trigger::hold::HoldReason;
 
-/// The memory and fuel that a task needs in addition to a slot.
+/// The memory and fuel (budget of WebAssembly instructions) that one task needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Demand {
     /// Memory in bytes.
@@ -13,10 +13,10 @@ pub struct Demand {
     pub fuel: u64,
 }
 
-/// An amount of task slots, memory and fuel.
+/// An amount of each resource that tasks reserve: concurrency slots, memory and fuel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Task slots.
+    /// The number of task slots. Each running task occupies one slot.
     pub slots: u32,
     /// Memory in bytes.
     pub memory: u64,
@@ -25,7 +25,8 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Returns the resources of one task with this demand.
+    /// Returns the resources that one task occupies: one task slot, plus the memory and fuel in
+    /// `demand`.
     #[must_use]
     pub const fn of(demand: Demand) -> Self {
         Self {
@@ -66,27 +67,30 @@ impl Resources {
 /// The resource whose shortage caused a reservation to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Shortage {
-    /// Every slot is taken.
+    /// The maximum number of concurrent tasks is already running.
     Slots {
-        /// The total number of slots.
+        /// The maximum number of concurrent tasks.
         slots: u32,
     },
-    /// The ledger has too little unreserved memory.
+    /// Too little of the memory budget for tasks is unreserved.
     Memory {
         /// Bytes requested.
         wanted: u64,
         /// Bytes available to this queue.
         free: u64,
     },
-    /// The ledger has too little unreserved fuel.
+    /// Too little of the fuel budget (WebAssembly instructions) for tasks is unreserved.
     Fuel {
         /// Units of fuel requested.
         wanted: u64,
         /// Units of fuel available to this queue.
         free: u64,
     },
-    /// The machine has too little physical memory, although the ledger has room. Ending a task may
-    /// not help, so this shortage sets no capacity aside and preempts no task.
+    /// The memory budget for tasks has room, but the machine itself has too little free physical
+    /// memory.
+    ///
+    /// Ending a task might not fix this, so running tasks are not asked to stop early, and no
+    /// resources are set aside for the refused queue.
     Headroom {
         /// Bytes requested.
         wanted: u64,
@@ -106,14 +110,15 @@ impl From<Shortage> for HoldReason {
     }
 }
 
-/// Counts of refused reservations, by the first resource that was short.
+/// The number of refused resource reservations, per resource. Each refusal is counted once, under
+/// the first resource that was insufficient.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RefusalCounts {
-    /// Refusals because no slot was free.
+    /// The number of refusals because the maximum number of concurrent tasks was running.
     pub slots: u64,
-    /// Refusals because the ledger had too little memory.
+    /// The number of refusals because the memory budget for tasks was used up.
     pub memory: u64,
-    /// Refusals because the ledger had too little fuel.
+    /// The number of refusals because the fuel budget for tasks was used up.
     pub fuel: u64,
     /// Refusals because the machine had too little physical memory.
     pub headroom: u64,

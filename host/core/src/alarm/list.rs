@@ -12,7 +12,7 @@ macro_rules! alarms {
             /// All alarms, in the order in which the manual lists them.
             pub const ALL: &[Self] = &[$(Self::$alarm),+];
 
-            /// Returns the alarm's permanent name.
+            /// Returns the alarm's name, such as `queue-full`. Names never change between releases.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -33,7 +33,8 @@ alarms! {
     /// The oldest eligible message is older than `alarm-oldest`, and no task or consumer is active.
     OldestWaiting = "oldest-waiting",
         "run oncue explain {name} to see why; alarm-oldest sets the age limit";
-    /// Messages are waiting, and none was taken within the service interval.
+    /// Messages are waiting, and none was taken for as long as the queue's `service-interval`
+    /// attribute allows.
     ServiceInterval = "service-interval",
         "check the queue's tasks (oncue tasks --queue {name}) and whether its consumers are \
          running";
@@ -50,13 +51,14 @@ alarms! {
     /// An error that needs an operator prevents tasks from starting.
     HeldByError = "held-by-error",
         "run oncue explain {name}; bind a process to the queue, or fix its plugin";
-    /// Failed messages are parked because no backout or dead-letter queue could accept them.
+    /// Failed messages are parked (held on their queue without being delivered), because no backout
+    /// or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
         "make room in the dead-letter queue, or name a backout queue";
     /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
         "inspect the dead letters (oncue dlq list, oncue dlq show), then redrive or discard them";
-    /// Dead letters from this queue wait in the dead-letter queue or in a backout queue.
+    /// Messages that failed on this queue are now in the dead-letter queue or in a backout queue.
     QueueDeadLetters = "queue-dead-letters",
         "see why the messages failed (oncue dlq list --from {name}), then redrive or discard them";
     /// Attempts to process the queue's messages keep failing, and no attempt succeeds.
@@ -77,8 +79,8 @@ alarms! {
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and deploy a corrected version";
-    /// A plugin was built with a toolchain version whose silent loss of work the host cannot
-    /// detect.
+    /// A plugin was built with a toolchain version that can silently drop a handler's work. The
+    /// host has no check that detects this for that version.
     UnguardedToolchain = "unguarded-toolchain",
         "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
     /// The store has stopped accepting writes.
@@ -97,15 +99,17 @@ alarms! {
     ClockStepped = "clock-stepped",
         "check that the clock is right, and let a time service adjust it gradually; this clears \
          after an hour";
-    /// A schedule puts to a queue for which no task could be started.
+    /// A schedule puts messages on a queue, but no handler can be started to process them.
     ScheduleUnserved = "schedule-unserved",
         "run oncue explain {name}; bind a process, or set trigger to none if applications get \
          its messages";
-    /// A target's circuit breaker is open because most calls fail, so its queues wait.
+    /// Most calls to a target (an external service that handlers call) are failing, so its circuit
+    /// breaker has opened. The queues that use the target are not processed meanwhile.
     CircuitOpen = "circuit-open",
         "see why calls fail (oncue tasks --failed); the circuit closes when a probe succeeds; to \
          probe now, run oncue target probe {name}";
-    /// Messages are waiting, and no machine meets the requirements of their process.
+    /// Messages are waiting, but neither the host nor any worker meets the requirements for running
+    /// their handler.
     NoWorker = "no-worker",
         "start a worker that fits, undo a drain, or change runs-on; oncue explain {name} says what \
          each machine lacks";
@@ -129,29 +133,30 @@ alarms! {
     MoveStalled = "move-stalled",
         "run oncue queue home {name} at the old home and fix the cause it reports, or cancel the \
          move; if it reports no move, end the move here with --force";
-    /// Two queue managers both claim a queue, or each names the other as its home.
+    /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
+    /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
         "choose one home, then run oncue queue move {name} --force with that home at each queue \
          manager, starting with the chosen one";
-    /// The owner of a shared store cannot reach its database.
+    /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when it responds";
     /// No other host could take over the shared store.
     NoFollower = "no-follower",
         "start another host on this store, or run oncue hosts to see why the followers are not \
          ready";
-    /// A follower is running but is too far behind to take over.
+    /// A standby host is running, but it lags too far behind the shared store to take over.
     HostLagging = "host-lagging",
         "read that host's log; check its disk, its load and its connection to the database";
     /// A host disappeared without a clean shutdown.
     HostSilent = "host-silent",
         "restart that host, or fix its connection to the database; it is removed from the list of \
          hosts after an hour";
-    /// A running host could not forward requests to another.
+    /// A running host could not forward requests to another host.
     HostUnreachable = "host-unreachable",
         "check the network, and the certificate and the advertise, ca-file and auth settings of \
          both hosts";
-    /// Running hosts share a name.
+    /// Two or more running hosts have the same name.
     DuplicateHostName = "duplicate-host-name",
         "restart one of the hosts with a different host-name";
     /// An unplanned failover happened within the last hour.
@@ -172,7 +177,7 @@ alarms! {
     /// More than one of the listed database servers accepts writes.
     DatabaseSplit = "database-split",
         "stop the old primary, or make it a standby";
-    /// Vacuum cannot reclaim the deleted rows of a shared store.
+    /// PostgreSQL's vacuum cannot reclaim the space of deleted rows in a shared store's database.
     DatabaseBloat = "database-bloat",
         "end the transaction or drop the slot with the oldest xmin in pg_stat_activity or \
          pg_replication_slots; the hosts' database user must own the tables";
@@ -207,7 +212,8 @@ impl Alarm {
         )
     }
 
-    /// Returns the alarm's bit in a [`Watch`], or zero if its state is kept elsewhere.
+    /// Returns the bit that represents this alarm in the set of raised alarms of a queue
+    /// ([`Watch`]). Returns zero for alarms that [`Watch`] does not track.
     pub(super) const fn bit(self) -> u16 {
         match self {
             Self::Quarantined

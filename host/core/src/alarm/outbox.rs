@@ -24,20 +24,24 @@ pub struct Notice {
     pub body: Bytes,
 }
 
-/// The notices that have yet to be put to one alarm queue.
+/// A buffer of alarm notifications that are waiting to be put on one of the queues that receive
+/// alarms.
 #[derive(Debug, Default)]
 pub struct Outbox {
     waiting: VecDeque<Notice>,
-    /// For each alarm, the number of notices in this period and the latest notice held back. The
-    /// number of possible alarms bounds its size.
+    /// The rate-limiting state of each alarm: the number of notifications in the current period,
+    /// and the latest notification that was suppressed. The map is bounded because the number of
+    /// possible alarms is bounded.
     recent: BTreeMap<String, (usize, Option<Notice>)>,
     period_ends: Timestamp,
-    /// The number of notices dropped since the last report of dropped notices.
+    /// The number of alarm notifications that were dropped and have not yet been reported as
+    /// dropped.
     pub omitted: u64,
 }
 
 impl Outbox {
-    /// Adds a notice.
+    /// Adds an alarm notification to the buffer, or holds it back if that alarm has reached its
+    /// rate limit.
     pub fn push(&mut self, notice: Notice, now: Timestamp) {
         self.end_period(now);
         let (count, held_back) = self.recent.entry(notice.key.clone()).or_default();
@@ -62,7 +66,7 @@ impl Outbox {
         self.waiting.len()
     }
 
-    /// Returns notices to the front of the buffer after their put failed.
+    /// Puts alarm notifications back at the front of the buffer after they could not be delivered.
     pub fn put_back(&mut self, notices: Vec<Notice>) {
         for notice in notices.into_iter().rev() {
             self.waiting.push_front(notice);

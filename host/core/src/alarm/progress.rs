@@ -11,12 +11,15 @@ use crate::quantity::number_of;
 use crate::time::Millis;
 use crate::trigger::rule::{Facts, unsigned};
 
-/// How long a queue's attempts may keep failing before `queue-failing` is raised, unless
-/// `alarm-oldest` is shorter. With the default retry delays, a single bad message becomes a dead
-/// letter sooner, so it does not raise this alarm.
+/// How long all attempts on a queue may fail before the `queue-failing` alarm is raised. If the
+/// queue's `alarm-oldest` is shorter, that applies instead.
+///
+/// A single bad message does not raise the alarm, because with the default retry delays it becomes
+/// a dead letter within this time.
 const FAILING_GRACE: Millis = 30_000;
 
-/// How long `queue-failing` stays raised on an empty queue after a failing message has expired.
+/// How long the `queue-failing` alarm stays raised after a message that kept failing has expired,
+/// even if the queue is now empty.
 const EXPIRY_MEMORY: Millis = 3_600_000;
 
 /// The state of a queue at one alarm check.
@@ -38,9 +41,10 @@ pub struct Observation<'a> {
 /// ([`Now::ran`](super::Now::ran)).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stall {
-    /// The time since which the queue has had work to complete.
+    /// When the queue's current period of having unfinished work began, or `None` if it has no
+    /// work.
     pending_since: Option<Millis>,
-    /// The time since which the queue has been stalled without another alarm reporting the cause.
+    /// When the queue began to be stalled for a cause that no other alarm reports.
     unexplained_since: Option<Millis>,
     first_failure: Option<Millis>,
     /// When a message last expired after failed attempts.
@@ -56,7 +60,8 @@ impl Stall {
         *self == Self::default()
     }
 
-    /// Returns for how long work has been pending without a success.
+    /// Returns how long the queue has had work without completing a message, or `None` if it has no
+    /// work. `ran` is the host's current uptime.
     #[must_use]
     pub fn duration(&self, ran: Millis) -> Option<Millis> {
         self.pending_since.map(|since| ran.saturating_sub(since))
@@ -151,9 +156,10 @@ impl Stall {
     }
 }
 
-/// Returns whether the queue holds messages that should be getting processed. After a restart the
-/// host no longer knows whether the queue had consumers, so a raised alarm is taken as proof that
-/// it had.
+/// Returns whether the queue holds messages that a handler or consumer should be processing.
+///
+/// A queue without a trigger qualifies only if it has consumers. The host forgets consumers when it
+/// restarts, so it assumes that the queue has some if the `no-progress` alarm `is_raised`.
 fn has_pending_work(seen: &Observation<'_>, is_raised: bool) -> bool {
     let (facts, counts) = (&seen.facts, seen.facts.counts);
     let is_served = match facts.attributes.trigger {

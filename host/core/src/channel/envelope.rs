@@ -6,8 +6,9 @@ use crate::names::QueueName;
 use crate::time::Timestamp;
 use crate::unit_of_work::Put;
 
-/// The name of the message property that holds the destination queue. It is the envelope's first
-/// property. Clients may not set it, so they cannot forge an envelope.
+/// The name of the message property that holds the destination queue of a message sent to another
+/// queue manager. It is the first of the routing properties (the envelope). Clients may not set it,
+/// so they cannot forge routing data.
 pub const TARGET: &str = "oncue-transmit-to";
 const GROUP: &str = "oncue-transmit-group";
 /// The property that holds the delay, in milliseconds from the put time.
@@ -23,12 +24,13 @@ pub struct Envelope {
     pub due: Option<Timestamp>,
     /// The idempotency key, if the destination should check it too.
     pub key: Option<String>,
-    /// Whether the message is being forwarded from a queue manager that held it without being the
-    /// queue's home.
+    /// Whether the message is being forwarded because it was stored on the wrong queue manager. The
+    /// sender held the message, but another manager is responsible for its queue.
     pub is_stray: bool,
 }
 
-/// Wraps a put in an envelope addressed to a queue of another manager.
+/// Adds routing properties (an envelope) to a put, so that a channel can deliver the message to the
+/// queue `to` on another queue manager.
 pub fn seal(put: &mut Put, to: &QueueName) {
     let header = &mut put.header;
     let delay = put
@@ -47,7 +49,8 @@ pub fn seal(put: &mut Put, to: &QueueName) {
     }
 }
 
-/// Adds the put's idempotency key to its envelope.
+/// Copies the put's idempotency key into the message's routing properties, so that the destination
+/// can detect duplicates too.
 pub fn enclose_key(put: &mut Put) {
     let key = put
         .key
@@ -56,7 +59,8 @@ pub fn enclose_key(put: &mut Put) {
     put.header.properties.extend(key);
 }
 
-/// Sets [`Envelope::is_stray`] in the put's envelope.
+/// Marks the message as being forwarded because it was stored on the wrong queue manager. See
+/// [`Envelope::is_stray`].
 pub fn mark_stray(put: &mut Put) {
     put.header
         .properties
@@ -95,8 +99,9 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
     Some(envelope)
 }
 
-/// Copies a request's message id to its correlation id. Call it before assigning a new message id,
-/// so that the reply refers to the id that the client knows.
+/// Sets the correlation id of a request message to its message id, unless it already has one. Call
+/// it before giving the message a new id, so that the reply still refers to the id that the client
+/// knows.
 pub fn keep_correlation(header: &mut Header) {
     if header.reply_to.is_some() && header.correlation_id.is_none() {
         header.correlation_id = Some(header.id.to_string());

@@ -14,25 +14,28 @@ use crate::message::{MessageId, Sequence};
 use crate::names::ManagerName;
 use crate::time::Timestamp;
 
-/// Identifies a batch on a channel. The default value is the position before the first batch.
+/// Identifies one batch of messages sent over a channel. The default value means that no batch has
+/// been sent yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The origin number that identifies the sending store.
+    /// The id of the sender's store. A store gets a new id when it is restored or repaired.
     pub origin: u32,
     pub number: u64,
-    /// A random value per batch, needed because a copy of a data directory reuses batch numbers.
+    /// A random value chosen for each batch. The batch number alone is not unique, because a sender
+    /// that runs on a copy of the data directory would use the same numbers.
     pub nonce: u64,
 }
 
-/// A receiver's position in the batches of one sender.
+/// The receiver's report of how far it has got in the sequence of batches from one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiverPosition {
-    /// The origin number that identifies the receiving store.
+    /// The id of the receiver's store. A store gets a new id when it is restored or repaired.
     pub origin: u32,
     /// The last batch that the receiver committed.
     pub last: Position,
-    /// The id of the message at which the receiver cut the last batch short. That message and all
-    /// later ones were not accepted, because a destination was full or they were not sent.
+    /// The id of the first message of the last batch that the receiver did not accept, or `None` if
+    /// it accepted them all. No later message of the batch was accepted either. This happens when a
+    /// destination queue is full, or when only part of the batch was sent.
     pub cut_at: Option<MessageId>,
     /// The number of messages in the last batch that became dead letters. Older receivers do not
     /// report it.
@@ -55,7 +58,7 @@ pub enum StopCause {
     Operator,
     /// A different queue manager responds at the channel's URL.
     WrongManager,
-    /// The receiver has registered the sender's name for a different identity.
+    /// The receiver already associates this sender's name with a different authenticated identity.
     NameTaken,
     /// The sending store was restored or repaired.
     SenderRestored,
@@ -90,18 +93,21 @@ impl StopCause {
 #[serde(rename_all = "kebab-case")]
 pub struct Stop {
     pub cause: StopCause,
-    /// A description of the cause, the risk and the fix, phrased to follow the word "stopped".
+    /// A description of the cause, the risk and the fix. It is printed after the word "stopped", so
+    /// it is a clause such as "because ...".
     pub detail: String,
     pub since: Timestamp,
-    /// The receiver's batch position that caused the channel to stop. A channel reset accepts only
-    /// this position.
+    /// The last batch that the receiver reported, if that report is why the channel stopped.
+    /// Resetting the channel succeeds only if the receiver still reports the same batch.
     pub seen: Option<ReceiverPosition>,
-    /// Waiting messages with a lower sequence number may already have been delivered.
+    /// Messages on the transmission queue whose sequence number is below this value may already
+    /// have been delivered.
     pub doubtful_below: Sequence,
 }
 
 impl Stop {
-    /// Creates a stop record for a cause that does not affect batch numbering.
+    /// Creates the record of a channel stop that was not caused by the two ends disagreeing about
+    /// batch numbers.
     #[must_use]
     pub fn new(cause: StopCause, detail: String, since: Timestamp) -> Self {
         Self {
@@ -114,8 +120,8 @@ impl Stop {
     }
 }
 
-/// The origin numbers of the sending and receiving stores. Batch numbers are valid only for this
-/// pair.
+/// The ids of the sender's store and the receiver's store. A channel's batch numbers are valid only
+/// as long as neither id changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origins {
     pub sender: u32,
@@ -126,33 +132,38 @@ pub struct Origins {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Progress {
-    /// The origins of both stores, known after the first response.
+    /// The ids of the sender's and the receiver's stores, or `None` until the receiver first
+    /// responds.
     pub origins: Option<Origins>,
     pub confirmed: Position,
     pub in_doubt: Option<InDoubt>,
     pub stop: Option<Stop>,
-    /// Confirmed messages that became dead letters at the receiver.
+    /// The number of delivered messages that the receiver put on its dead-letter queue.
     pub dead_letters: u64,
     /// When the receiver last reported a dead letter.
     pub last_dead_letter: Option<Timestamp>,
-    /// Whether the sender has ever dead-lettered a message that the receiver refused. If not, no
-    /// message group can be blocked at the sender.
+    /// Whether the sender has ever dead-lettered a message because the receiver refused it. Such a
+    /// dead letter blocks the later messages of its group, so the sender can skip that check while
+    /// this is false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_set_aside: bool,
 }
 
-/// The result of comparing a receiver's position with the sender's state.
+/// The result of comparing the last batch that a channel's receiver reports with the sender's own
+/// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The receiver has exactly the batches that it confirmed.
+    /// Both ends agree: the receiver's last batch is the last one that the sender has recorded as
+    /// confirmed.
     InStep,
-    /// The receiver has also committed the batch that was in doubt.
+    /// The receiver has committed the batch that the sender had sent but not yet seen confirmed.
     Delivered,
     Mismatch(StopCause),
 }
 
 impl Progress {
-    /// Compares the receiver's position with this state. `origin` identifies the sending store.
+    /// Compares the last batch that the receiver reports (`theirs`) with the sender's records.
+    /// `origin` is the id of the sender's store.
     #[must_use]
     pub fn judge(&self, origin: u32, theirs: &ReceiverPosition) -> Finding {
         let last = theirs.last;
@@ -175,8 +186,9 @@ impl Progress {
         Finding::Mismatch(cause)
     }
 
-    /// Returns whether the waiting messages may be duplicates, because this store has lost the
-    /// record of sending them. This can be true even if the receiver was restored too.
+    /// Returns whether the messages waiting to be sent may already have been delivered. That is
+    /// possible if the sender's store has lost its record of recent batches, whether or not the
+    /// receiver was restored too.
     #[must_use]
     pub fn doubts_backlog(&self, cause: StopCause, theirs: &ReceiverPosition) -> bool {
         let last = theirs.last;
@@ -190,8 +202,10 @@ impl Progress {
             .is_some_and(|batch| batch.position == position)
     }
 
-    /// Adopts the receiver's batch position. An unconfirmed batch is kept if it is consistent with
-    /// that position, so that the batch arrives exactly once.
+    /// Resynchronizes the sender with the last batch that the receiver reports.
+    ///
+    /// If the report matches the sender's records, the sender keeps its unconfirmed batch, so that
+    /// the batch is delivered exactly once.
     pub fn accept(&mut self, origin: u32, theirs: &ReceiverPosition) {
         self.origins = Some(Origins {
             sender: origin,
@@ -203,7 +217,8 @@ impl Progress {
         }
     }
 
-    /// Describes a mismatch to an operator: what happened, what is at risk and how to continue.
+    /// Explains to an operator why the sender and the receiver disagree about the batches sent,
+    /// what is at risk, and how to continue.
     #[must_use]
     pub fn describe(
         &self,

@@ -21,41 +21,44 @@ impl BatchSize {
         self.fitting.unwrap_or(usize::MAX).min(most as usize)
     }
 
-    /// Records that a batch got no response, and halves the batch size limit if the same batch has
-    /// failed before.
+    /// Records that a batch got no response. If the same batch has failed before, or the batch size
+    /// is already reduced, halves the batch size.
     ///
-    /// A status query must succeed between two attempts. A repeated failure therefore suggests that
-    /// the batch is too large, not that the connection is down.
+    /// The sender retries a batch only after a status query has succeeded, which shows that the
+    /// connection works. A repeated failure therefore suggests that the batch is too large.
     pub fn failed(&mut self, batch: Position, messages: usize) {
         if self.failed.replace(batch) == Some(batch) || self.fitting.is_some() {
             self.fitting = Some((messages / 2).max(1));
         }
     }
 
-    /// Raises the limit after a successful delivery. It grows slowly, because each failure costs a
-    /// retry delay.
+    /// Increases the batch size limit after a successful delivery. The limit grows slowly, because
+    /// a batch that is too large fails and costs a retry delay.
     pub fn delivered(&mut self, most: u32) {
         let grown = self.fitting.map(|fitting| fitting + fitting / 8 + 1);
         self.fitting = grown.filter(|grown| *grown < most as usize);
     }
 }
 
-/// Counts how often each destination queue was found full.
+/// Counts how often a channel has found each destination queue full, in order to limit retries.
 ///
-/// A destination that has used up its retries gets no more for the rest of the batch. Otherwise two
-/// full destinations would alternately reset each other's count, and each round of retries would
-/// deliver only one message.
+/// Once a destination has used up its retries, it gets no more until the batch is finished.
+/// Otherwise, two full destinations would keep resetting each other's count, and the channel would
+/// wait through all the retries for every single message.
 #[derive(Clone, Debug, Default)]
 pub struct FullTargets {
-    /// The count per destination, with at most one entry per message of the batch.
+    /// The number of times that each destination queue was found full. There is at most one entry
+    /// per message in the batch.
     times: Vec<(QueueName, u32)>,
-    /// The last message of the batch that the counts apply to.
+    /// The sequence number of the last message in the current batch. The retry counts start again
+    /// with the next batch.
     through: Option<Sequence>,
 }
 
 impl FullTargets {
-    /// Records that the destination of a batch's first message is full. The batch spans `first` to
-    /// `last`.
+    /// Records that the first message of a batch could not be delivered because its destination
+    /// queue, `target`, is full. `first` and `last` are the sequence numbers of the batch's first
+    /// and last messages.
     pub fn found(&mut self, target: QueueName, first: Sequence, last: Sequence) {
         if self.through < Some(first) {
             (self.times, self.through) = (Vec::new(), Some(last));
@@ -66,7 +69,8 @@ impl FullTargets {
         }
     }
 
-    /// Returns the destinations that have no retries left for a batch starting at `first`.
+    /// Returns the full destination queues that have used up their `retries`. `first` is the
+    /// sequence number of the batch's first message.
     #[must_use]
     pub fn used_up(&self, first: Sequence, retries: u32) -> Vec<QueueName> {
         let times = self.times.iter().filter(|_| self.through >= Some(first));
@@ -74,8 +78,10 @@ impl FullTargets {
         used_up.map(|(target, _)| target.clone()).collect()
     }
 
-    /// Records that a batch was delivered, either completely or up to a message for the full queue
-    /// `cut_at`. Resets the retry counts, except for other destinations that have no retries left.
+    /// Resets the retry counts after a delivery.
+    ///
+    /// If the delivery stopped early, `cut_at` is the full queue that stopped it. In that case, any
+    /// other queue that has used up its retries keeps its count.
     pub fn delivered(&mut self, cut_at: Option<&QueueName>, retries: u32) {
         match cut_at {
             Some(cut_at) => self
