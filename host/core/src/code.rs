@@ -31,7 +31,8 @@ pub enum Class {
 
 macro_rules! codes {
     ($($(#[doc = $doc:literal])+ $code:ident = $text:literal, $class:ident;)+) => {
-        /// A permanent error code. Written in kebab-case everywhere.
+        /// An error code, such as `queue-full`. Codes are always written in kebab-case, and never
+        /// change between releases.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $($(#[doc = $doc])+ $code,)+
@@ -296,9 +297,10 @@ impl FromStr for Code {
 }
 
 impl Code {
-    /// Splits a rendered error into its text and the `[code]` that ends it.
+    /// Splits an error message of the form `text [code]` into its text and its code.
     ///
-    /// This is for errors that a released protocol carries as one string. Prefer a field.
+    /// Use it only where an existing protocol transmits an error as a single string. New code
+    /// should carry the error code in a separate field.
     #[must_use]
     pub fn split(message: &str) -> (&str, Option<Self>) {
         let parts = message

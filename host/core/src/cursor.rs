@@ -5,12 +5,13 @@
 //! cursor, or one from another list, is therefore refused instead of returning the wrong page. The
 //! checksum is not a security measure, because a cursor reveals nothing that the list does not.
 
-/// Separates the position from the checksum. It needs no escaping in a URL and never occurs in a
-/// checksum.
+/// The separator between a pagination cursor's position and its checksum. It needs no escaping in a
+/// URL and never occurs in a checksum.
 const MARK: char = '~';
 
-/// Creates a cursor for the position `place`, which may be empty. `list` identifies the list and
-/// its query parameters.
+/// Creates a pagination cursor that records where a page ended (`place`, which may be empty).
+/// `list` identifies the list and its query parameters, so that the cursor is valid only for that
+/// list.
 #[must_use]
 pub fn seal(list: &[&str], place: &str) -> String {
     format!("{place}{MARK}{:08x}", check(list, place))

@@ -29,8 +29,8 @@ const NAME: &AsciiSet = &{
     set
 };
 
-/// Percent-encodes text for an HTTP header value. The result has only visible ASCII and inner
-/// spaces.
+/// Percent-encodes text for an HTTP header value. The result contains only printable ASCII, and
+/// neither starts nor ends with a space.
 #[must_use]
 pub fn encode(text: &str) -> String {
     let mut value = escape(text, VALUE);
@@ -51,7 +51,7 @@ pub fn encode_name(text: &str) -> String {
     escape(text, NAME)
 }
 
-/// Writes a text as one segment of a URL's path, or as a value of its query.
+/// Percent-encodes text for use as a URL path segment or query value.
 #[must_use]
 pub fn encode_url_part(text: &str) -> String {
     escape(text, URL_PART)

@@ -3,15 +3,15 @@
 
 use crate::time::{Millis, Timestamp};
 
-/// The length of one counting period. [`SLOTS`] periods make an hour.
+/// The time span of one bucket in the sliding count of failures. [`SLOTS`] buckets cover one hour.
 const SLOT: Millis = 300_000;
 const SLOTS: usize = 12;
 
 /// How long a failure counts as recent.
 pub const WINDOW: Millis = SLOT * SLOTS as u64;
 
-/// The number of message removals without a failure after which a queue counts as recovered,
-/// regardless of its earlier failures.
+/// A queue counts as recovered once more than this many commits have removed messages since its
+/// last failure, however often it failed before.
 const RECOVERED_AFTER: u64 = 100;
 
 /// A sliding count of failed attempts in the last hour, with a resolution of five minutes.
@@ -54,8 +54,11 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Returns whether the queue is still failing. To recover, a queue needs more message removals
-    /// than failures, because dead-lettering a message also counts as a removal.
+    /// Returns whether the queue should still be reported as failing.
+    ///
+    /// A queue has recovered once it has removed more messages since its last failure than it has
+    /// had failures. A few removals prove nothing, because moving a failed message to the
+    /// dead-letter queue is also a removal.
     #[must_use]
     pub fn is_failing(self) -> bool {
         (self.attempts > 0 || self.is_retrying)

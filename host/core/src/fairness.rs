@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::QueueName;
 
-/// The fuel credited to each queue per round, about 0.1 s of work on one core.
+/// The amount of fuel (WebAssembly instructions) that each queue may use per scheduling round. It
+/// equals about 0.1 s of work on one core.
 pub const ROUND_PAY: i64 = 500_000_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Account {
-    /// The fuel balance, at most [`ROUND_PAY`]. Zero or less means that the queue is in debt.
+    /// The fuel that the queue may still use, at most [`ROUND_PAY`]. At zero or below, the queue
+    /// has used up its share and other queues are served first.
     balance: i64,
     /// The last scheduling round whose fuel credit has been added to the balance.
     round: u64,
@@ -23,14 +25,15 @@ struct Account {
 /// The position of a ready queue in the scheduling order.
 #[derive(Clone, Copy, Debug)]
 struct LinePosition {
-    /// The scheduling round in which the queue's fuel debt will be paid off, or 0 if it has no
-    /// debt.
+    /// The scheduling round in which the queue will have a positive fuel balance again, or 0 if its
+    /// balance is positive now.
     due: u64,
     /// The order in which the queue became ready.
     arrival: u64,
 }
 
-/// The ready queues and their fuel balances. Its size is bounded by the number of queues.
+/// A fair scheduler that chooses which queue starts a task next, based on how much fuel (CPU work)
+/// each queue has used. Its memory use is bounded by the number of queues.
 #[derive(Debug, Default)]
 pub struct Fairness {
     ready: BTreeMap<QueueName, LinePosition>,
@@ -39,7 +42,7 @@ pub struct Fairness {
     /// Ready queues that have overspent their fuel, ordered by the round in which their balance
     /// recovers.
     debtors: BTreeSet<(u64, u64, QueueName)>,
-    /// The balance of each queue. A queue without an entry has a full balance.
+    /// The remaining fuel allowance of each queue. A queue without an entry has its full allowance.
     accounts: BTreeMap<QueueName, Account>,
     round: u64,
     arrivals: u64,
@@ -91,7 +94,8 @@ impl Fairness {
         self.leave(queue);
     }
 
-    /// Returns the fuel that the queue may consume before it is skipped. Zero or less means debt.
+    /// Returns how much more fuel the queue may use before other queues are served ahead of it. The
+    /// result is zero or negative if the queue has used up its share.
     #[must_use]
     pub fn balance(&self, queue: &QueueName) -> i64 {
         self.accounts.get(queue).map_or(ROUND_PAY, |account| {
@@ -115,8 +119,8 @@ impl Fairness {
         self.ready.is_empty()
     }
 
-    /// Returns the scheduling round in which the queue's fuel debt will be paid off, or 0 if it has
-    /// no debt.
+    /// Returns the scheduling round in which the queue will have a positive fuel balance again, or
+    /// 0 if its balance is positive now.
     fn due(&self, queue: &QueueName) -> u64 {
         let balance = self.balance(queue);
         if balance > 0 {
@@ -144,7 +148,8 @@ impl Fairness {
         Some(place)
     }
 
-    /// Advances to `round`, and moves queues whose debt is paid off back into arrival order.
+    /// Advances the scheduler to `round`. Queues whose fuel balance has become positive again
+    /// regain their original place in the scheduling order.
     fn pass_rounds(&mut self, round: u64) {
         self.round = self.round.max(round);
         while self

@@ -16,7 +16,8 @@ use crate::quantity::{format_bytes, number_of};
 pub const PART_MESSAGES: usize = 500;
 
 impl QueueAttributes {
-    /// Returns the queue's home if it is a manager other than `own`.
+    /// Returns the name of the queue manager that stores this queue's messages, or `None` if that
+    /// is the local manager, `own`.
     #[inline]
     #[must_use]
     pub fn home_elsewhere(&self, own: &str) -> Option<&ManagerName> {
@@ -24,24 +25,29 @@ impl QueueAttributes {
     }
 }
 
-/// The phase of a queue's move between queue managers. The first five phases occur at the source
-/// (the old home), the last two at the destination (the new home).
+/// The phase of moving a queue from one queue manager to another. The source goes through the
+/// phases from `Copying` to `Cancelling`. The destination goes through `Receiving` and `Flushing`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MovePhase {
-    /// Gets are blocked while the backlog is shipped.
+    /// The source manager copies the queue's messages to the destination. Gets are blocked
+    /// meanwhile.
     Copying,
     /// Both queue managers wait until no running handler could put to the queue.
     Pausing,
-    /// Puts are blocked while the last messages and the idempotency keys are shipped.
+    /// The source manager sends the last messages and the idempotency keys. Puts are blocked
+    /// meanwhile.
     Switching,
-    /// The old home tells the new home to start serving. The move can no longer be cancelled.
+    /// The source manager tells the destination to start serving the queue. The move can no longer
+    /// be cancelled.
     Opening,
-    /// The old home tells the new home to abandon the move.
+    /// The source manager tells the destination to abandon the move.
     Cancelling,
-    /// Parts of the backlog are arriving, while puts still go to the old home.
+    /// The destination manager is receiving the queue's messages in batches. It still forwards new
+    /// puts to the source.
     Receiving,
-    /// Puts are blocked until earlier puts have reached the old home.
+    /// The destination manager blocks new puts until the puts that it forwarded earlier have
+    /// reached the source.
     Flushing,
 }
 
@@ -57,8 +63,11 @@ impl MovePhase {
         matches!(self, Self::Switching | Self::Opening | Self::Flushing)
     }
 
-    /// Returns whether tasks of this process must not start during this phase of a queue move. If
-    /// they ran, their refused puts or gets would count as failed attempts.
+    /// Returns whether a handler must be kept from starting during this phase of moving `queue` to
+    /// another manager.
+    ///
+    /// That is the case if the move would refuse the handler's puts or gets on the queue, because
+    /// the handler's messages would then be charged with failed attempts.
     #[must_use]
     pub fn holds_process(self, process: &ProcessAttributes, queue: &QueueName) -> bool {
         let puts = || process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
@@ -69,30 +78,34 @@ impl MovePhase {
 /// The state of a queue move at one of the two managers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// A random id chosen by the old home.
+    /// A random id for this move, chosen by the queue manager that the queue is leaving.
     pub id: u64,
     pub other: ManagerName,
-    /// The number of times that this queue has already moved to the new home. It is used to reject
-    /// late requests from earlier moves.
+    /// The number of times that this queue has moved to the same destination before. It lets the
+    /// destination reject delayed requests that belong to an earlier move.
     pub turn: u64,
     pub phase: MovePhase,
-    /// The number of parts that this side has committed. `messages` counts the messages in them.
+    /// The number of batches of messages that this queue manager has committed during the move.
+    /// `messages` is the total number of messages in those batches.
     pub parts: u64,
     pub messages: u64,
 }
 
-/// Decides when the copying phase ends. Each round must halve the backlog, so new puts cannot
-/// prolong it indefinitely.
+/// Decides when a queue move should stop copying in the background and block puts to finish.
+///
+/// Copying proceeds in rounds, and continues only while each round at least halves the backlog. New
+/// puts therefore cannot prolong the move indefinitely.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rounds {
-    /// The queue depth at the start of the round.
+    /// The queue's depth when the current round of copying began.
     depth: Option<u64>,
-    /// The number of shipped messages at which the round ends.
+    /// The total number of copied messages at which the current round of copying ends.
     end: u64,
 }
 
 impl Rounds {
-    /// Returns whether copying should end. Call it after each shipped part.
+    /// Returns whether a queue move should stop copying and switch over to the destination. Call it
+    /// after each batch, with the total number of messages copied and the queue's remaining depth.
     pub fn should_switch(&mut self, shipped: u64, depth: u64) -> bool {
         if depth <= PART_MESSAGES as u64 {
             return true;
@@ -127,7 +140,8 @@ pub enum Safeguard {
 pub type Safeguards = BTreeSet<Safeguard>;
 
 impl Safeguard {
-    /// Returns whether this is an operator's temporary stop rather than permanent configuration.
+    /// Returns whether this setting is a way for an operator to stop the queue temporarily, such as
+    /// a pause. The other settings are permanent configuration.
     #[must_use]
     pub const fn is_brake(self) -> bool {
         matches!(
@@ -136,7 +150,8 @@ impl Safeguard {
         )
     }
 
-    /// Returns the instruction that tells an operator how to set this safeguard.
+    /// Returns a short instruction, such as "pause the queue", that tells an operator how to apply
+    /// this setting at the destination of a queue move.
     #[must_use]
     pub const fn instruction(self) -> &'static str {
         match self {
@@ -152,14 +167,14 @@ impl Safeguard {
     }
 }
 
-/// The conditions that must also hold at the new home before a queue moves. Managers of older
-/// releases neither send nor check them.
+/// The settings and plugin version that the destination manager must match before a queue moves
+/// there. Older releases neither send nor check this information.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Precautions {
     pub safeguards: Safeguards,
-    /// The digest of the active plugin version at the old home, if a rollout or rollback is holding
-    /// back a newer one.
+    /// The digest of the plugin version that the source manager runs. It is set only if a rollout
+    /// or rollback keeps the source from running its newest version.
     pub version: Option<String>,
     /// Whether the operator allows the plugin to reuse old state that still exists at the
     /// destination queue manager.
@@ -167,7 +182,8 @@ pub struct Precautions {
 }
 
 impl Precautions {
-    /// Returns whether the move must be refused if the new home cannot check these conditions.
+    /// Returns whether these conditions are too important to skip. If so, a queue may not move to a
+    /// manager whose release is too old to check them.
     #[must_use]
     pub fn are_essential(&self) -> bool {
         self.version.is_some() || self.safeguards.iter().any(|it| it.is_brake())
@@ -186,8 +202,8 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Returns an instruction for each requirement that the definition at the new home does not
-    /// meet.
+    /// Compares the requirements for moving a queue with the queue's definition at the destination
+    /// (`there`). Returns one instruction to the operator for each unmet requirement.
     #[must_use]
     pub fn unmet(
         &self,
@@ -222,26 +238,28 @@ impl Needs {
     }
 }
 
-/// A change to a queue's `home` attribute, with the facts needed to validate it. `None` means the
-/// local manager.
+/// A proposed change to a queue's `home` attribute, which names the queue manager that stores its
+/// messages, with the facts needed to validate the change. In `before` and `after`, `None` means
+/// the local manager.
 #[derive(Clone, Copy, Debug)]
 pub struct HomeChange<'a> {
     pub before: Option<&'a ManagerName>,
     pub after: Option<&'a ManagerName>,
     pub is_moving: bool,
     pub depth: u64,
-    /// Whether there is a channel to the previous home.
+    /// Whether a channel leads to the queue manager that has stored the queue until now.
     pub is_connected: bool,
-    /// Whether the queue could be moved instead: its home is this queue manager, and a channel to
-    /// the new home exists.
+    /// Whether the operator could use `oncue queue move` instead of editing the attribute. That
+    /// requires the queue to be stored here, and a channel to the new manager.
     pub could_move: bool,
-    /// Whether puts to the queue may be waiting on the channel to the previous home, or in a
-    /// running task.
+    /// Whether some puts may not yet have reached the queue manager that has stored the queue until
+    /// now. They could be waiting on the channel, or be uncommitted in a running task.
     pub has_puts_under_way: bool,
 }
 
 impl HomeChange<'_> {
-    /// Returns the reason to refuse the change, if it would strand or reorder messages.
+    /// Returns why the queue's `home` attribute may not be changed, or `None` if it may. A change
+    /// is refused if it would leave messages behind on the old queue manager, or reorder them.
     #[must_use]
     pub fn refusal(&self, queue: &QueueName, own: &str) -> Option<String> {
         Some(match (self.before, self.after) {

@@ -31,8 +31,8 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Returns the event that a disposition represents, if any. `removal` is the event to report if
-    /// the message is removed.
+    /// Returns the history event to record when a commit applies `disposition` to a message, or
+    /// `None` if there is nothing to record. If the message is removed, the result is `removal`.
     #[must_use]
     #[inline]
     pub fn of(disposition: &Disposition, backout_count: u32, removal: Self) -> Option<Self> {
@@ -64,7 +64,7 @@ impl EventKind {
         )
     }
 
-    /// Returns the event's permanent name.
+    /// Returns the event's name, such as `handled`. Names never change between releases.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -125,9 +125,11 @@ pub struct Tree {
     pub truncated: bool,
 }
 
-/// Builds the lineage tree of message `id`, including only messages for which `shown` returns true.
-/// If the tree is too large, it keeps ancestors first, then descendants, then the nearest other
-/// branches.
+/// Builds the tree of messages that caused message `id` or were caused by it. Only messages for
+/// which `shown` returns true are included.
+///
+/// If the tree is too large, ancestors are kept first, then descendants, then the closest other
+/// relatives.
 pub fn tree(
     id: MessageId,
     parents: &BTreeMap<MessageId, MessageId>,

@@ -25,9 +25,11 @@ pub const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 #[serde(transparent)]
 pub struct Sequence(pub u64);
 
-/// A message id, made of the store that first accepted the message and its sequence number there.
+/// A message id. It consists of the id of the store that first accepted the message, and the
+/// message's sequence number in that store.
 ///
-/// It is written as 24 lower-case hexadecimal digits: 8 for the origin and 16 for the sequence.
+/// It is written as 24 lower-case hexadecimal digits: 8 for the store and 16 for the sequence
+/// number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
     /// The store's random identifier, chosen when its data directory was created.
@@ -102,7 +104,7 @@ impl<'de> Deserialize<'de> for MessageId {
 pub struct Header {
     /// The message's id, which also gives its position in arrival order.
     pub id: MessageId,
-    /// Set by applications to tie a reply to its request.
+    /// An id that applications set in order to match a reply with its request.
     pub correlation_id: Option<String>,
     /// The queue that replies should be put to.
     pub reply_to: Option<QueueName>,
@@ -122,8 +124,8 @@ pub struct Header {
     pub put_time: Timestamp,
     /// The time after which the message is no longer delivered and is removed.
     pub expires: Option<Timestamp>,
-    /// The number of handlers in the chain that produced this message, counted from the original
-    /// external put.
+    /// The number of handlers that led to this message. It is 0 for a message put by an
+    /// application, and grows by one each time a handler puts a message in response to another.
     pub hop_count: u8,
     /// The sender: `process/NAME` for a handler, or the application's identity if it has one.
     pub put_by: Option<String>,
@@ -136,8 +138,8 @@ pub struct Header {
 pub struct Attempts {
     /// The number of failed attempts counted against this message.
     pub backout_count: u32,
-    /// The number of host crashes while this message was in flight. A message with a non-zero count
-    /// is a *suspect*.
+    /// The number of times that the host crashed while this message was being processed. If it is
+    /// not zero, the message may have caused a crash and is called a *suspect*.
     pub interrupted_count: u32,
     /// When the message was first deferred, used to enforce `defer-max-age`. A failed attempt
     /// clears it.
@@ -149,7 +151,7 @@ pub struct Attempts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DeadLetter {
-    /// How the last attempt ended (`trapped`, `rejected`, ...) or `hop-limit`.
+    /// Why the message became a dead letter, such as a trap, a rejection or the hop limit.
     pub reason: DeadLetterReason,
     /// The queue that the message came from, and to which a redrive returns it.
     pub queue: QueueName,
@@ -169,8 +171,9 @@ pub struct DeadLetter {
     pub task: Option<String>,
     /// When the message became a dead letter.
     pub time: Timestamp,
-    /// Whether the message expired while it was a dead letter. It is kept anyway: moving a message
-    /// with this flag set removes the expiry time from its header.
+    /// Whether the message reached its expiry time while it was a dead letter. Such a message is
+    /// kept rather than deleted. The store clears the expiry time in its header when it moves the
+    /// message with this flag set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
     /// An operator has resent a copy, so a redrive would deliver the message twice.
@@ -208,7 +211,8 @@ impl DeadLetter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeadLetterReason {
-    /// Its backout count reached the threshold; the outcome is that of the last attempt.
+    /// The message failed as many times as the backout threshold allows. The value is the outcome
+    /// of its last attempt.
     Backout(Outcome),
     /// A handler rejected the message.
     Rejected,
@@ -217,11 +221,13 @@ pub enum DeadLetterReason {
     Consumer,
     /// The message was deferred for longer than the queue's `defer-max-age`.
     Deferred,
-    /// The message's put exceeded the hop limit.
+    /// The message was put by a handler at the end of a chain that is longer than `hop-limit`
+    /// allows, which suggests a loop.
     HopLimit,
     /// The message arrived over a channel, and its destination queue did not accept it.
     Undeliverable,
-    /// A channel reset set the message aside, because it may already have been delivered.
+    /// An operator reset a channel, and the message was not sent because it may already have been
+    /// delivered.
     InDoubt,
     /// The message arrived over a channel whose token does not permit puts to the destination
     /// queue.
@@ -229,7 +235,8 @@ pub enum DeadLetterReason {
 }
 
 impl DeadLetterReason {
-    /// Returns the reason's keyword and, for a backout, the keyword of the last attempt's outcome.
+    /// Returns the reason's name, such as `backout` or `rejected`. For `backout`, also returns the
+    /// name of the last attempt's outcome.
     #[must_use]
     pub fn words(self) -> (&'static str, Option<&'static str>) {
         match self {

@@ -7,20 +7,24 @@ use crate::message::{Body, DeadLetter, Message};
 /// bytes.
 pub const MAX_LIST_METADATA: u64 = 4 << 20;
 
-/// A browse page ends once the bodies loaded for it total this many bytes.
+/// The limit on the total size of the message bodies in one page of browse results, in bytes. The
+/// page ends with the message that reaches it.
 pub const MAX_PAGE_BODIES: u64 = 32 << 20;
 
-/// The maximum length of each name in an imported or received dead-letter record, in bytes.
+/// The maximum length in bytes of the process name, digest and task id in a dead-letter record that
+/// comes from an import or from another queue manager.
 pub const MAX_RECORD_NAME: usize = 256;
 
-/// The maximum length of the detail and of the backtrace in an imported or received dead-letter
-/// record, in bytes.
+/// The maximum length in bytes of the error text and of the backtrace in a dead-letter record that
+/// comes from an import or from another queue manager.
 pub const MAX_RECORD_TEXT: usize = 8 << 10;
 
-/// The maximum length of the log tail in an imported or received dead-letter record, in bytes.
+/// The maximum length in bytes of the handler's log output in a dead-letter record that comes from
+/// an import or from another queue manager.
 pub const MAX_RECORD_LOG: usize = 64 << 10;
 
-/// Returns the bytes of a message's properties and dead-letter record. Its other fields are short.
+/// Returns the combined size of a message's properties and dead-letter record, in bytes. The other
+/// header fields are too small to matter.
 #[must_use]
 pub fn metadata_bytes(message: &Message) -> u64 {
     let properties = message.header.properties.iter();
@@ -34,8 +38,8 @@ pub fn metadata_bytes(message: &Message) -> u64 {
     (properties + record) as u64
 }
 
-/// Returns how many of the messages fit in [`MAX_LIST_METADATA`], including the message that
-/// reaches the limit.
+/// Returns how many of `messages` can go into one list before their metadata reaches
+/// [`MAX_LIST_METADATA`]. The message that crosses the limit is still included.
 pub fn fitting_metadata<'a>(messages: impl IntoIterator<Item = &'a Message>) -> usize {
     let mut bytes = 0;
     let has_room = |message: &&Message| {
@@ -61,7 +65,8 @@ impl PageSize {
         }
     }
 
-    /// Returns whether the page must end. An empty page is never full.
+    /// Returns whether the page of browse results has reached a size limit. An empty page is never
+    /// full.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.metadata >= MAX_LIST_METADATA || self.bodies >= MAX_PAGE_BODIES

@@ -45,7 +45,8 @@ impl NameError {
         Code::InvalidName
     }
 
-    /// Describes the problem and the fix without the name or code, for use in a longer message.
+    /// Returns only the description of the problem and its fix, without the invalid name or the
+    /// error code, for use inside a longer message.
     #[must_use]
     pub fn fact(&self) -> String {
         let cure = format!("use 1 to {MAX_NAME_LENGTH} of A-Z a-z 0-9 . _ -");
@@ -261,8 +262,10 @@ impl QueueName {
         Self(SmolStr::new_static(REPLIES))
     }
 
-    /// Returns a copy with its own allocation. Names over 23 bytes are reference-counted, so
-    /// threads that clone a name very often use separate copies to avoid contention.
+    /// Returns a copy of the name that does not share its allocation.
+    ///
+    /// Clones of a name longer than 23 bytes share one reference count. A thread that clones the
+    /// name very often uses its own copy to avoid contention on that count.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self(SmolStr::new(self.as_str()))
@@ -310,7 +313,8 @@ impl From<&PluginName> for ProcessName {
 }
 
 impl From<&PluginName> for QueueName {
-    /// Converts a plugin name to the queue name that the plugin serves if it has no manifest.
+    /// Converts a plugin name to a queue name. A plugin without a manifest serves the queue that
+    /// has the same name.
     fn from(plugin: &PluginName) -> Self {
         Self(plugin.0.clone())
     }

@@ -24,7 +24,8 @@ pub enum Outcome {
     /// The message was returned to its queue, and no failed attempt was counted because the message
     /// was not at fault.
     Released,
-    /// The guest trapped: panic, unreachable, out of bounds, exit.
+    /// The handler trapped, for example because it panicked, accessed memory out of bounds or
+    /// exited.
     Trapped,
     /// The guest ran out of fuel.
     OutOfFuel,
@@ -38,7 +39,8 @@ pub enum Outcome {
     HostCallLimit,
     /// The guest held too many resource handles.
     HandleLimit,
-    /// Another unit of work changed a state key that this unit had read.
+    /// The transaction could not commit, because another transaction changed a key in the handler's
+    /// key-value state after this one had read it.
     StateConflict,
     /// The host crashed while the task was running.
     Interrupted,
@@ -72,7 +74,7 @@ impl Outcome {
         Self::Cancelled,
     ];
 
-    /// Returns the outcome's permanent name.
+    /// Returns the outcome's name, such as `out-of-fuel`. Names never change between releases.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

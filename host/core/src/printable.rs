@@ -14,8 +14,9 @@ pub fn is_active(character: char) -> bool {
         )
 }
 
-/// Escapes the [active](is_active) characters that JSON allows unescaped. They occur only inside
-/// strings, so the parsed value is unchanged.
+/// Escapes characters in serialized JSON that JSON permits but that a terminal would interpret (see
+/// [`is_active`]). Such characters can occur only inside strings, so escaping them does not change
+/// the parsed value.
 #[must_use]
 pub fn escape_json(json: &str) -> Cow<'_, str> {
     // The serializer has escaped ASCII controls in strings, so any that remain are whitespace.

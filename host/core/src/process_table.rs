@@ -13,8 +13,8 @@ use crate::definition::{ProcessAttributes, ProcessDefinition, Style};
 use crate::names::{PluginName, ProcessName};
 use crate::trigger::hold::HoldReason;
 
-/// One version of a plugin. Plugins with identical bytes have the same digest but share only
-/// compiled code, so a digest alone does not identify a version.
+/// Identifies one version of a plugin. The digest alone is not enough, because two different
+/// plugins can have identical files. They then share compiled code, but nothing else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentVersion {
     /// The plugin's name, which is also the namespace of its state.
@@ -41,7 +41,7 @@ pub enum ComponentState {
 /// A process definition with its current state.
 #[derive(Clone, Debug)]
 pub struct ProcessEntry {
-    /// The layered definition.
+    /// The attribute values that the plugin's manifest and operators have set.
     pub definition: ProcessDefinition,
     /// The effective attribute values.
     pub attributes: Arc<ProcessAttributes>,
@@ -79,11 +79,12 @@ impl ProcessEntry {
         }
     }
 
-    /// Returns the component version to start and the resources that it needs (trigger step 62).
+    /// Returns the version of the WebAssembly component that a new task should run, and the
+    /// resources that the task needs.
     ///
     /// # Errors
-    /// Returns the hold reason `component-missing`, `component-compiling` or
-    /// `component-quarantined`.
+    /// Returns the reason why no task can start: the component is missing, still compiling or
+    /// quarantined.
     pub fn version(&self, name: &ProcessName) -> Result<(&ComponentVersion, Demand), HoldReason> {
         let component = || self.attributes.component_for(name);
         match &self.component {
@@ -108,8 +109,8 @@ impl ProcessTable {
         self.entries.get(name)
     }
 
-    /// Returns the entry of the named process for modification. Afterwards, clear the holds of its
-    /// queues and evaluate them again.
+    /// Returns the named process's entry for modification. After changing it, the caller must
+    /// evaluate the triggers of its queues again, because the change may let blocked tasks start.
     pub fn get_mut(&mut self, name: &ProcessName) -> Option<&mut ProcessEntry> {
         self.entries.get_mut(name)
     }
@@ -141,10 +142,11 @@ impl ProcessTable {
         self.entries.is_empty()
     }
 
-    /// Looks up the process that a queue is bound to (trigger step 60).
+    /// Looks up the process definition that a queue names in its `process` attribute.
     ///
     /// # Errors
-    /// Returns the hold reason `no-process` if the queue names no process, or an undefined one.
+    /// Returns [`HoldReason::NoProcess`] if the queue names no process, or if that process is not
+    /// defined.
     pub fn bound<'a>(
         &'a self,
         process: Option<&'a ProcessName>,

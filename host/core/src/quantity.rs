@@ -77,7 +77,8 @@ impl QuantityError {
         Code::InvalidQuantity
     }
 
-    /// Describes the problem and the fix without the value or code, for use in a longer message.
+    /// Returns only the description of the problem and its fix, without the invalid value or the
+    /// error code, for use inside a longer message.
     #[must_use]
     pub fn fact(&self) -> String {
         let cure = self.cure;
@@ -132,10 +133,10 @@ fn scale(
         .ok_or_else(|| QuantityError::new(text, Reason::TooLarge, cure))
 }
 
-/// Reads a size in bytes or a count: `1000`, `10 G`, `64 MiB`, `16MiB`.
+/// Parses a size in bytes or a count, such as `1000`, `10 G`, `64 MiB` or `16MiB`.
 ///
 /// # Errors
-/// No number, a fraction, an unknown unit, or a value past `u64`.
+/// Fails if the text is not a whole number, has an unknown unit, or overflows `u64`.
 pub fn parse_size(text: &str) -> Result<u64, QuantityError> {
     let (number, unit) = split(text, SIZE_CURE)?;
     if unit.is_empty() {
@@ -150,10 +151,11 @@ pub fn parse_size(text: &str) -> Result<u64, QuantityError> {
     )
 }
 
-/// Reads a time in milliseconds: `250ms`, `5s`, `5m`, `2h`, `1d`. A bare number is refused.
+/// Parses a duration such as `250ms`, `5s`, `5m`, `2h` or `1d` into milliseconds.
 ///
 /// # Errors
-/// No number, a fraction, no unit or an unknown one, or a value past `u64` milliseconds.
+/// Fails if the text is not a whole number, its unit is missing or unknown, or the result overflows
+/// `u64`.
 pub fn parse_millis(text: &str) -> Result<u64, QuantityError> {
     let (number, unit) = split(text, TIME_CURE)?;
     if unit.is_empty() {
@@ -162,10 +164,10 @@ pub fn parse_millis(text: &str) -> Result<u64, QuantityError> {
     scale(text, number, unit, TIME.into_iter(), TIME_CURE)
 }
 
-/// Reads a time in milliseconds, or `never`, which is `None`.
+/// Parses a duration into milliseconds. The keyword `never` gives `None`.
 ///
 /// # Errors
-/// As [`parse_millis`].
+/// Fails in the same cases as [`parse_millis`].
 pub fn parse_millis_or_never(text: &str) -> Result<Option<u64>, QuantityError> {
     if text.trim() == NEVER {
         Ok(None)
@@ -184,7 +186,8 @@ fn format_with(value: u64, units: &[Unit]) -> Option<(u64, &'static str)> {
     Some((value / worth, *name))
 }
 
-/// Writes bytes in the largest binary unit that divides them: `64 MiB`, `1000`.
+/// Formats a size exactly, using the largest binary unit that leaves no remainder, such as `64 MiB`
+/// or `1000`.
 #[must_use]
 pub fn format_bytes(bytes: u64) -> String {
     match format_with(bytes, &BINARY) {
@@ -193,7 +196,8 @@ pub fn format_bytes(bytes: u64) -> String {
     }
 }
 
-/// Writes a count (fuel) in the largest decimal unit that divides it: `10 G`, `1234`.
+/// Formats a count exactly, using the largest decimal unit that leaves no remainder, such as `10 G`
+/// or `1234`.
 #[must_use]
 pub fn format_count(count: u64) -> String {
     match format_with(count, &DECIMAL) {
@@ -202,7 +206,8 @@ pub fn format_count(count: u64) -> String {
     }
 }
 
-/// Writes milliseconds in the largest unit that divides them: `250ms`, `5m`, `1d`; zero is `0s`.
+/// Formats a duration exactly, using the largest unit that leaves no remainder, such as `250ms`,
+/// `5m` or `1d`. Zero is formatted as `0s`.
 #[must_use]
 pub fn format_millis(millis: u64) -> String {
     match format_with(millis, &TIME) {
@@ -229,7 +234,7 @@ pub fn format_duration(millis: u64) -> String {
     }
 }
 
-/// Writes milliseconds, or `never` for `None`.
+/// Formats a duration as [`format_millis`] does, or returns `never` for `None`.
 #[must_use]
 pub fn format_millis_or_never(millis: Option<u64>) -> String {
     millis.map_or_else(|| NEVER.to_owned(), format_millis)

@@ -19,9 +19,9 @@ pub enum Change<T> {
 pub struct AttributeInfo {
     /// The name used in manifests, JSON and flags. A dot denotes a nested table.
     pub name: &'static str,
-    /// The default value, formatted as [`Raw`] displays it.
+    /// The attribute's default value, as text in the display format of [`Raw`].
     pub default: &'static str,
-    /// A description of one or two sentences.
+    /// What the attribute does, in one or two sentences.
     pub meaning: &'static str,
     /// Returns a description of the accepted values, for error messages of the form "use ...".
     pub accepts: fn() -> String,
@@ -97,9 +97,11 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
     format!("is not an attribute of {owner}; {cure}")
 }
 
-/// Detects an object name with an unquoted dot, and returns the part after the dot. TOML parses
-/// `[queue.orders.out]` as a table `out` inside `orders`, which shows up as attributes nested too
-/// deeply or as an empty table.
+/// Detects a queue or process name that contains a dot but was written without quotes in TOML.
+/// Returns the part of the name after the dot.
+///
+/// For example, TOML parses `[queue.orders.out]` as a table `out` inside the queue `orders`. The
+/// mistake shows up as an unknown attribute that is empty or contains further attributes.
 fn part_of_name<'a>(
     name: &'a str,
     value: &Raw,
@@ -139,26 +141,28 @@ pub(super) fn nest(entries: impl IntoIterator<Item = (&'static str, Raw)>) -> Ra
     Raw::Table(table)
 }
 
-/// A partial set of attribute values: one layer of a definition, or changes to a layer.
+/// A partial set of attribute values. It holds the values that one source sets (a manifest or an
+/// operator), or changes to those values.
 pub trait Patch: Clone + Default {
-    /// The complete set of attributes that the layers resolve to.
+    /// The type that holds a value for every attribute, with defaults filled in.
     type Attributes: Default;
 
-    /// Overwrites `attributes` with the values that this layer sets.
+    /// Copies the values that this patch sets into `attributes`.
     fn apply(&self, attributes: &mut Self::Attributes);
 
-    /// Merges changes into this layer. Set values replace existing ones, and resets remove them.
+    /// Applies `changes` to this patch. A new value replaces the existing one, and a reset removes
+    /// it.
     fn merge(&mut self, changes: &Self);
 
-    /// Returns whether this layer sets the named attribute.
+    /// Returns whether this patch sets a value for the named attribute.
     fn sets(&self, name: &str) -> bool;
 
     /// Validates the constraints between resolved attributes, and returns the violations.
     fn check(attributes: &Self::Attributes) -> Vec<Fault>;
 }
 
-/// Generates the patch type, its parser and serializer, and the reference table from a list of
-/// attributes.
+/// Generates, from a list of attributes, a patch type (a struct in which every attribute is
+/// optional), its parser and serializer, and a table of attribute documentation.
 macro_rules! attributes {
     (
         $(#[$doc:meta])*
@@ -227,7 +231,8 @@ macro_rules! attributes {
                 }
             }
 
-            /// Adds a reset of the named attribute. Returns `false` if there is no such attribute.
+            /// Records in this patch that the named attribute should be reset. Returns `false` if
+            /// there is no such attribute.
             #[must_use]
             pub fn reset(&mut self, name: &str) -> bool {
                 match name {
@@ -288,8 +293,8 @@ macro_rules! attributes {
         }
 
         impl $attributes {
-            /// Returns each attribute's name and value in manifest notation, in documentation
-            /// order.
+            /// Returns the name and value of every attribute, with values written as in a manifest.
+            /// The order is the same as in the manual.
             #[must_use]
             pub fn entries(&self) -> Vec<(&'static str, Raw)> {
                 vec![$(($name, ValueKind::<$type>::write(&$kind, &self.$($place).+)),)+]
@@ -301,10 +306,11 @@ macro_rules! attributes {
                 nest(self.entries())
             }
 
-            /// Parses a table of resolved values. Missing attributes get their defaults.
+            /// Parses a table of attribute values. Attributes that the table omits get their
+            /// defaults.
             ///
             /// # Errors
-            /// Returns the same errors as parsing a patch.
+            /// Returns all unknown names and invalid values in the table.
             pub fn parse(raw: &Raw) -> Result<Self, Vec<Fault>> {
                 let mut attributes = Self::default();
                 $patch::parse(raw)?.apply(&mut attributes);

@@ -12,10 +12,12 @@ use super::origin::WebOrigin;
 use super::raw::Raw;
 use crate::names::{MAX_NAME_LENGTH, ManagerName, PluginName, QueueName};
 
-/// The definition of a channel. Only operators define channels, so the manifest layer is empty.
+/// The stored attribute values of a channel. They all come from operators, because a plugin's
+/// manifest cannot define a channel.
 pub type ChannelDefinition = Layered<ChannelPatch>;
 
-/// The resolved attributes of a channel. [`CHANNEL_ATTRIBUTES`] has their meanings and ranges.
+/// The attributes of a channel, with defaults filled in. See [`CHANNEL_ATTRIBUTES`] for their
+/// meanings and ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChannelAttributes {
     pub description: String,
@@ -29,7 +31,8 @@ pub struct ChannelAttributes {
     /// The transmission queue, if it is not the default. See [`Self::queue_for`].
     pub transmission_queue: Option<QueueName>,
     pub batch: u32,
-    /// The initial retry delay. This and the next two fields are in milliseconds.
+    /// The delay before the first retry of a failed delivery, in milliseconds. `max_retry_delay`
+    /// and `timeout` are also in milliseconds.
     pub retry_delay: u64,
     pub max_retry_delay: u64,
     pub timeout: u64,
@@ -109,7 +112,7 @@ fn is_private(url: &str) -> bool {
 
 const URL_FORM: &str = "a scheme, a host and a port, such as \"https://berlin.example.com:7373\"";
 
-/// An attribute kind that accepts one URL or a list of URLs.
+/// The parser for an attribute that accepts one URL or a list of URLs.
 struct Urls;
 
 fn url(text: &str) -> Result<String, String> {
@@ -149,7 +152,8 @@ const TIME: Millis = Millis {
 const TEXT: Text = Text { max: MAX_TEXT };
 
 attributes! {
-    /// A partial set of channel attributes: a definition, or changes to one.
+    /// A set of channel attributes in which every attribute is optional. It holds the values that
+    /// an operator has set, or changes to them.
     ChannelAttributes, ChannelPatch, CHANNEL_ATTRIBUTES, "a channel";
     description = description: String, "description", TEXT, "",
         "A free-text description of the channel.";

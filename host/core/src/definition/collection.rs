@@ -177,7 +177,8 @@ pub(super) struct TextTable {
     pub(super) environment: bool,
 }
 
-/// Follows the first key of each nested table and joins the keys with dots.
+/// Reconstructs a key such as `a.b.c` that TOML has parsed as nested tables, for use in an error
+/// message.
 fn dotted(key: &str, mut value: &Raw) -> String {
     let mut parts = vec![key];
     while let Raw::Table(entries) = value

@@ -9,11 +9,12 @@ use super::limits::MAX_FAULTS;
 use super::raw::cut_text;
 use crate::code::Code;
 
-/// The maximum number of characters shown of a path. Every valid path fits.
+/// The maximum number of characters of an attribute path that an error message shows. No valid path
+/// is longer.
 const MAX_SHOWN_PATH: usize = 400;
 
-/// Separates faults that the API carries in one string, such as the reason for refusing a plugin.
-/// Clients split on it, so it is a format and must not be reworded.
+/// The separator between several validation errors that the API returns in one string, such as the
+/// reason why a plugin was refused. Clients split the string at this text, so it must not change.
 pub const NEXT_FAULT: &str = "; also ";
 
 /// A validation error or warning about one value.
@@ -21,7 +22,8 @@ pub const NEXT_FAULT: &str = "; also ";
 pub struct Fault {
     /// The keys and list indexes that lead to the value, outermost first.
     pub path: Vec<String>,
-    /// The problem and the fix, phrased to follow the quoted path in a sentence.
+    /// The problem and its fix, such as `is 0; use a whole number from 1 to 9`. The attribute's
+    /// path is printed before this text, as the subject of the sentence.
     pub message: String,
 }
 
@@ -36,7 +38,8 @@ impl Fault {
         }
     }
 
-    /// Prepends `outer` to the path, for example `queue` and `orders` before `trigger-depth`.
+    /// Prepends the parts in `outer` to the path of the invalid value. For example, `["queue",
+    /// "orders"]` turns `trigger-depth` into `queue.orders.trigger-depth`.
     #[must_use]
     pub fn under<S: AsRef<str>>(mut self, outer: &[S]) -> Self {
         self.path
@@ -99,7 +102,8 @@ impl Reader {
         value
     }
 
-    /// Runs `read` with a user-supplied key appended to the current path as a single part.
+    /// Runs `read` with `key` appended to the path that errors report. The key comes from the user,
+    /// so it is not split at dots.
     pub(super) fn within_key<T>(&mut self, key: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(cut_text(key));
         let value = read(self);
@@ -107,7 +111,8 @@ impl Reader {
         value
     }
 
-    /// Returns the number of errors so far. Compare it before and after parsing a compound value.
+    /// Returns the number of errors recorded so far. To find out whether a list or table was valid,
+    /// compare the number before and after parsing it.
     pub(super) fn count(&self) -> usize {
         self.faults.len() + self.unlisted
     }
@@ -129,7 +134,8 @@ impl Reader {
     }
 }
 
-/// The maximum input length for suggestions, in bytes. Edit distance takes quadratic time.
+/// The length in bytes above which a misspelled name gets no "did you mean" suggestion. The limit
+/// exists because computing the edit distance takes quadratic time.
 const MAX_COMPARED: usize = 64;
 
 /// Returns the candidate closest to `text` for a "did you mean" hint, if at most a third of its

@@ -14,7 +14,7 @@ use crate::quantity::{
     parse_millis, parse_millis_or_never, parse_size,
 };
 
-/// How values of one kind are read and written.
+/// The parser and formatter for one type of attribute value, such as a size or a duration.
 pub(super) trait ValueKind<T> {
     /// Describes the accepted values, for error messages of the form "use ...".
     fn accepts(&self) -> String;
@@ -25,7 +25,8 @@ pub(super) trait ValueKind<T> {
     /// Converts a value to the raw form that [`read`](ValueKind::read) parses.
     fn write(&self, value: &T) -> Raw;
 
-    /// Converts a command-line string to the type of value that this kind expects.
+    /// Converts the text of a command-line flag to an untyped value that [`read`](ValueKind::read)
+    /// can parse, such as an integer or a list.
     fn read_flag(&self, text: &str) -> Raw {
         Raw::text(text)
     }
@@ -254,7 +255,7 @@ fn refuse_word(raw: &Raw, accepts: &str, words: &[&'static str], reader: &mut Re
     reader.fault(format!("is {}; use {accepts}{meant}", raw.shown()));
 }
 
-/// An attribute kind for an enum that is written as a keyword.
+/// The parser for an attribute whose value is an enum, written as a keyword.
 pub(super) struct Word;
 
 impl<T: Words> ValueKind<T> for Word {
@@ -282,7 +283,8 @@ impl<T: Words> ValueKind<T> for Word {
     }
 }
 
-/// An attribute kind for a boolean that is written as one of two keywords.
+/// The parser for a boolean attribute that is written as one of two keywords, such as `on` and
+/// `off`.
 pub(super) struct Switch {
     pub(super) yes: &'static str,
     pub(super) no: &'static str,
@@ -367,10 +369,10 @@ impl ValueKind<String> for FileName {
     }
 }
 
-/// A name, or empty for none.
+/// The parser for an attribute whose value is a name. An empty string means that no name is set.
 pub(super) struct OptionalName;
 
-/// A type of name that can be the value of an attribute.
+/// A validated name, such as a queue name, that can be used as the value of an attribute.
 pub(super) trait Name: Sized {
     /// Validates and converts the text to a name.
     fn check(text: &str) -> Result<Self, NameError>;

@@ -27,7 +27,8 @@ pub enum Origin {
     Operator,
 }
 
-/// The layers of one definition, in the form in which they are stored.
+/// A queue, process or channel definition as it is stored. It keeps the values from the plugin's
+/// manifest separate from the operator's values, which override them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
@@ -46,7 +47,7 @@ pub struct Layered<P> {
     pub overlay: Arc<P>,
 }
 
-/// Serializes an `Arc` layer as its inner value.
+/// Serde helpers that serialize an `Arc<P>` exactly like a `P`.
 mod shared {
     use std::sync::Arc;
 
@@ -102,7 +103,8 @@ impl<P: Patch> Layered<P> {
         attributes
     }
 
-    /// Returns the layer that sets the named attribute, or `Default` if the name is unknown.
+    /// Returns where the named attribute's value comes from: an operator, the manifest or the
+    /// default. An unknown name gives `Default`.
     #[must_use]
     pub fn origin(&self, name: &str) -> Origin {
         if self.overlay.sets(name) {

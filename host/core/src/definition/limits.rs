@@ -3,7 +3,7 @@
 /// The maximum number of errors listed for one input. Further errors are only counted.
 pub const MAX_FAULTS: usize = 100;
 
-/// Highest message and trigger priority.
+/// The highest allowed priority of a message, and the highest `trigger-priority`.
 pub const MAX_PRIORITY: u64 = 9;
 /// The maximum `trigger-depth` and `max-depth`, in messages.
 pub const MAX_DEPTH: u64 = 999_999_999;
@@ -22,14 +22,18 @@ pub const MAX_BACKOUT_THRESHOLD: u64 = 1_000_000;
 pub const MAX_HOP_LIMIT: u64 = 255;
 /// The maximum jitter of the retry delay, in percent.
 pub const MAX_JITTER: u64 = 100;
-/// The maximum `refire-interval`, backoff delay and `input-linger`, in milliseconds (one hour).
+/// The upper limit for short delays such as `refire-interval`, `backoff.max` and `input-linger`, in
+/// milliseconds (one hour).
 pub const MAX_INTERVAL: u64 = 3_600_000;
-/// Longest retry delay and idempotency-window, milliseconds (seven days).
+/// The upper limit for `retry.max` and `idempotency-window`, among others, in milliseconds (seven
+/// days).
 pub const MAX_WINDOW: u64 = 7 * 86_400_000;
-/// Longest max-wait, expiry and age, milliseconds (ten years).
+/// The upper limit for long durations such as `trigger-max-wait` and `default-expiry`, in
+/// milliseconds (ten years).
 pub const MAX_AGE: u64 = 3_650 * 86_400_000;
 
-/// The maximum fuel per message. It allows days of work, and keeps sums of fuel from overflowing.
+/// The highest fuel limit (WebAssembly instructions per message) that can be configured. It is
+/// enough for days of computation, yet small enough that adding up many limits cannot overflow.
 pub const MAX_FUEL: u64 = 1_000_000_000_000_000;
 /// The minimum memory limit of an instance, in bytes: one WebAssembly page.
 pub const MIN_MEMORY: u64 = 64 << 10;
@@ -37,21 +41,21 @@ pub const MIN_MEMORY: u64 = 64 << 10;
 pub const MAX_MEMORY: u64 = 4 << 30;
 /// The maximum number of table elements per instance.
 pub const MAX_TABLE_ELEMENTS: u64 = 10_000_000;
-/// Longest deadline for one message, milliseconds (one hour).
+/// The upper limit for `deadline`, the time allowed for one message, in milliseconds (one hour).
 pub const MAX_DEADLINE: u64 = 3_600_000;
-/// Longest deadline for one task, milliseconds (one day).
+/// The upper limit for `task-deadline`, the time allowed for one task, in milliseconds (one day).
 pub const MAX_TASK_DEADLINE: u64 = 86_400_000;
-/// Longest log tail kept for one task, bytes.
+/// The upper limit for `log-limit`, the number of bytes kept from the end of a task's log.
 pub const MAX_LOG_LIMIT: u64 = 16 << 20;
-/// The upper bound of the limits on puts, gets and resource handles in one unit of work.
+/// The highest value allowed for `max-puts`, `max-unit` and `max-handles`.
 pub const MAX_UNIT: u64 = 1_000_000;
 /// The maximum number of messages that one instance may handle.
 pub const MAX_REUSE: u64 = 1_000_000;
 /// The maximum number of messages that may share one commit.
 pub const MAX_BATCH: u64 = 1_000;
 
-/// A fuel limit below this value causes a warning, because interpreted languages need millions per
-/// message.
+/// A handler's fuel limit causes a warning if it is below this value. Handlers in interpreted
+/// languages need millions of instructions per message.
 pub const LOW_FUEL: u64 = 50_000_000;
 /// A memory limit below this many bytes causes a warning, because garbage-collected guests may fail
 /// to start.
@@ -63,9 +67,9 @@ pub const MAX_TEXT: usize = 4_096;
 pub const MAX_FILE_NAME: usize = 255;
 /// The maximum number of entries in a list or table.
 pub const MAX_ENTRIES: usize = 1_000;
-/// Longest key of a table, bytes.
+/// The maximum length of a key in a table attribute such as `config`, in bytes.
 pub const MAX_KEY: usize = 256;
-/// Longest value of a configuration entry, bytes.
+/// The maximum length of a value in a table attribute such as `config`, in bytes.
 pub const MAX_VALUE: usize = 65_536;
 
 const _: () = assert!(LOW_MEMORY > MIN_MEMORY && LOW_MEMORY < MAX_MEMORY);

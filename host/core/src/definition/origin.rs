@@ -7,7 +7,7 @@ use super::raw::shown_text;
 
 /// The maximum length of a DNS name, in bytes.
 const MAX_HOST: usize = 253;
-/// Longest label of a host name, bytes.
+/// The maximum length of one dot-separated label of a host name, in bytes.
 const MAX_LABEL: usize = 63;
 /// The default port for `http`.
 const HTTP_PORT: u16 = 80;
@@ -27,11 +27,12 @@ enum Hosts {
     Under(String),
 }
 
-/// An origin that a handler may send requests to, such as `https://api.example.com`,
+/// A web origin that a handler may send requests to, such as `https://api.example.com`,
 /// `http://127.0.0.1:8080` or `https://*.example.com`.
 ///
-/// Hosts are compared by name, and resolved only when a request is made. A wildcard matches one or
-/// more labels before a domain of at least two labels, but never the domain itself.
+/// Host names are compared as text, and are resolved only when a request is made. `*.example.com`
+/// matches subdomains at any depth, but not `example.com` itself. The domain after `*.` must have
+/// at least two labels.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WebOrigin {
     https: bool,
@@ -40,10 +41,11 @@ pub struct WebOrigin {
 }
 
 impl WebOrigin {
-    /// Parses an origin.
+    /// Parses a web origin such as `https://api.example.com`.
     ///
     /// # Errors
-    /// Returns the problem and the fix, phrased to follow the attribute's name.
+    /// Returns a description of the problem and its fix. The caller puts the attribute's name in
+    /// front of it to form a sentence.
     pub fn new(text: &str) -> Result<Self, String> {
         let is = || format!("is {}", shown_text(&crate::printable::mask_url(text)));
         let Some((scheme, rest)) = text.split_once("://") else {

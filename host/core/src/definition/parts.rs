@@ -9,13 +9,15 @@ use crate::schedule::Schedule;
 
 const SCHEDULE: &str = "schedule";
 
-/// The attributes whose parts have names, and so can be set as `ATTRIBUTE.PART`.
+/// The attributes whose values are tables. One entry of such a table can be set on its own, as in
+/// `schedule.cron`.
 const TABLES: [&str; 3] = [SCHEDULE, "config", "grants.environment"];
 
 /// The name of the nested table of message properties in a schedule.
 const PROPERTIES: &str = "properties";
 
-/// The maximum number of dropped entries that a warning lists.
+/// The maximum number of entries named in the warning that replacing a list or table has removed
+/// entries.
 const MAX_NAMED: usize = 20;
 
 /// Splits a name such as `schedule.cron` into the attribute and the part.
@@ -26,8 +28,8 @@ pub fn split_part(name: &str) -> Option<(&'static str, &str)> {
         .find_map(|table| Some((table, name.strip_prefix(table)?.strip_prefix('.')?)))
 }
 
-/// Returns an attribute value's entries as name-value pairs. A schedule may be a string instead of
-/// a table.
+/// Returns the entries of a table attribute as name-value pairs. A schedule that is written as a
+/// string is split into its `cron` and `zone` entries.
 fn entries(attribute: &str, value: &Raw) -> Vec<(String, Raw)> {
     match value {
         Raw::Table(entries) => entries.clone(),
@@ -45,11 +47,11 @@ fn entries(attribute: &str, value: &Raw) -> Vec<(String, Raw)> {
     }
 }
 
-/// Returns the attribute's value with one part set, or removed if `text` is `None`. The result is
-/// validated later, when it is parsed.
+/// Returns a copy of the table `value` in which the entry `part` is set to `text`, or is removed if
+/// `text` is `None`. The new table is not validated here.
 ///
 /// # Errors
-/// Fails if the part to remove does not exist.
+/// Fails if the entry to remove does not exist.
 pub fn with_part(
     attribute: &str,
     value: &Raw,
@@ -79,8 +81,10 @@ pub fn with_part(
     Ok(Raw::Table(parts))
 }
 
-/// Returns each part of an attribute value as a pair: a key for comparison, and a label for
-/// warnings. The values of `config`, `grants.environment` and properties are left out, because they
+/// Lists the entries of a list or table attribute. Each entry has a key for comparing it, and a
+/// label to show in warnings.
+///
+/// Labels omit the values of `config` entries, environment variables and message properties, which
 /// may be confidential.
 fn named_parts(attribute: &str, value: &Raw) -> Vec<(String, String)> {
     if let Raw::List(items) = value {
@@ -103,9 +107,11 @@ fn named_parts(attribute: &str, value: &Raw) -> Vec<(String, String)> {
     parts
 }
 
-/// Returns a warning for each attribute that lost entries when it was replaced. Only attributes for
-/// which `is_set` returns true are checked. `before` and `after` are the `entries` of the resolved
-/// attributes.
+/// Returns a warning for each list or table attribute that has entries in `before` that are missing
+/// from `after`.
+///
+/// `before` and `after` hold all attribute values before and after a change. An attribute is
+/// checked only if `is_set` returns true for its name.
 #[must_use]
 pub fn dropped_parts(
     before: &[(&'static str, Raw)],
@@ -143,8 +149,8 @@ pub fn dropped_parts(
     warnings
 }
 
-/// Returns how the warning of [`dropped_parts`] begins. Warnings are plain strings in the API, so
-/// a client recognises this one by its prefix.
+/// Returns the opening words of the warning that [`dropped_parts`] produces. The API returns
+/// warnings as plain strings, so clients recognise this warning by that prefix.
 #[must_use]
 pub fn dropped_parts_prefix(attribute: &str) -> String {
     format!("\"{attribute}\" was replaced as a whole, which dropped")

@@ -5,19 +5,23 @@ use std::fmt;
 use super::raw::shown_text;
 use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_character};
 
-/// A queue name in which each `*` matches any sequence of characters, including none.
+/// A queue name pattern, in which each `*` matches any sequence of characters, including none.
 ///
-/// A pattern matches the manager's own queues only if it starts with `oncue.`, so `*` never grants
-/// the dead-letter queue. A lone `*` also matches queues of other managers, but in any other
-/// pattern `*` does not match `@`.
+/// System queues match only a pattern that starts with `oncue.`. A grant of `*` therefore does not
+/// include the dead-letter queue.
+///
+/// A remote name such as `orders@berlin` matches only the pattern `*`, or a pattern that itself
+/// contains `@`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);
 
 impl Pattern {
-    /// Parses a pattern of 1 to 128 name characters and `*`.
+    /// Parses a pattern. It must have 1 to 128 characters, each of which is `*` or is valid in a
+    /// queue name.
     ///
     /// # Errors
-    /// Returns the problem and the fix, phrased to follow the attribute's name.
+    /// Returns a description of the problem and its fix. The caller puts the attribute's name in
+    /// front of it to form a sentence.
     pub fn new(text: &str) -> Result<Self, String> {
         let known = |character| is_name_character(character) || character == '*';
         let fits =

@@ -8,7 +8,8 @@ use std::sync::Arc;
 /// The pool size at which unused values are first purged.
 const FIRST_LOOK: usize = 64;
 
-/// A set of interned values. Purging keeps it at about twice the number of values in use, or less.
+/// A set of interned values. Unused values are purged whenever the set has doubled in size since
+/// the last purge.
 #[derive(Clone, Debug)]
 pub struct Pool<T> {
     values: HashSet<Arc<T>>,

@@ -66,21 +66,22 @@ impl Grants {
     }
 }
 
-/// The resolved attributes of a process. [`PROCESS_ATTRIBUTES`] has their meanings and ranges.
+/// The attributes of a process definition, with defaults filled in. See [`PROCESS_ATTRIBUTES`] for
+/// their meanings and ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessAttributes {
     /// The component's file name. If empty, the process name plus `.wasm` is used.
     pub component: String,
     /// A free-text description of the process.
     pub description: String,
-    /// How the component is called.
+    /// The interface through which the host calls the WebAssembly component.
     pub style: Style,
-    /// The fuel limit for one message, or for one unit of work if the handler gets its own
-    /// messages.
+    /// The limit on fuel (roughly, WebAssembly instructions) per message. If the handler gets
+    /// messages from the queue itself, the limit applies per unit of work.
     pub fuel: u64,
-    /// Linear memory of one instance, bytes.
+    /// The limit on the linear memory of one WebAssembly instance, in bytes.
     pub memory: u64,
-    /// Table elements of one instance.
+    /// The limit on the number of table elements of one WebAssembly instance.
     pub table_elements: u64,
     /// The time limit per message or unit of work, in milliseconds.
     pub deadline: u64,
@@ -94,7 +95,8 @@ pub struct ProcessAttributes {
     pub max_puts: u32,
     /// The maximum number of open resource handles.
     pub max_handles: u32,
-    /// The maximum number of messages that a trigger-style handler may get in one unit of work.
+    /// The maximum number of messages per unit of work, for a handler that gets messages from the
+    /// queue itself.
     pub max_unit: u32,
     /// The number of messages that one instance handles before it is replaced.
     pub reuse: u32,
@@ -102,12 +104,16 @@ pub struct ProcessAttributes {
     pub batch: u32,
     /// The maximum number of messages sent at once to a task on a worker.
     pub prefetch: u32,
-    /// The queue that receives a command handler's stdout or a wasi-http handler's response. If
-    /// `None`, the output goes to the message's reply queue, or else to the log.
+    /// The queue that receives the handler's output, which is its stdout or its HTTP response,
+    /// depending on the handler style.
+    ///
+    /// If this is `None`, the output goes to the message's reply queue. If the message has no reply
+    /// queue, the output is logged.
     pub output: Option<QueueName>,
     /// Free text passed to the handler in the trigger message.
     pub environment_data: String,
-    /// More free text passed to the handler in the trigger message.
+    /// A second free-text value, besides `environment_data`, that is passed to the handler in the
+    /// trigger message.
     pub user_data: String,
     /// Labels that a machine must have to run this process's tasks.
     pub runs_on: Vec<Label>,
@@ -215,7 +221,8 @@ const UNIT_COUNT: Integer = Integer {
 };
 
 attributes! {
-    /// A partial set of process attributes: one layer of a definition, or changes to one.
+    /// A set of process attributes in which every attribute is optional. It holds the values from a
+    /// manifest or an operator, or changes to them.
     ProcessAttributes, ProcessPatch, PROCESS_ATTRIBUTES, "a process";
 
     component = component: String, "component", FileName, "",

@@ -18,27 +18,28 @@ use crate::names::{ManagerName, ProcessName, QueueName, TargetName};
 use crate::quantity::{format_bytes, format_millis};
 use crate::schedule::Schedule;
 
-/// Exponential backoff between task starts that make no progress.
+/// The exponential backoff that delays a queue's next task after a task has made no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Backoff {
-    /// The first delay, milliseconds.
+    /// The first delay, in milliseconds.
     pub initial: u64,
-    /// The longest delay, milliseconds.
+    /// The longest delay, in milliseconds.
     pub max: u64,
 }
 
 /// Exponential backoff before a failed message is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Retry {
-    /// The first delay, milliseconds.
+    /// The delay before the first retry, in milliseconds.
     pub initial: u64,
-    /// The longest delay, milliseconds.
+    /// The longest delay before a retry, in milliseconds.
     pub max: u64,
     /// The random variation of each delay, as a percentage.
     pub jitter: u8,
 }
 
-/// The resolved attributes of a queue. [`QUEUE_ATTRIBUTES`] has their meanings and ranges.
+/// The attributes of a queue, with defaults filled in. See [`QUEUE_ATTRIBUTES`] for their meanings
+/// and ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QueueAttributes {
     /// The process definition that is started for the queue.
@@ -51,8 +52,8 @@ pub struct QueueAttributes {
     pub trigger_control: bool,
     /// The number of eligible messages that fires a depth trigger.
     pub trigger_depth: u64,
-    /// The age of the oldest eligible message at which a depth trigger fires early, in
-    /// milliseconds.
+    /// How long the oldest message may wait, in milliseconds, before a depth trigger fires although
+    /// the queue has not reached `trigger_depth`.
     pub trigger_max_wait: Option<u64>,
     /// The lowest priority at which a message counts towards the trigger.
     pub trigger_priority: u8,
@@ -62,7 +63,8 @@ pub struct QueueAttributes {
     pub rearm: Rearm,
     /// The maximum number of concurrent tasks.
     pub max_tasks: u32,
-    /// The interval at which a blocked task start is retried, in milliseconds.
+    /// How long to wait before trying again to start a task that could not be started, in
+    /// milliseconds.
     pub refire_interval: u64,
     /// The backoff after tasks that make no progress.
     pub backoff: Backoff,
@@ -82,7 +84,8 @@ pub struct QueueAttributes {
     pub hop_limit: u8,
     /// How long an idempotency key is remembered, in milliseconds. Zero disables deduplication.
     pub idempotency_window: u64,
-    /// How long a message may keep being deferred after its first deferral, in milliseconds.
+    /// The total time for which a handler may keep postponing (deferring) a message, in
+    /// milliseconds. It is measured from the first deferral.
     pub defer_max_age: u64,
     /// How long an external consumer counts as active after its last get, in milliseconds.
     pub input_linger: u64,
@@ -249,7 +252,8 @@ const DELAY: Millis = Millis {
 const TEXT: Text = Text { max: MAX_TEXT };
 
 attributes! {
-    /// A partial set of queue attributes: one layer of a definition, or changes to one.
+    /// A set of queue attributes in which every attribute is optional. It holds the values from a
+    /// manifest or an operator, or changes to them.
     QueueAttributes, QueuePatch, QUEUE_ATTRIBUTES, "a queue";
 
     process = process: Option<ProcessName>, "process", OptionalName, "",

@@ -12,11 +12,13 @@ use crate::time::Millis;
 
 const UNLIMITED: &str = "unlimited";
 
-/// One queue's target and limits. [`super::QUEUE_ATTRIBUTES`] has their meanings and ranges.
+/// The limits and circuit breaker settings that protect a queue's target, which is the external
+/// service that its handler calls. See [`super::QUEUE_ATTRIBUTES`] for their meanings and ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TargetAttributes {
     pub name: Option<TargetName>,
-    /// The maximum number of concurrent tasks across all queues of the target.
+    /// The maximum number of concurrent tasks, summed over all queues whose handlers call this
+    /// external service.
     pub max_tasks: Option<u32>,
     pub rate: Option<Rate>,
     /// Whether the target has a circuit breaker. The fields below configure it.
@@ -25,10 +27,11 @@ pub struct TargetAttributes {
     pub failures: u32,
     /// The time from opening the circuit to the first probe.
     pub pause: Millis,
-    /// Longest time between probes.
+    /// The longest time between two probes while the circuit breaker is open.
     pub max_pause: Millis,
-    /// How long a failing message's final attempt goes uncounted while the failures could be caused
-    /// by the target rather than the message.
+    /// How long a failing message is kept from becoming a dead letter while it is unclear whether
+    /// the message or the external service is at fault. During this time, its last allowed attempt
+    /// is not counted.
     pub grace: Millis,
 }
 
@@ -48,21 +51,24 @@ impl Default for TargetAttributes {
 }
 
 impl TargetAttributes {
-    /// Returns whether any `target.*` attribute gives the queue a target.
+    /// Returns whether the queue has a target (an external service to protect). It has one if it
+    /// sets a target name, a limit or a circuit breaker.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.name.is_some() || self.max_tasks.is_some() || self.rate.is_some() || self.breaker
     }
 
-    /// Returns the name of the queue's target, if it has one. The default is the queue's name.
+    /// Returns the name of the external service (target) that the queue's handler calls, or `None`
+    /// if the queue has no target. An unnamed target takes the queue's name.
     #[must_use]
     pub fn name_for(&self, queue: &QueueName) -> Option<TargetName> {
         self.is_set()
             .then(|| self.name.clone().unwrap_or_else(|| queue.into()))
     }
 
-    /// Merges `other` by keeping the stricter of each limit. Circuit breaker settings are taken
-    /// only from a side that enables the breaker.
+    /// Combines these settings with those of another queue that calls the same service, keeping the
+    /// stricter value of each. A queue's circuit breaker settings count only if that queue enables
+    /// the breaker.
     pub(crate) fn tighten(&mut self, other: &Self) {
         let max_tasks = self.max_tasks.into_iter().chain(other.max_tasks).min();
         let rates = self.rate.into_iter().chain(other.rate);

@@ -52,7 +52,8 @@ macro_rules! words {
 words! {
     /// The condition on which a queue starts a task.
     TriggerType {
-        /// Start a task when at least one message is eligible and too few tasks are running.
+        /// Start a task when at least one message is available and fewer than `max-tasks` tasks are
+        /// running.
         First = "first",
         /// Start one task for each eligible message.
         Every = "every",
@@ -64,7 +65,8 @@ words! {
 }
 
 words! {
-    /// Where the recording of a failed call is kept.
+    /// Where the recorded inputs of a failed handler call are kept, so that the call can be
+    /// replayed.
     Recordings {
         /// The recording is kept in memory and also stored with the task's record.
         Stored = "stored",
@@ -106,7 +108,8 @@ words! {
 }
 
 words! {
-    /// How a component is called. `auto` finds the style by the component's exports.
+    /// The interface through which the host calls a WebAssembly component. With `auto`, the host
+    /// detects it from the component's exports.
     Style {
         /// Detect the style from the component's exports.
         Auto = "auto",

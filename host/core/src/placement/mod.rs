@@ -19,7 +19,8 @@ mod offer;
 
 pub use offer::{MAX_COMPONENTS, Offer, WorkerRights};
 
-/// The label and the name of the machine that runs the queue manager.
+/// The built-in label of the machine that runs the queue manager. It also serves as that machine's
+/// name.
 pub const HOST: &str = "host";
 
 /// The label of every worker.
@@ -42,21 +43,21 @@ pub struct Need<'a> {
     pub demand: Demand,
 }
 
-/// The properties of a machine that placement depends on.
+/// The properties of a machine (the host or a worker) that decide whether a task can run on it.
 #[derive(Clone, Copy, Debug)]
 pub struct Machine<'a> {
     pub name: &'a str,
     pub labels: &'a BTreeSet<Label>,
-    /// The worker's offer and rights. `None` for the host, which may run every task and has every
-    /// component.
+    /// For a worker, its description of itself and the rights of its token. This is `None` for the
+    /// host, which may run any task and has every WebAssembly component.
     pub worker: Option<(&'a Offer, &'a WorkerRights)>,
     pub is_drained: bool,
     pub threads: u32,
     pub ledger: &'a Ledger,
 }
 
-/// The reason why a machine cannot run a task even when idle. The most permanent reasons come
-/// first.
+/// The reason why a machine cannot run a task, regardless of its current load. The variants are
+/// ordered from long-lasting to temporary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit<'a> {
     LacksLabel(&'a Label),
@@ -80,8 +81,8 @@ impl<'a> Machine<'a> {
             .find(|label| !is_built_in(label) && !self.labels.contains(*label))
     }
 
-    /// Checks the task's queue and secrets against the worker's token, and returns the first one
-    /// that is not permitted.
+    /// Checks whether a worker's token permits it to run tasks for `queue` and to receive
+    /// `secrets`. Returns the first missing permission, or `None` if there is none.
     #[must_use]
     pub fn forbidden(&self, queue: &QueueName, secrets: &'a [String]) -> Option<Unfit<'a>> {
         let (_, rights) = self.worker?;
@@ -100,8 +101,8 @@ impl<'a> Machine<'a> {
         self.worker?.0.is_leaving.then_some(Unfit::Leaving)
     }
 
-    /// Returns the reason why the machine cannot run the task, or `None` if it can once it has
-    /// room.
+    /// Returns the reason why the machine cannot run the task, or `None` if it is suitable. The
+    /// machine's current load is not considered.
     #[must_use]
     pub fn unfit(&self, need: &Need<'a>) -> Option<Unfit<'a>> {
         self.lacks(need.labels)
@@ -120,7 +121,8 @@ impl<'a> Machine<'a> {
             })
     }
 
-    /// Returns the machine's load. Tasks that have released their slot while waiting do not count.
+    /// Returns the machine's load. Tasks that are suspended while they wait for a reply are not
+    /// counted.
     #[must_use]
     pub fn load(&self) -> Load {
         Load {
@@ -140,7 +142,8 @@ impl fmt::Display for Machine<'_> {
 }
 
 impl fmt::Display for Unfit<'_> {
-    /// Formats the reason so that it can follow the machine's name in a sentence.
+    /// Formats the reason as the predicate of a sentence, such as "is drained". The caller puts the
+    /// machine's name before it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::LacksLabel(label) => write!(f, "lacks the label \"{label}\""),
@@ -182,7 +185,8 @@ impl Load {
     }
 
     /// Returns whether moving one task from this machine to `other` would balance their loads
-    /// better. Moving the task back never does, so tasks do not oscillate.
+    /// better. If so, the reverse move is never an improvement, so tasks do not move back and
+    /// forth.
     #[must_use]
     pub fn gives_to(self, other: Self) -> bool {
         let tasks = self.tasks.saturating_sub(1);
@@ -216,8 +220,10 @@ impl ProcessAttributes {
         self.runs_on.iter().any(|label| label.as_str() == HOST)
     }
 
-    /// Returns whether the process's limits must fit the host's own capacity. The result ignores
-    /// connected workers, because no worker is connected yet when the host starts.
+    /// Returns whether the handler's resource limits must be validated against the host's own
+    /// capacity. That is the case if `runs-on` is empty or names the host.
+    ///
+    /// Connected workers are not considered, because none is connected yet when the host starts.
     #[must_use]
     pub fn must_fit_host(&self) -> bool {
         self.runs_on.is_empty() || self.is_host_only()

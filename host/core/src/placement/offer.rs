@@ -18,7 +18,7 @@ const MAX_THREADS: u32 = 4_096;
 /// The maximum length of a version or digest string, in bytes.
 const MAX_WORD: usize = 128;
 
-/// The maximum number of characters kept of a failure reason from a worker.
+/// The maximum number of characters kept from an error message that a worker reports.
 const MAX_REASON: usize = 400;
 
 /// The description that a worker sends of itself: its labels, capacity and loaded components.
@@ -28,13 +28,15 @@ pub struct Offer {
     pub name: WorkerName,
     /// The worker's oncue version.
     pub version: String,
-    /// The worker's labels, in addition to the built-in `worker` and its name.
+    /// The labels configured for the worker. Every worker also has two built-in labels: `worker`,
+    /// and its own name.
     pub labels: BTreeSet<Label>,
     pub capacity: Resources,
     /// The number of tasks that the worker can execute in parallel. Further tasks share the
     /// threads.
     pub threads: u32,
-    /// The worker's limit on sandbox instances, including those of waiting tasks.
+    /// The maximum number of WebAssembly instances on the worker, or `None` if there is no limit.
+    /// Suspended tasks count towards it.
     pub instances: Option<u32>,
     /// The result of loading each component, by digest. Components that are still loading are
     /// absent.
@@ -45,7 +47,8 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// Creates the offer of a worker of this version that has no labels or components.
+    /// Creates a worker's self-description, with this build's version and without labels or loaded
+    /// components.
     #[must_use]
     pub fn new(name: WorkerName, capacity: Resources, threads: u32) -> Self {
         Self {
@@ -60,10 +63,11 @@ impl Offer {
         }
     }
 
-    /// Validates the offer against its limits, and sanitises its error strings for display.
+    /// Checks that a worker's self-description is within the size limits, and makes its error
+    /// strings safe to display.
     ///
     /// # Errors
-    /// Returns the problem and the fix.
+    /// Returns a description of the problem and its fix.
     pub fn checked(mut self) -> Result<Self, String> {
         if let Some(fault) = self.fault() {
             return Err(format!("worker \"{}\" {fault}", self.name));

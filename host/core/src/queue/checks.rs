@@ -19,7 +19,8 @@ pub type KnownKey = (MessageId, Option<[u8; 32]>);
 /// The reason why a unit of work was refused. No part of a refused unit takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RefusedUnit {
-    /// The unit of work settles a message that its task or consumer no longer holds.
+    /// The unit of work tried to remove or update a message that its task or consumer no longer
+    /// holds.
     Fenced,
     /// A state key has changed since it was read, or an idempotency key is already used.
     Conflict(String),
@@ -46,13 +47,15 @@ pub enum RefusedUnit {
     Undone,
 }
 
-/// The store lookups needed to validate a unit of work. Results must reflect all earlier units.
+/// The queries that a store must answer so that a unit of work can be validated. The answers must
+/// include the effects of all earlier units of work.
 pub trait Lookup {
     /// The error type, which covers both refusals and failed reads.
     type Error: From<RefusedUnit>;
 
-    /// Returns whether `owner` holds the message being settled. It is called once per settlement,
-    /// in order, so the store may cache what it looks up.
+    /// Returns whether `owner` (a task or consumer) currently holds the message that `settle`
+    /// refers to. It is called once for each such message, in order, so the store may cache the
+    /// lookups.
     fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool;
 
     /// Returns the current revision of a state key that the unit read.
@@ -76,7 +79,8 @@ pub trait Lookup {
     fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, Self::Error>;
 }
 
-/// The fields of a put that the checks need, borrowed from any store's representation.
+/// The fields of a put that are needed to validate it. They are borrowed, so each store can keep
+/// puts in its own format.
 #[derive(Clone, Copy, Debug)]
 pub struct PutView<'a> {
     pub(super) queue: &'a QueueName,
@@ -97,10 +101,11 @@ impl<'a> From<&'a Put> for PutView<'a> {
     }
 }
 
-/// Checks a unit and its `puts`, and appends one result per put to the empty `answers`.
+/// Validates a unit of work and its `puts` before it is committed. Appends the result of each put
+/// to `answers`, which must be empty.
 ///
 /// # Errors
-/// Returns the first check that fails.
+/// Returns the error of the first check that fails.
 pub fn check_unit<'a, L: Lookup>(
     lookup: &mut L,
     unit: &'a Unit,
@@ -136,7 +141,8 @@ fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), RefusedUnit>
     is_held_once.then_some(()).ok_or(RefusedUnit::Fenced)
 }
 
-/// Returns the queues that the unit defines (`true`) or deletes (`false`).
+/// Returns the queues that a unit of work defines or deletes. The value is `true` for a defined
+/// queue and `false` for a deleted one.
 fn changed_queues<'a>(
     lookup: &impl Lookup,
     unit: &'a Unit,

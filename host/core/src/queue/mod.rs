@@ -23,8 +23,8 @@ use crate::message::PRIORITIES;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Counts {
-    /// The number of messages available for delivery, by priority. It includes all messages of a
-    /// group that is not blocked.
+    /// The number of messages available for delivery, by priority. If a message group is not
+    /// blocked, all its messages are counted, although only the first can be taken.
     pub ready: [i64; PRIORITIES],
     /// Messages held by a task's open unit of work, or by the manager itself.
     pub in_unit: i64,
@@ -39,7 +39,8 @@ pub struct Counts {
     pub retrying: i64,
     /// Messages that a handler has deferred to a later time.
     pub deferred: i64,
-    /// Messages blocked by another message of their group that is in flight, waiting or parked.
+    /// The number of messages that must wait because another message of their group is being
+    /// processed, is delayed or is parked.
     pub group_held: i64,
     /// Failed messages that no backout queue could accept. They wait for an operator.
     pub parked: i64,

@@ -106,8 +106,9 @@ pub struct Model {
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
     suspects_in_flight: usize,
-    /// The number of long-running suspects (messages redelivered after a crash) that no longer
-    /// delay the delivery of other suspects.
+    /// The number of suspect messages that have been running for so long that they no longer block
+    /// other suspects. A suspect was in flight during a crash, and normally only one is delivered
+    /// at a time.
     suspects_overdue: usize,
     /// Queues whose counts may have changed since the last report.
     touched: Vec<QueueName>,
@@ -153,11 +154,13 @@ pub enum State {
     Waiting(Wait, Timestamp),
     /// The message is blocked by another message of its group.
     GroupHeld,
-    /// Parked, because no backout queue could accept it.
+    /// The message failed and no backout queue could accept it, so it stays on its queue without
+    /// being delivered.
     Parked,
 }
 
-/// The deadline that made a claimed message due.
+/// Which of a message's deadlines has passed: the end of its delay, the end of its lease, or its
+/// expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over {
     Wait(Wait),
@@ -166,7 +169,7 @@ pub enum Over {
     Expiry,
 }
 
-/// A claimed message with its queue and the deadline that has passed.
+/// A message whose deadline has passed, together with its queue and the kind of deadline.
 pub type Claimed = (QueueName, Message, Over);
 
 impl Model {
@@ -204,8 +207,8 @@ impl Model {
         }
     }
 
-    /// Returns whether the lease token belongs to a message. The result is true even if a unit of
-    /// work currently holds that message.
+    /// Returns whether some message is leased with this token. This includes a leased message that
+    /// a unit of work is currently holding.
     #[must_use]
     pub fn has_lease(&self, token: LeaseToken) -> bool {
         self.leases.contains_key(&token)
@@ -232,8 +235,8 @@ impl Model {
         }
     }
 
-    /// Returns the put time of the oldest ready message with at least this priority. It compares
-    /// only the earliest-arrived message of each priority.
+    /// Returns the put time of the oldest ready message that has at least this priority. Within
+    /// each priority, the message that arrived first is assumed to be the oldest.
     #[must_use]
     pub fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
         self.queues.get(queue)?.oldest(priority)
@@ -319,8 +322,8 @@ impl Model {
         self.commit
     }
 
-    /// Returns and resets each queue's change in counts since the last call. Unchanged queues are
-    /// omitted.
+    /// Returns how each queue's message counts have changed since the last call. Queues whose
+    /// counts have not changed are omitted.
     pub fn drain_changes(&mut self) -> Vec<(QueueName, Counts)> {
         let mut changes = Vec::new();
         self.drain_changes_into(&mut changes);

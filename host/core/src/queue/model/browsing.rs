@@ -13,10 +13,11 @@ use crate::message::{Message, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 
-/// The number of sections in a browse, one per message state.
+/// The number of message states. Browsing lists the messages of each state in a separate section.
 const SECTIONS: u8 = 6;
 
-/// A position in a browse: the section for one message state, and a sort key within it.
+/// The position at which browsing a queue continues. Messages are listed by state, so the position
+/// consists of a state and a sort key within that state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrowseCursor {
     section: u8,
@@ -88,8 +89,8 @@ impl Model {
     }
 }
 
-/// Iterates over the positions of all messages after the cursor. It scans the queue once per
-/// non-empty section.
+/// Iterates over the browse positions of all messages after the cursor `after`. Messages are listed
+/// by state, so this scans the queue once for each state that has messages.
 fn places(
     contents: &Contents,
     after: Option<BrowseCursor>,

@@ -67,15 +67,16 @@ pub(super) struct Contents {
     /// The messages in `open`, indexed by correlation id. Few queues need it, and resizing it is
     /// slow, so it is built on first use and dropped when the queue is empty.
     correlated: Option<HashMap<String, Bearers>>,
-    /// For each owner, the next message of each group that the owner is already processing. Only
-    /// that owner may take these messages.
+    /// For each task or consumer, the next message of every message group that it is already
+    /// processing. No other task or consumer may take these messages.
     own: QuickMap<OwnerId, BTreeSet<Key>>,
-    /// The first ready message of each group at each priority.
+    /// The sort key of the first ready message for every combination of message group and priority.
     firsts: BTreeSet<Key>,
     groups: HashMap<String, ModelGroup>,
     pub(super) keys: HashMap<String, Remembered>,
     pub(super) counts: Counts,
-    /// The change in counts since the last report.
+    /// The change in the queue's message counts that has not yet been reported to the queue
+    /// manager.
     untold: Counts,
     /// Whether the queue is already on the model's list of changed queues.
     pub(super) is_touched: bool,
@@ -115,8 +116,8 @@ impl Contents {
         }
     }
 
-    /// Iterates in delivery order over the messages that the owner may take, including expired
-    /// messages and suspects.
+    /// Iterates in delivery order over the messages that a task or consumer could take next. The
+    /// caller must still filter out expired messages and those that were in flight during a crash.
     pub(super) fn candidates<'a>(
         &'a self,
         want: &Want<'a>,
@@ -217,8 +218,8 @@ impl Contents {
         entry
     }
 
-    /// Sets or clears the owner that holds a message. Returns the message's indexed properties
-    /// before and after.
+    /// Records which task or consumer holds a message, or that none does. Returns the properties
+    /// that the store-wide indexes track, from before and after the change.
     pub(super) fn hold(
         &mut self,
         sequence: Sequence,
@@ -252,8 +253,9 @@ impl Contents {
         (before, after)
     }
 
-    /// Adds a message to the counts (`sign` 1) or subtracts it (-1). Available messages that belong
-    /// to a group are skipped, because the group counts them.
+    /// Adds a message to the queue's counts if `sign` is 1, or subtracts it if `sign` is -1. An
+    /// available message that belongs to a group is skipped, because groups count their own
+    /// messages.
     fn count(&mut self, entry: &MessageEntry, sign: i64) {
         let is_counted =
             entry.message.header.group.is_none() || entry.member_state() != MemberState::Free;
@@ -355,7 +357,7 @@ impl Contents {
         }
     }
 
-    /// Returns and resets the change in counts since the last report.
+    /// Returns how the queue's message counts have changed since the last call.
     pub(super) fn take_untold(&mut self) -> Counts {
         std::mem::take(&mut self.untold)
     }
