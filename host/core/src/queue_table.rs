@@ -20,7 +20,7 @@ use crate::trigger::rule::{Facts, unsigned};
 #[derive(Clone, Debug)]
 pub struct QueueEntry {
     pub name: QueueName,
-    /// The layered definition.
+    /// The attribute values that a plugin's manifest and operators have set for the queue.
     pub definition: QueueDefinition,
     /// The effective attribute values.
     pub attributes: Arc<QueueAttributes>,
@@ -34,15 +34,16 @@ pub struct QueueEntry {
     pub last_input_closed: Option<Timestamp>,
     /// Whether an operator has paused the queue.
     pub paused: bool,
-    /// The put time of the oldest eligible message. The caller updates it for depth triggers with a
-    /// maximum wait.
+    /// The put time of the oldest message that counts towards the trigger. The queue manager keeps
+    /// it up to date only for queues that set `trigger-max-wait`.
     pub oldest_counted: Option<Timestamp>,
-    /// When the next delayed message is due or the next lease ends. The caller updates it.
+    /// When the next delayed message becomes available or the next lease ends. The queue manager
+    /// keeps it up to date.
     pub next_due: Option<Timestamp>,
-    /// The reason why the last trigger evaluation started no task, or `None` if the trigger fired.
-    /// The caller updates it.
+    /// Why the last evaluation of the trigger started no task, or `None` if the trigger fired. The
+    /// queue manager sets it after each evaluation.
     pub reason: Option<&'static str>,
-    /// The queue's alarm state. The caller updates it.
+    /// The state of the queue's alarms. The queue manager keeps it up to date.
     pub watch: Watch,
 }
 
@@ -55,7 +56,8 @@ impl QueueEntry {
         Self::with_gate(name, definition, attributes, gate)
     }
 
-    /// Recreates a queue's entry after a restart. Its counts are added with [`Self::apply`].
+    /// Recreates a queue's entry after a restart. The message counts start at zero; add the stored
+    /// counts with [`Self::apply`].
     #[must_use]
     pub fn restore(name: QueueName, definition: QueueDefinition, record: ControlRecord) -> Self {
         let attributes = Arc::new(definition.resolve());
@@ -93,7 +95,7 @@ impl QueueEntry {
         self.definition = definition;
     }
 
-    /// Adds a change in counts that the store reported.
+    /// Updates the queue's message counts by a difference that the store has reported.
     pub fn apply(&mut self, difference: &Counts, now: Timestamp) {
         let had = self.counts.leased_open;
         self.counts += difference;
@@ -102,7 +104,8 @@ impl QueueEntry {
         }
     }
 
-    /// If the queue is empty, cancels the task start that its depth trigger has requested.
+    /// Cancels the task that a depth trigger has requested but not yet started, if the queue has
+    /// become empty.
     pub fn lapse_if_empty(&mut self) {
         if self.counts.depth() <= 0 {
             self.gate.lapse(self.attributes.rearm);
@@ -122,7 +125,8 @@ impl QueueEntry {
         unsigned(self.counts.counted(self.attributes.trigger_priority))
     }
 
-    /// Returns the pause that applies to this queue, if any: of the host, the queue or its process.
+    /// Returns which pause stops this queue, if any. An operator can pause the host, the queue
+    /// itself or the queue's process.
     #[must_use]
     pub fn paused_by(&self, host: &HostState, processes: &ProcessTable) -> Option<PausedBy> {
         let process = || processes.get(self.attributes.process.as_ref()?);
@@ -189,7 +193,8 @@ impl QueueTable {
         before.map(|before| *before)
     }
 
-    /// Interns the entry's definition and attributes. [`Self::insert`] does this automatically.
+    /// Makes the entry share memory with other queues that have an identical definition.
+    /// [`Self::insert`] does this automatically.
     pub fn share(&mut self, entry: &mut QueueEntry) {
         self.layers.share(&mut entry.definition.base);
         self.layers.share(&mut entry.definition.overlay);

@@ -13,7 +13,8 @@ pub const HIDDEN: &str = "(hidden)";
 /// The text that precedes a quoted queue name in a message.
 const LABEL: &str = "queue ";
 
-/// Replaces the name in each `queue "NAME"` unless `is_visible` accepts it.
+/// Hides queue names in `text`. In each occurrence of `queue "NAME"`, the name is replaced with a
+/// placeholder unless `is_visible` returns true for it.
 #[must_use]
 pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
     let is_hidden = |name: &str| QueueName::new(name).is_ok_and(|queue| !is_visible(&queue));

@@ -15,25 +15,30 @@ use crate::quantity::{format_millis, number_of};
 use crate::time::Millis;
 use crate::trigger::TaskId;
 
-/// The maximum number of message groups that a rollout tracks as pinned to the current plugin
-/// version. Once the limit is reached, all groups use the current version.
+/// The maximum number of message groups that a rollout can pin to the old plugin version
+/// individually. Once this many are pinned, every group is sent to the old version.
 const MAX_RETURNED_GROUPS: usize = 1024;
 
-/// The number of standard deviations by which the two failure rates must differ. The test is
-/// repeated after every failure, so the usual 2 would often roll back a good version.
+/// By how many standard deviations a new plugin version's failure rate must exceed the old
+/// version's before it is rolled back.
+///
+/// The customary value of 2 is too low here. The comparison is repeated after every failure, which
+/// makes a false positive much more likely.
 const DEVIATIONS: f64 = 3.0;
 
 /// The `rollout.*` attributes of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Percent of the messages that the next version gets.
+    /// The percentage of messages that the new plugin version gets during a rollout.
     pub share: u8,
-    /// The number of messages that the next version must handle before it is promoted.
+    /// The number of messages that the new plugin version must handle before it replaces the old
+    /// one.
     pub messages: u32,
-    /// How long the next version must run before it is promoted. With `None`, only an operator
-    /// promotes it.
+    /// How long the new plugin version must run before it replaces the old one. `None` means that
+    /// only an operator can promote it.
     pub time: Option<Millis>,
-    /// The number of regressions at which the next version is rolled back.
+    /// The new plugin version is rolled back after it fails on this many messages that the old
+    /// version then handles successfully.
     pub failures: u32,
 }
 
@@ -55,7 +60,8 @@ pub enum Side {
     Next,
 }
 
-/// The hash that assigns a message group, or an ungrouped message, to one version.
+/// A hash of a message's group, or of its id if it has no group. During a rollout, the hash decides
+/// which plugin version gets the message.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
     hash: u64,
@@ -63,8 +69,11 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Computes a message's ticket. It is stable across hosts and releases, and includes the next
-    /// version's digest so that each rollout picks different groups.
+    /// Computes the hash that decides which plugin version gets a message during a rollout. The
+    /// result is the same on every host and in every release.
+    ///
+    /// `digest` identifies the new version. It is part of the hash, so that each rollout selects
+    /// different groups.
     #[must_use]
     pub fn new(digest: &str, group: Option<&str>, id: MessageId) -> Self {
         let sequence = id.sequence.0.to_le_bytes();
@@ -83,7 +92,7 @@ impl Ticket {
     }
 }
 
-/// Statistics of one version's calls for the messages assigned to it.
+/// Statistics of the handler calls made to one plugin version during a rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calls {
     /// The number of successful calls.
@@ -116,8 +125,10 @@ impl Calls {
     }
 }
 
-/// A message on which the new plugin version failed but the current version then succeeded. The
-/// handler's error text is omitted, because the right to view plugins does not include reading it.
+/// A record of a message that the new plugin version failed on and the old version then handled.
+///
+/// It omits the handler's error text, because users who may view plugins are not necessarily
+/// allowed to read that text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regression {
     pub task: TaskId,
@@ -130,7 +141,8 @@ pub struct Regression {
 pub struct Tally {
     pub current: Calls,
     pub next: Calls,
-    /// The number of [`Regression`]s so far.
+    /// The number of messages that the new plugin version failed on and the old version then
+    /// handled.
     pub regressions: u64,
     pub last_regression: Option<Regression>,
     /// How long the next version has been receiving messages.
@@ -149,8 +161,10 @@ pub enum Verdict {
 }
 
 impl Tally {
-    /// Returns the plugin version that makes the first attempt at a message. Raising `share` moves
-    /// messages only from the current version to the next, never back.
+    /// Returns which plugin version, old or new, gets the first attempt at a message. `share` is
+    /// the percentage of messages for the new version.
+    ///
+    /// Raising `share` never reassigns a message from the new version to the old one.
     #[must_use]
     pub fn side(&self, share: u8, ticket: Ticket) -> Side {
         let returned = &self.returned_groups;
@@ -163,15 +177,15 @@ impl Tally {
         }
     }
 
-    /// Pins a message group to the current plugin version, after that version had to handle one of
-    /// the group's messages.
+    /// Sends all further messages of a group to the old plugin version. Call it when the old
+    /// version has had to take over one of the group's messages.
     pub fn return_group(&mut self, ticket: Ticket) {
         if ticket.is_group && self.returned_groups.len() < MAX_RETURNED_GROUPS {
             self.returned_groups.insert(ticket.hash);
         }
     }
 
-    /// Counts a regression.
+    /// Records that the new plugin version failed on a message that the old version then handled.
     pub fn regressed(&mut self, ticket: Ticket, regression: Regression) {
         self.regressions += 1;
         self.last_regression = Some(regression);

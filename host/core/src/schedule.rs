@@ -22,7 +22,8 @@ mod position;
 
 pub use position::Position;
 
-/// The maximum number of missed runs that are counted. More are reported as this number.
+/// The number at which counting missed runs of a schedule stops. Any larger number is reported as
+/// this value.
 pub const MAX_MISSED: u64 = 1_000;
 
 /// How many milliseconds late a scheduled put may be without counting as missed.
@@ -38,8 +39,8 @@ const DATE_FIELDS: usize = 3;
 /// every combination of date and weekday.
 const YEARS: &str = "2000-2099";
 
-/// The time windows, longest first, that are searched for the latest due run when there are too
-/// many missed runs to enumerate.
+/// How far back from now to search for a schedule's most recent run, longest window first. This is
+/// used when there are too many missed runs to step through them all.
 const LOOK_BACK: [Millis; 3] = [86_400_000, 3_600_000, 600_000];
 
 /// The policy for runs that were missed while the host was down or paused.
@@ -53,7 +54,7 @@ pub enum Missed {
 }
 
 impl Missed {
-    /// Each keyword with its value, in documentation order.
+    /// All values with their keywords, in the order in which the manual lists them.
     pub const WORDS: &[(&'static str, Self)] = &[("once", Self::Once), ("skip", Self::Skip)];
 
     /// Returns the policy's keyword.
@@ -77,7 +78,7 @@ pub enum Overlap {
 }
 
 impl Overlap {
-    /// Each keyword with its value, in documentation order.
+    /// All values with their keywords, in the order in which the manual lists them.
     pub const WORDS: &[(&'static str, Self)] = &[("allow", Self::Allow), ("skip", Self::Skip)];
 
     /// Returns the policy's keyword.
@@ -90,12 +91,12 @@ impl Overlap {
     }
 }
 
-/// A schedule: when to put a message, and its content. The expression is always valid and matches
-/// some time.
+/// A schedule, which says when to put a message and what the message contains. Its cron expression
+/// is always valid and matches at least one time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Schedule {
-    /// The cron expression: minute, hour, day of month, month, day of week, with seconds before
-    /// them if there are six.
+    /// The cron expression. Its five fields are minute, hour, day of month, month and day of week.
+    /// An optional sixth field, for seconds, comes first.
     pub cron: String,
     /// The time zone in which the expression is evaluated.
     pub zone: Tz,
@@ -115,7 +116,8 @@ impl Schedule {
     /// Parses a cron expression, optionally followed by a time zone.
     ///
     /// # Errors
-    /// Returns the problem and the fix, phrased to follow the attribute's name.
+    /// Returns a description of the problem and its fix. The caller puts the attribute's name in
+    /// front of it to form a sentence.
     pub fn parse(text: &str) -> Result<Self, String> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let (last, before) = fields
@@ -167,7 +169,8 @@ impl Schedule {
         }
     }
 
-    /// Returns whether both day of month and day of week are restricted, and a day must match both.
+    /// Returns whether a day must match both the day-of-month and the day-of-week field of the cron
+    /// expression. Returns `false` if either field allows every day.
     #[must_use]
     pub fn needs_both_days(&self) -> bool {
         let fields: Vec<&str> = self.cron.split_whitespace().collect();
@@ -184,7 +187,8 @@ impl Schedule {
 /// Parses the name of a time zone.
 ///
 /// # Errors
-/// Returns the problem and the fix, phrased to follow the attribute's name.
+/// Returns a description of the problem and its fix. The caller puts the attribute's name in front
+/// of it to form a sentence.
 pub fn zone(name: &str) -> Result<Tz, String> {
     Tz::from_str(name).map_err(|_unknown| {
         format!(
@@ -218,10 +222,11 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("day of week", "0 to 7, or SUN to SAT"),
 ];
 
-/// The shorthand expressions, as error messages list them.
+/// The cron shorthands such as `@daily`, as a list for use in error messages.
 const NICKNAMES: &str = "@yearly, @annually, @monthly, @weekly, @daily, @midnight or @hourly";
 
-/// Explains why a cron expression is invalid, naming the field if one alone is at fault.
+/// Explains why a cron expression is invalid. If a single field is invalid, the explanation names
+/// that field.
 fn fault(text: &str) -> String {
     const CURE: &str = "write minute, hour, day of month, month and day of week, such as \
                         0 6 * * MON-FRI, and a time zone after them unless it is UTC";
@@ -313,7 +318,7 @@ pub struct Timetable {
 }
 
 impl Timetable {
-    /// Returns the first run time after `after`, or `None` if the calendar has none.
+    /// Returns the first scheduled time that is later than `after`, or `None` if there is none.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let after = self.local(after)?;
@@ -341,7 +346,8 @@ impl Timetable {
             })
     }
 
-    /// Counts the due runs from `first` up to `now`. Returns `None` if there are none or too many.
+    /// Finds the latest scheduled time up to `now`, and counts the earlier runs since `first` as
+    /// missed. Returns `None` if `first` is in the future, or if the count reaches [`MAX_MISSED`].
     fn count(&self, first: Timestamp, now: Timestamp) -> Option<DueTime> {
         let mut due = DueTime {
             at: first,

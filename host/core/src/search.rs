@@ -52,8 +52,8 @@ impl SearchText {
             })
     }
 
-    /// Searches `part`, which starts at `offset` in a body, and returns a preview around the first
-    /// match.
+    /// Searches one chunk of a message body, and returns a preview of the text around the first
+    /// match. `offset` is the chunk's position in the body.
     #[must_use]
     pub fn find(&self, part: &[u8], offset: u64) -> Option<String> {
         let text = String::from_utf8_lossy(part);

@@ -81,10 +81,10 @@ pub fn position(text: &str, offset: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// Reads a source of at most `limit` bytes to its end.
+/// Reads `source` to its end.
 ///
 /// # Errors
-/// Returns the source's error, or `FileTooLarge` rather than truncating.
+/// Fails if reading fails, or with `FileTooLarge` if the source is longer than `limit` bytes.
 pub fn read_bytes(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(limit + 1).read_to_end(&mut bytes)?;
@@ -104,8 +104,10 @@ pub fn read_text(source: impl Read, limit: u64) -> io::Result<String> {
     Ok(decode(&read_bytes(source, limit)?)?.into_owned())
 }
 
-/// Reads a PEM file, converting it to UTF-8 if possible. Comments outside its blocks may use any
-/// encoding, so undecodable input is returned unchanged for the PEM parser.
+/// Reads a PEM file, converting it to UTF-8 if possible.
+///
+/// A file that cannot be decoded is returned unchanged. It may still be valid, because comments
+/// outside the PEM blocks can use any encoding.
 ///
 /// # Errors
 /// Returns the errors of [`read_bytes`].

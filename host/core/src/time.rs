@@ -26,21 +26,22 @@ impl Timestamp {
     }
 }
 
-/// The offset of the wall clock from the host's steady (monotonic) time, in milliseconds. It is the
-/// sum of all clock steps, and zero if the clock was never changed.
+/// The offset of the wall clock from the host's monotonic ("steady") clock, in milliseconds. It is
+/// zero until the wall clock is set, and changes by the size of each jump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Skew(pub i64);
 
 impl Skew {
-    /// Returns the skew that maps the steady time `steady` to the wall-clock time `wall`.
+    /// Returns the offset between two readings taken at the same moment: `steady` from the
+    /// monotonic clock and `wall` from the wall clock.
     #[must_use]
     pub fn between(steady: Timestamp, wall: Timestamp) -> Self {
         Self(wall.0.wrapping_sub(steady.0).cast_signed())
     }
 
-    /// Converts a steady time to wall-clock time. The maximum timestamp means "never" and is
-    /// unchanged.
+    /// Converts a time on the monotonic clock to wall-clock time. The maximum timestamp means
+    /// "never" and is returned unchanged.
     #[must_use]
     pub fn to_wall(self, steady: Timestamp) -> Timestamp {
         match steady.0 {
@@ -49,7 +50,7 @@ impl Skew {
         }
     }
 
-    /// Converts a wall-clock time to steady time.
+    /// Converts a wall-clock time to a time on the monotonic clock.
     #[must_use]
     pub fn to_steady(self, wall: Timestamp) -> Timestamp {
         Self(self.0.saturating_neg()).to_wall(wall)

@@ -97,7 +97,7 @@ impl TraceContext {
     }
 }
 
-/// Written as a `traceparent` of version 0.
+/// Formats the context as a version 0 `traceparent` header value.
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = if self.sampled { SAMPLED } else { 0 };

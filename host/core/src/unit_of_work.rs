@@ -13,13 +13,16 @@ use crate::message::{Attempts, DeadLetter, Header, MessageId, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 
-/// Identifies the open unit of work that holds some taken messages. It acts as a fencing token: a
-/// store refuses any unit that settles a message which its owner no longer holds.
+/// Identifies an open unit of work as the holder of the messages that it has taken.
+///
+/// The id acts as a fencing token. A store refuses a commit that would remove or update a message
+/// that this owner no longer holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OwnerId(pub u64);
 
-/// Revision of a state key: the commit number that wrote it.
+/// The revision of a key in a handler's key-value state. It is the number of the commit that last
+/// wrote the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Revision(pub u64);
@@ -27,16 +30,18 @@ pub struct Revision(pub u64);
 /// The changes that one commit applies atomically. An empty unit is valid.
 #[derive(Clone, Debug, Default)]
 pub struct Unit {
-    /// The owner that holds the messages in `settles`. It may be `None` only if there are none.
+    /// The id under which this unit of work took the messages in `settles`. It may be `None` only
+    /// if `settles` is empty.
     pub owner: Option<OwnerId>,
     /// The outcome for each message that the unit took.
     pub settles: Vec<Settle>,
     /// New messages.
     pub puts: Vec<Put>,
-    /// The state keys that the unit read, with their revisions. The commit fails if any has
-    /// changed.
+    /// The keys of the handler's key-value state that this unit of work read, with their revisions.
+    /// The commit fails if any of them has changed since.
     pub reads: Vec<StateRead>,
-    /// State keys that the unit changes. The last write of a key wins.
+    /// The changes to the handler's key-value state. If a key is written more than once, the last
+    /// write wins.
     pub writes: Vec<StateWrite>,
     /// Changes to definitions and flags, which the store treats as opaque records.
     pub records: Vec<RecordChange>,
@@ -44,15 +49,19 @@ pub struct Unit {
     pub task: Option<TaskRow>,
     /// The retention limits to apply to task records after this unit.
     pub keep_tasks: Option<KeepTasks>,
-    /// Whether the unit fails if one of its idempotency keys is already used. This is set for
-    /// handlers, which are given the new message's id before the commit. An application instead
-    /// receives the id of the original put.
+    /// Whether the commit fails if one of its puts has an idempotency key that is already used. If
+    /// this is false, such a put succeeds and returns the id of the original message.
+    ///
+    /// It is set for handlers. A handler learns a new message's id before the commit, so the id
+    /// cannot be replaced afterwards.
     pub key_taken_is_conflict: bool,
-    /// Whether to refuse the unit if the store's write queue is full. This is set for applications,
-    /// which can retry later. Refusing other callers would save no memory, because they keep the
-    /// data.
+    /// Whether the store should refuse this unit of work if its write queue is full.
+    ///
+    /// It is set for requests from applications, which can retry later. Internal callers would keep
+    /// the data in memory until they could retry, so refusing them would save nothing.
     pub refuse_when_busy: bool,
-    /// The chain of earlier, pipelined units. This unit is applied only if all of them were.
+    /// Links this unit of work to earlier ones that were submitted without waiting for their
+    /// results. It is applied only if all of them were applied.
     pub chain: Option<Chain>,
     /// The delivery state and idempotency keys to import, if the unit belongs to a queue that is
     /// moving here from another store.
@@ -60,17 +69,18 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// Returns whether an earlier unit of the chain was refused, so that this one must be refused
-    /// too.
+    /// Returns whether an earlier unit of work that this one depends on was refused. If so, this
+    /// one must be refused too.
     #[must_use]
     pub fn is_undone(&self) -> bool {
         self.chain.as_ref().is_some_and(Chain::is_cut)
     }
 }
 
-/// Links pipelined units of work, which are submitted before their predecessors are durable. A
-/// store applies them in order, and after refusing one it refuses all later ones. Each unit carries
-/// the chain, so the store needs no table of chains.
+/// Links a series of units of work that are each submitted before the previous one is durable.
+///
+/// A store applies them in order. Once it has refused one, it refuses all later ones. The shared
+/// flag travels with each unit, so the store keeps no state for it.
 ///
 /// Clones refer to the same chain, and [`Chain::default`] creates a new one.
 #[derive(Clone, Debug, Default)]
@@ -83,13 +93,14 @@ impl Chain {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Marks the chain as permanently broken, because a unit was refused or its result is unknown.
+    /// Makes the store refuse all later units of work in this chain. Call it when a unit was
+    /// refused or its result is unknown.
     pub fn cut(&self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-/// The settlement of one message that a unit of work took.
+/// What a commit does with one message that its unit of work has taken.
 #[derive(Clone, Debug)]
 pub struct Settle {
     /// The queue that the message was taken from.
@@ -137,11 +148,12 @@ pub enum Disposition {
         /// The updated attempt counts.
         attempts: Attempts,
     },
-    /// Park the message, because no backout queue can accept it. It blocks its group.
+    /// Keep the message on its queue without delivering it, because no backout queue can accept it.
+    /// Later messages of its group are blocked meanwhile.
     Park(Attempts),
 }
 
-/// Why a message waits for a point in time.
+/// Why a message is not available until a later time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Wait {
@@ -173,7 +185,8 @@ pub struct Put {
     pub dead_letter: Option<Box<DeadLetter>>,
     /// The idempotency key that makes a repeated put harmless.
     pub key: Option<IdempotencyKey>,
-    /// The queue depth at which the unit is refused. `None` for the manager's own puts.
+    /// The depth limit to enforce. If the queue already holds this many messages, the whole unit of
+    /// work is refused. It is `None` for the queue manager's own puts, which are not limited.
     pub max_depth: Option<u64>,
 }
 
@@ -182,8 +195,9 @@ pub struct Put {
 pub struct IdempotencyKey {
     /// The key chosen by the sender. It is scoped to the queue.
     pub key: String,
-    /// A digest of the queue, body and relevant header fields, to detect reuse for a different
-    /// message. `None` skips that check, as for the keys of handlers' requests.
+    /// A digest of the put's queue, body and relevant header fields. It detects a key that is
+    /// reused for a different message. If it is `None`, as it is for requests sent by handlers,
+    /// that check is skipped.
     pub body_digest: Option<[u8; 32]>,
     /// The time until which the store remembers the key.
     pub until: Timestamp,
@@ -196,15 +210,15 @@ pub struct UsedKey {
     pub id: MessageId,
 }
 
-/// The data of a queue moving from another store that a plain put cannot carry: delivery state and
-/// idempotency keys.
+/// The extra data that is imported when a queue moves here from another store. It holds the
+/// messages' delivery state and the queue's idempotency keys, which ordinary puts cannot carry.
 #[derive(Clone, Debug, Default)]
 pub struct Adopted {
-    /// The delivery state of each of the unit's puts, in the same order. It overrides the put's
-    /// `due`.
+    /// The delivery state of each imported message, in the same order as the puts of the unit of
+    /// work. It overrides each put's `due` time.
     pub pasts: Vec<Past>,
-    /// Idempotency keys to import. They replace equal keys, and are dropped if their queue is not
-    /// defined.
+    /// The idempotency keys to import. Each replaces any existing entry for the same key. Keys of
+    /// undefined queues are ignored.
     pub keys: Vec<(QueueName, UsedKey)>,
 }
 
@@ -216,7 +230,7 @@ pub struct Past {
     pub is_parked: bool,
 }
 
-/// A state key that the unit read.
+/// A key of a handler's key-value state that a unit of work has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateRead {
     /// The name of the plugin that owns the state.
@@ -226,7 +240,7 @@ pub struct StateRead {
     pub revision: Option<Revision>,
 }
 
-/// A state key that the unit writes.
+/// A change that a unit of work makes to one key of a handler's key-value state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateWrite {
     /// The name of the plugin that owns the state.
@@ -248,25 +262,26 @@ pub enum RecordKind {
     Control,
     /// A process definition.
     Process,
-    /// A plugin's pinned digest and last good versions.
+    /// A plugin's version state: the version that it is pinned to, and its last versions that
+    /// worked.
     Plugin,
-    /// Host-wide flags (paused).
+    /// Host-wide flags, such as whether the host is paused.
     Host,
 }
 
-/// One definition row to write or delete.
+/// A change that writes or deletes one definition record in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordChange {
     /// The kind of record.
     pub kind: RecordKind,
     /// The record's name, unique within its kind.
     pub name: String,
-    /// The new row; `None` deletes.
+    /// The record's new contents, or `None` to delete the record.
     pub value: Option<Bytes>,
 }
 
-/// The retention limits for task records. One unit deletes at most [`KeepTasks::MAX_DROPPED`] of
-/// the oldest records, and later units delete the rest.
+/// The retention limits for task records. One commit deletes at most [`KeepTasks::MAX_DROPPED`] of
+/// the oldest records, and later commits delete the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepTasks {
     /// The maximum total size in bytes. The newest record is always kept.
@@ -276,7 +291,7 @@ pub struct KeepTasks {
 }
 
 impl KeepTasks {
-    /// The maximum number of task records that one unit deletes.
+    /// The maximum number of task records that one commit deletes.
     pub const MAX_DROPPED: usize = 1_000;
 }
 
@@ -293,9 +308,10 @@ pub struct TaskRow {
 /// the id of the original.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Number of the commit; also the revision of what it wrote.
+    /// The commit's sequence number. It is also the new revision of every state key that the commit
+    /// wrote.
     pub commit: u64,
-    /// Ids of the puts, and whether each repeated an earlier one.
+    /// The result of each put: its message id, and whether it was a duplicate.
     pub puts: Vec<PutAnswer>,
 }
 

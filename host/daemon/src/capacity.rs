@@ -17,13 +17,14 @@ use super::home::Home;
 use super::machine;
 use crate::config::Config;
 
-/// The default fuel capacity, expressed as seconds of work by all CPU cores.
+/// The default total fuel (WebAssembly instructions) that running tasks may reserve, expressed as
+/// seconds of work on all CPU cores.
 const FUEL_SECONDS: u64 = 30;
 
 type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
 
-/// The sandbox and the resource limits for tasks. They are slow to create, so a process creates
-/// them once and reuses them each time it becomes the store's owner.
+/// The WebAssembly sandbox and the resource limits for tasks. They are slow to create, so a host
+/// creates them once and keeps them across failovers.
 pub(super) struct TaskRuntime {
     pub(super) sandbox: Sandbox,
     pub(super) capacity: Resources,
@@ -40,7 +41,8 @@ impl TaskRuntime {
         Self::with(config, cache, Sandbox::for_worker)
     }
 
-    /// Creates the runtime, keeping the measured fuel rate and crash records in `folder`.
+    /// Creates the sandbox and determines the capacity for tasks. Crash records and the machine's
+    /// measured execution speed are stored in `folder`.
     fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
         oncue_runtime::crashes::record_in(folder);
         let sandbox = make_sandbox(config, new)?;

@@ -5,8 +5,8 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// The number of file descriptors reserved for the store, plugins and the listener's spare
-/// connections.
+/// The number of file descriptors that are kept free of client connections. They are needed for the
+/// store, plugins and the listener's own use.
 const OTHER_FILES: u64 = 768;
 
 /// Returns the server's connection limits, lowering `max-connections` if the open file limit is too

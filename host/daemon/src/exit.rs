@@ -5,7 +5,8 @@ use oncue_manager::Handle;
 use oncue_store::StopReason;
 use oncue_terminal::exit::{Exit, Failure};
 
-/// Returns an error if the store stopped because of a fatal fault, even one during shutdown.
+/// Returns an error if the store has stopped because of a disk error or because its files
+/// disappeared. This includes a failure during shutdown.
 pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
     let why = match ended.store_status().stopped {
         Some(StopReason::SyncFailed) => {

@@ -37,8 +37,8 @@ const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];
 /// Returns the path of the local store in a data directory. The store need not exist yet.
 ///
 /// # Errors
-/// Fails if a restore is unfinished or the directory holds a replica of a shared store, because a
-/// host would otherwise start with empty queues without any warning.
+/// Fails if a restore is unfinished, or if the directory holds a replica of a shared store.
+/// Creating a local store in either case would silently start the host with empty queues.
 pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
     if restoring.exists() && !store.exists() {
@@ -95,8 +95,8 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
     Err(Failure::coded(Code::StoreCorrupt, message))
 }
 
-/// Creates the marker file that lets the host detect at a later startup that its local store has
-/// disappeared.
+/// Creates a marker file that records that this data directory has a local store. If the store
+/// later disappears, the host notices at startup.
 pub fn record_store(data: &Path) {
     let marker = data.join(HAD_STORE);
     if marker.exists() {
@@ -111,7 +111,8 @@ pub fn record_store(data: &Path) {
 /// Returns the path of the host's replica of a shared store.
 ///
 /// # Errors
-/// Fails if the data directory holds a local store, whose messages would appear to be lost.
+/// Fails if the data directory holds a local store. Switching to a shared store would silently
+/// leave the local messages behind.
 pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     if data.join(STORE).exists() {
         let message = format!(
@@ -202,8 +203,9 @@ impl Home {
 /// Removes group write permission from the tokens file. Kubernetes' `fsGroup` adds that permission
 /// to a whole volume, and the host rejects a group-writable tokens file.
 ///
-/// The permission is removed only if it gave nobody extra access: either the group could already
-/// replace the file through its directory, or only the owner can enter the directory.
+/// The permission is removed only if it cannot have let anyone new tamper with the file. That is
+/// the case if the group could replace the file anyway, or if only the owner can enter its
+/// directory.
 fn undo_group_write(data: &Path) -> io::Result<()> {
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;
@@ -221,8 +223,10 @@ fn undo_group_write(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails if root runs this process on another user's data directory, because that user could not
-/// open the files that root creates. Other users need no check, because file permissions stop them.
+/// Fails if this process runs as root and the data directory belongs to another user. That user
+/// would be unable to open the files that root creates.
+///
+/// Only root needs this check, because file permissions already keep other users out.
 pub fn check_user(data: &Path) -> Result<(), Failure> {
     let me = rustix::process::geteuid();
     match Owner::of(data) {

@@ -102,8 +102,8 @@ pub fn start_host(
     start_on(config, home, &runtime, store, given)
 }
 
-/// Starts a host on a store that is already open. `given` supplies the manager options that do not
-/// come from the settings.
+/// Starts a host on a store that is already open. The queue manager's options come from `config`
+/// where a setting exists, and from `given` otherwise.
 pub(super) fn start_on(
     config: &Config,
     home: &Home,

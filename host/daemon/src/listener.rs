@@ -21,7 +21,8 @@ use crate::config::Config;
 /// The maximum time that requests in flight may delay a shutdown.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
 
-/// The total memory for request bodies, as a multiple of the `body-limit` setting.
+/// The total memory for all request bodies being processed at once, as a multiple of the
+/// `body-limit` setting.
 const BODIES_AT_ONCE: u64 = 16;
 
 /// Binds the listen address. Fails if other machines could reach it without adequate security

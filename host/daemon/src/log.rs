@@ -15,8 +15,9 @@ use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
 
-/// The default log filter directive that hides warnings which a handler could cause in unlimited
-/// numbers. The handler still receives the errors. The `log` setting can override this directive.
+/// A default log filter that hides warnings about handlers' HTTP requests, because a handler could
+/// flood the log with them. The handler still receives the errors. The `log` setting can override
+/// this filter.
 const QUIET: &str = "wasmtime_wasi_http=error";
 
 /// A function that replaces the active log filter.
@@ -29,8 +30,11 @@ pub struct Log {
     written: Mutex<String>,
 }
 
-/// A stderr writer that escapes control characters left in user-supplied text. Each write is one
-/// log entry. Write errors are ignored, because the formatter panics if it cannot report them.
+/// A log writer that escapes control characters before writing to stderr. Each call to `write`
+/// receives one complete log entry.
+///
+/// Write errors are ignored. The log formatter would try to report them on stderr too, and panic
+/// when that fails.
 struct Escaping(io::Stderr);
 
 impl Write for Escaping {
@@ -83,9 +87,11 @@ pub(super) fn is_json(config: &Config) -> bool {
     config.text("log-format") == "json"
 }
 
-/// Formats a line as a JSON log entry, for output that bypasses the logger. This is needed because
-/// journals and container logs merge stdout and stderr, and log collectors parse every line as
-/// JSON.
+/// Formats a line as a JSON log entry, for output that does not go through the logger, such as the
+/// "ready" line on stdout.
+///
+/// Container runtimes and the systemd journal merge stdout with stderr, and log collectors then
+/// expect every line to be JSON.
 pub(super) fn json_line(level: &str, fields: &Value) -> String {
     let mut timestamp = String::new();
     // Writing to a `String` cannot fail.
@@ -95,8 +101,8 @@ pub(super) fn json_line(level: &str, fields: &Value) -> String {
     escape_json(&entry.to_string()).into_owned()
 }
 
-/// Writes a fatal error as a JSON log entry and returns it with an empty message, so that it is not
-/// printed twice. Returns the error unchanged if the log format is text.
+/// If the log format is JSON, logs a fatal error and returns it with an empty message, so that the
+/// caller does not print it again. Otherwise returns the error unchanged.
 pub(super) fn report_fatal(config: &Config, failure: Failure) -> Failure {
     if !is_json(config) {
         return failure;

@@ -129,9 +129,11 @@ fn free_in(group: &Path) -> Option<u64> {
     Some(limit.saturating_sub(used.saturating_sub(cache)))
 }
 
-/// Returns the fuel that one core consumes per second. The highest rate measured with this engine
-/// is cached in `file`. The highest is the most accurate, because load on the machine only lowers
-/// the rate.
+/// Returns how much fuel (WebAssembly instructions) one core executes per second.
+///
+/// The result is the highest rate ever measured with this `engine` version, and is cached in
+/// `file`. Other load on the machine can only lower a measurement, so the highest is the most
+/// accurate.
 pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64) -> u64 {
     let kept = fs::read_to_string(file).ok();
     let kept = kept.as_deref().and_then(|text| {

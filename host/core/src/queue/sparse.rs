@@ -7,13 +7,13 @@ use super::Counts;
 /// The all-zero counts used for a queue whose counts are not allocated.
 static NOTHING: Counts = Counts::NOTHING;
 
-/// [`Counts`] that are allocated on the first change.
+/// A queue's message [`Counts`], allocated lazily so that an idle queue needs only one pointer.
 #[derive(Clone, Debug, Default)]
 pub struct SparseCounts(Option<Box<Counts>>);
 
 impl SparseCounts {
-    /// Frees the allocation if all counts are zero. This is not automatic, because a busy queue
-    /// becomes empty very often.
+    /// Frees the heap allocation if all counts are zero. This is not done automatically, because a
+    /// busy queue becomes empty very often and would keep reallocating.
     pub fn trim(&mut self) {
         if self.is_zero() {
             self.0 = None;

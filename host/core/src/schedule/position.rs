@@ -5,33 +5,36 @@ use serde::{Deserialize, Serialize};
 use super::Timetable;
 use crate::time::{Millis, Timestamp};
 
-/// The longest forward clock step, in milliseconds, after which skipped runs count as missed.
+/// The largest forward jump of the clock, in milliseconds, that a schedule treats as real elapsed
+/// time.
 ///
-/// A machine without a real-time clock boots with its shutdown time, and then steps forward by its
-/// downtime. A step above this limit suggests that the date was wrong, so the skipped runs are
-/// dropped.
+/// A machine without a real-time clock jumps forward by its downtime after booting, and the runs in
+/// that period count as missed. A larger jump suggests that the earlier date was simply wrong, so
+/// the skipped runs are ignored.
 const MAX_MADE_UP: i64 = 180 * 86_400_000;
 
-/// After a backward clock step of up to this many milliseconds, fixed times of day do not run
-/// again, as in Vixie cron.
+/// If the clock is set back by at most this many milliseconds, a schedule with fixed times of day
+/// does not repeat runs that it has already made. Vixie cron behaves the same way.
 const MAX_NOT_REPEATED: Millis = 3 * 3_600_000;
 
-/// The number of backward clock steps that are remembered.
+/// For how many occasions on which the clock was set back a schedule remembers its earlier
+/// progress.
 const MAX_SETBACKS: usize = 4;
 
-/// A schedule's progress in wall-clock time, in the form in which it is stored.
+/// The stored record of how far a schedule has run, in wall-clock time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The time of the last completed run, or the time when the schedule was created.
     pub last: Timestamp,
-    /// The positions before recent backward clock steps, in ascending order. If a step is later
-    /// undone, the schedule resumes from there.
+    /// The values that `last` had each time the clock was recently set back, in ascending order. If
+    /// the clock is later set forward again, the schedule resumes from such a value instead of
+    /// repeating runs.
     #[serde(default)]
     setbacks: [Option<Timestamp>; MAX_SETBACKS],
 }
 
 impl Position {
-    /// Creates the position of a schedule that starts at `now`.
+    /// Creates the progress record of a schedule that starts at `now`.
     #[must_use]
     pub const fn at(now: Timestamp) -> Self {
         Self {
@@ -40,7 +43,7 @@ impl Position {
         }
     }
 
-    /// Returns the position after the run at time `at` has completed.
+    /// Returns the schedule's progress record, updated for a completed run at time `at`.
     #[must_use]
     pub fn done(self, at: Timestamp) -> Self {
         let last = self.last.max(at);
@@ -48,8 +51,8 @@ impl Position {
         Self { last, setbacks }
     }
 
-    /// Returns the position from which to resume at `now`, after a clock step of `by` milliseconds.
-    /// Pass zero if no step is known.
+    /// Returns the schedule's progress record, adjusted for a jump of the clock by `by`
+    /// milliseconds to `now`. Pass zero for `by` if no jump is known.
     #[must_use]
     pub fn resumed(self, timetable: &Timetable, now: Timestamp, by: i64) -> Self {
         if let Some(reached) = self.regained(timetable, now, by) {
@@ -69,7 +72,8 @@ impl Position {
         }
     }
 
-    /// Returns the first run that [`Self::resumed`] skips because the clock step was too long.
+    /// Returns the first scheduled run that [`Self::resumed`] ignores because the clock jumped
+    /// implausibly far forward, or `None` if it ignores none.
     #[must_use]
     pub fn dropped(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let begins_anew = by > MAX_MADE_UP && self.regained(timetable, now, by).is_none();
@@ -78,11 +82,12 @@ impl Position {
             .filter(|first| begins_anew && *first <= now)
     }
 
-    /// Returns the latest position saved before a backward clock step that the clock has now
-    /// reached again.
+    /// Returns how far the schedule had run before the clock was set back, if the clock has now
+    /// reached that time again.
     ///
-    /// A saved position that is not a run time counts only if this clock step jumped over it.
-    /// Otherwise the runs before it are still due.
+    /// A saved time at which no run took place qualifies only if the current jump of `by`
+    /// milliseconds skipped over it. If the clock reached it normally, the runs before it are still
+    /// due.
     fn regained(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let before = Timestamp(now.0.saturating_add_signed(by.saturating_neg()));
         let places = self.setbacks.into_iter().flatten();
@@ -98,10 +103,11 @@ fn was_put(timetable: &Timetable, at: Timestamp) -> bool {
     timetable.next(Timestamp(at.0.saturating_sub(1_000))) == Some(at)
 }
 
-/// Returns whether the schedule can keep `last` as its position.
+/// Returns whether a schedule should keep `last` as the time of its last run, even if the clock has
+/// been set back before it. Keeping it prevents that run from repeating.
 ///
-/// If `last` is a run in the future, keeping it prevents that run from repeating. It is kept if it
-/// is at most one interval ahead, or if it is a fixed time of day at most a few hours ahead.
+/// A run in the future is kept only if it is near: at most one schedule interval ahead, or at most
+/// [`MAX_NOT_REPEATED`] ahead for fixed times of day.
 fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     if last <= now {
         return true;

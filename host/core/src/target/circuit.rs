@@ -19,11 +19,12 @@ use crate::time::{Millis, Timestamp};
 use crate::trigger::TaskId;
 use crate::trigger::gate::doubled;
 
-/// The maximum number of failed messages tracked. Beyond it the oldest is forgotten, which restarts
-/// its grace period.
+/// The maximum number of failing messages that a circuit breaker tracks. At the limit, it forgets
+/// the oldest message, and so forgets how long that message has been failing.
 const MAX_REMEMBERED: usize = 10_000;
 
-/// The maximum number of messages at the head of a queue from which a probe is chosen.
+/// The maximum number of messages at the front of a queue that are considered when choosing one to
+/// test whether a failing service has recovered.
 const MAX_CANDIDATES: usize = 1_000;
 
 /// A failed handler call, as the circuit breaker records it.
@@ -31,32 +32,37 @@ const MAX_CANDIDATES: usize = 1_000;
 #[serde(rename_all = "kebab-case")]
 pub struct FailedCall {
     pub task: TaskId,
-    /// The call's message, or the first message of a unit that failed as a whole. `None` if the
-    /// handler failed before its first get.
+    /// The message that the handler failed on. If several messages failed together, this is the
+    /// first. It is `None` if the handler failed before getting any message.
     pub message: Option<Sequence>,
     pub outcome: Outcome,
-    /// Whether counting this failure would take the message to its backout threshold.
+    /// Whether this was the message's last allowed attempt, so that counting the failure would make
+    /// it a dead letter.
     pub is_last: bool,
 }
 
-/// An open circuit. The serialized form is stored, without the state of the probes.
+/// The state of a circuit breaker while it is open. It is persisted, except for the fields that
+/// track probes (trial calls).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Outage {
     pub since: Timestamp,
-    /// The earliest time for the next probe.
+    /// The earliest time at which the next trial call may test whether the service has recovered.
     #[serde(skip)]
     pub next_probe: Timestamp,
     #[serde(skip)]
     pub failed_probes: u32,
-    /// The task that is currently probing the target.
+    /// The task that is currently making a trial call to test whether the service has recovered.
     #[serde(skip)]
     pub probe: Option<TaskId>,
     /// The latest failure.
     pub last: FailedCall,
-    /// Whether at least `target.failures` different messages have failed, which confirms the
-    /// outage. Until then, the pause between probes does not grow and the grace period applies.
-    /// This keeps a few bad messages from blocking the target.
+    /// Whether at least `target.failures` different messages have failed, which shows that the
+    /// service is really down.
+    ///
+    /// Until then, a few bad messages could be the cause, and they must not block the service for
+    /// long. So the pause between trial calls does not grow, and their failures are excused only
+    /// during the grace period.
     pub is_confirmed: bool,
 }
 
@@ -64,8 +70,8 @@ pub struct Outage {
 #[derive(Debug, Default)]
 struct Streak {
     attempts: usize,
-    /// The distinct messages that failed, up to `target.failures`. A failure that has no message is
-    /// recorded as a separate `None` entry.
+    /// The different messages that have failed since the last success. At most `target.failures`
+    /// are kept. Each failure that involved no message adds a `None` entry.
     messages: Vec<Option<Sequence>>,
 }
 
@@ -80,13 +86,15 @@ impl Streak {
 
 #[derive(Clone, Copy, Debug)]
 struct Failing {
-    /// The time since which the message has been failing while no other message succeeded.
+    /// When the message began to fail. This is reset whenever another message has succeeded in the
+    /// meantime.
     since: Timestamp,
-    /// The serial number of the message's latest call.
+    /// The sequence number of the last handler call for this message. The circuit breaker numbers
+    /// all calls in order.
     call: u64,
 }
 
-/// The circuit breaker state of one target.
+/// The state of the circuit breaker for one external service (target).
 #[derive(Debug, Default)]
 pub struct Circuit {
     outage: Option<Outage>,
@@ -95,7 +103,8 @@ pub struct Circuit {
     streak: Streak,
     failing: BTreeMap<Sequence, Failing>,
     calls: u64,
-    /// The number of the latest call that succeeded.
+    /// The sequence number of the last handler call that succeeded. The circuit breaker numbers all
+    /// calls in order.
     last_success: u64,
     opened: u64,
 }
@@ -120,7 +129,8 @@ impl Circuit {
         (failed.count(), self.latest.len())
     }
 
-    /// Returns whether this task is the current probe.
+    /// Returns whether this task is making the trial call that tests whether the service has
+    /// recovered.
     #[must_use]
     pub fn is_probe(&self, task: TaskId) -> bool {
         self.outage.is_some_and(|outage| outage.probe == Some(task))
@@ -132,7 +142,8 @@ impl Circuit {
         }
     }
 
-    /// Brings the next probe forward to `at`, unless it is due earlier.
+    /// Schedules the open circuit breaker's next trial call for `at`, unless it is already due
+    /// earlier.
     pub fn probe_by(&mut self, at: Timestamp) {
         if let Some(outage) = &mut self.outage {
             outage.next_probe = outage.next_probe.min(at);
@@ -148,9 +159,9 @@ impl Circuit {
 
     /// Returns whether the task should skip ahead to a message that has not failed yet.
     ///
-    /// This applies to a probe, and to any task while the same few messages keep failing. If a call
-    /// takes longer than the retry delay, those messages are always at the head of the queue and
-    /// would starve all others.
+    /// A task that tests an open circuit always skips ahead. Other tasks do so while the same few
+    /// messages keep failing. Those messages could otherwise starve the rest: if a call takes
+    /// longer than the retry delay, one of them is always at the front of the queue.
     #[must_use]
     pub fn chooses_message(&self, task: TaskId) -> bool {
         match self.outage {
@@ -167,15 +178,17 @@ impl Circuit {
         });
     }
 
-    /// Returns how many messages to consider for a probe, so that they include one that has not
-    /// failed yet.
+    /// Returns how many messages to examine when choosing one for a trial call. The number is one
+    /// more than the number of failing messages, so that a message that has not failed is among
+    /// them.
     #[must_use]
     pub fn candidates(&self) -> usize {
         (self.failing.len() + 1).min(MAX_CANDIDATES)
     }
 
-    /// Returns the index of the message to probe with. A message never overtakes an earlier member
-    /// of its group.
+    /// Chooses the message for a trial call, and returns its index in `candidates`. It prefers a
+    /// message that has never failed, and otherwise the least recently tried. Only the first
+    /// message of each group can be chosen.
     #[must_use]
     pub fn choose_probe(&self, candidates: &[Message]) -> Option<usize> {
         let mut groups = BTreeSet::new();
@@ -261,9 +274,10 @@ impl Circuit {
         true
     }
 
-    /// Records a message's failure, and returns two values: how long the message has been failing
-    /// with no success on the target, and whether another message has succeeded since this message
-    /// last failed.
+    /// Records that a message has failed, and returns two values.
+    ///
+    /// The first is how long the message has been failing without any other message succeeding. The
+    /// second is whether another message has succeeded since this message's previous failure.
     fn remember(&mut self, message: Sequence, now: Timestamp) -> (Millis, bool) {
         let before = self.failing.remove(&message);
         if self.failing.len() >= MAX_REMEMBERED {

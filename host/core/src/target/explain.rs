@@ -10,8 +10,9 @@ use crate::trigger::explain::{Condition, Explanation, condition_of};
 use crate::trigger::{ConditionSource, HoldReason, Verdict};
 
 impl Target {
-    /// Adds the target's conditions to an explanation, and replaces the verdict if the target is
-    /// what blocks the queue.
+    /// Extends the explanation of why a queue does or does not start a task with the limits of the
+    /// external service that it calls. If one of those limits blocks the queue, it becomes the
+    /// explanation's verdict.
     pub fn explain(&self, entry: &QueueEntry, explanation: &mut Explanation, now: Timestamp) {
         let Explanation {
             conditions,

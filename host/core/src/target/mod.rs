@@ -25,7 +25,8 @@ use crate::trigger::process::{Ask, End, Report};
 use crate::trigger::rule::evaluate;
 use crate::trigger::{HoldReason, Step, TaskId, Verdict};
 
-/// Milliseconds that a task may run before it yields to a waiting queue with fewer tasks.
+/// How long a task may keep using a limited external service, in milliseconds, before it must make
+/// way for a waiting queue that has fewer running tasks.
 pub const TURN: Millis = 100;
 
 /// The messages that a task asks permission to take.
@@ -35,8 +36,8 @@ pub enum Wanted {
     NewUnit(usize),
     /// One more message for the open unit of work.
     OneMore,
-    /// One more message for a unit of work that must not be split. The request is always allowed,
-    /// and the rate limit delays the next unit instead.
+    /// One more message for a unit of work that must not be split. This request is always granted.
+    /// If it exceeds the rate limit, the next unit of work is delayed to compensate.
     RestOfUnit,
 }
 
@@ -52,12 +53,14 @@ struct Running {
     failed_early: bool,
 }
 
-/// The limits and state that the queues of one target share.
+/// An external service that handlers call, with the concurrency limit, rate limit and circuit
+/// breaker that all its queues share.
 #[derive(Debug)]
 pub struct Target {
     name: TargetName,
     queues: BTreeMap<QueueName, TargetAttributes>,
-    /// The strictest limits among the target's queues.
+    /// The limits in effect. Each is the strictest value that any of the queues calling this
+    /// service has set.
     limits: TargetAttributes,
     tasks: BTreeMap<TaskId, Running>,
     line: line::Line,
@@ -66,7 +69,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Creates a target without queues.
+    /// Creates the state for an external service that no queue uses yet.
     #[must_use]
     pub fn new(name: TargetName) -> Self {
         Self {
@@ -80,7 +83,8 @@ impl Target {
         }
     }
 
-    /// Adds a queue or updates its limits, or removes the queue if `says` is `None`.
+    /// Registers a queue as a user of this external service, with the limits in `says`. If `says`
+    /// is `None`, removes the queue instead.
     pub fn set_queue(
         &mut self,
         queue: &QueueName,
@@ -106,9 +110,11 @@ impl Target {
         }
     }
 
-    /// Checks whether the target's limits allow the queue to start a task. Call it before
-    /// [`crate::trigger::run`]. If a limit blocks the task, the queue joins the waiting list, and
-    /// the returned report replaces that of `run`.
+    /// Checks whether the limits of the external service allow a queue to start a task. Returns
+    /// `None` if they do, in which case the caller goes on to [`crate::trigger::run`].
+    ///
+    /// Otherwise, the queue joins the service's waiting list. The caller must then use the returned
+    /// report instead of calling `run`.
     pub fn admit(
         &mut self,
         entry: &mut QueueEntry,
@@ -136,14 +142,14 @@ impl Target {
         })
     }
 
-    /// Removes a queue from the waiting list when it is blocked for a reason other than the target,
-    /// so that it does not delay other queues.
+    /// Removes a queue from the list of queues waiting to use this service. Call it when something
+    /// else blocks the queue, so that it does not hold up the queues behind it.
     pub fn leave_line(&mut self, queue: &QueueName) {
         self.line.leave(queue);
     }
 
-    /// Returns the reason why the queue may not start a task, with the time at which that ends if
-    /// it is known.
+    /// Returns which limit of the external service keeps the queue from starting a task, if any.
+    /// Also returns when that limit will allow a task, if the time is known.
     fn hold(&self, queue: &QueueName, now: Timestamp) -> Option<(HoldReason, Option<Timestamp>)> {
         let name = self.name.clone();
         let is_behind = self.waiting().next().is_some_and(|first| first != queue);
@@ -166,7 +172,8 @@ impl Target {
             .is_some_and(|max| self.running() >= max as usize)
     }
 
-    /// Records that a queue has started a task. If the circuit is open, that task is the probe.
+    /// Records that a queue has started a task. If the circuit breaker is open, this task becomes
+    /// the trial call that tests whether the service has recovered.
     pub fn started(&mut self, task: TaskId, queue: &QueueName, now: Timestamp) {
         self.pace.spend(now);
         self.circuit.set_probe(Some(task));
@@ -180,7 +187,8 @@ impl Target {
         self.tasks.insert(task, running);
     }
 
-    /// Records that a task has ended. Returns whether the target had refused it messages.
+    /// Records that a task has ended. Returns whether the service's limits had ever kept that task
+    /// from taking messages.
     pub fn ended(&mut self, task: TaskId) -> bool {
         if self.circuit.is_probe(task) {
             self.circuit.set_probe(None);
@@ -234,7 +242,8 @@ impl Target {
         is_over_limit || (now.since(running.started) >= TURN && self.waiting().any(has_fewer))
     }
 
-    /// Refunds the rate limit for messages that were allowed but not available.
+    /// Returns unused rate limit allowance. Call it when a task was allowed to take more messages
+    /// than the queue had.
     pub fn unused(&mut self, messages: usize) {
         self.pace.refund(messages);
     }
@@ -246,15 +255,17 @@ impl Target {
         }
     }
 
-    /// Records a failed handler call. If it should not count as a failed attempt, returns the
-    /// minimum delay before the retry.
+    /// Records a failed handler call. Returns `None` if the failure counts as a failed attempt for
+    /// the message. If the service may be at fault instead, returns the minimum delay before the
+    /// message is retried.
     pub fn failed(&mut self, call: FailedCall, now: Timestamp) -> Option<Millis> {
         let is_excused = self.limits.breaker && self.circuit.failed(call, &self.limits, now);
         is_excused.then_some(self.limits.pause)
     }
 
-    /// Counts the failure of a task that has not asked for a message yet, such as a trigger-style
-    /// handler that connects to the target first. Does nothing for any other task.
+    /// Records with the circuit breaker that a task failed before it asked for any message. For
+    /// example, a handler may connect to the external service first. Does nothing if the task has
+    /// already asked for a message.
     pub fn failed_before_first_get(&mut self, task: TaskId, outcome: Outcome, now: Timestamp) {
         if let Some(running) = self.tasks.get_mut(&task)
             && running.is_new

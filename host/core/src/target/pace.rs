@@ -5,8 +5,8 @@ use crate::time::Timestamp;
 
 const NANOS_A_MILLI: u128 = 1_000_000;
 
-/// How far the rate limiter may fall behind schedule and still catch up, in nanoseconds. Without
-/// this slack, timer and task start delays would keep high rates from being reached.
+/// How far the rate limiter may fall behind schedule and still catch up, in nanoseconds. Timers
+/// fire late and tasks take time to start, so a high rate could not be reached without this slack.
 const SLACK: u128 = 20 * NANOS_A_MILLI;
 
 #[derive(Debug, Default)]
@@ -22,7 +22,8 @@ fn nanos(time: Timestamp) -> u128 {
 }
 
 impl Pace {
-    /// Changes the rate. The new interval also applies to the wait that is in progress.
+    /// Changes the rate limit. The new rate takes effect immediately, so it also shortens or
+    /// lengthens the wait for the next message.
     pub(super) fn set_rate(&mut self, rate: Option<Rate>) {
         let gap = rate.map_or(0, Rate::gap);
         if self.next > 0 {
@@ -37,13 +38,14 @@ impl Pace {
         (self.gap > 0 && at > now.0).then_some(Timestamp(at))
     }
 
-    /// Counts one message, even if it is not yet allowed.
+    /// Counts one message against the rate limit, even if that exceeds the limit.
     pub(super) fn spend(&mut self, now: Timestamp) {
         let is_busy = nanos(now) <= self.next + SLACK;
         self.next = if is_busy { self.next } else { nanos(now) } + self.gap;
     }
 
-    /// Counts up to `most` messages, as many as are allowed now, and returns that number.
+    /// Returns how many messages, up to `most`, the rate limit allows now, and counts them against
+    /// the limit.
     pub(super) fn take(&mut self, most: usize, now: Timestamp) -> usize {
         let mut taken = 0;
         while taken < most && self.wait(now).is_none() {
@@ -53,7 +55,7 @@ impl Pace {
         taken
     }
 
-    /// Refunds messages that were counted but not delivered.
+    /// Gives back the rate limit allowance for messages that were counted but never delivered.
     pub(super) fn refund(&mut self, messages: usize) {
         self.next = self.next.saturating_sub(self.gap * messages as u128);
     }

@@ -10,12 +10,13 @@ use super::{ConditionSource, HoldReason, Step, TaskId, Trace, Verdict};
 use crate::queue_table::QueueEntry;
 use crate::time::Timestamp;
 
-/// The state of a transmission queue's channel, as the trigger rule needs it.
+/// The state of a channel, as needed to decide whether to start sending the messages on its
+/// transmission queue.
 #[derive(Clone, Debug)]
 pub struct ChannelFacts {
     /// The reason why the channel cannot send: it is missing, stopped or retrying.
     pub hold: Option<HoldReason>,
-    /// The time at which `hold` ends automatically, if it does.
+    /// When the channel will be able to send again, or `None` if waiting alone will not unblock it.
     pub until: Option<Timestamp>,
     /// Whether the channel must contact the receiver even if no message is eligible.
     pub is_owed: bool,
@@ -43,7 +44,9 @@ pub fn verdict(facts: &Facts<'_>, channel: &ChannelFacts, now: Timestamp) -> Ver
     }
 }
 
-/// Calls `start` to run the channel as `task` if the verdict is to fire. Returns the steps taken.
+/// Starts a channel's sender by calling `start`, if `verdict` says that the trigger fires. The
+/// sender is recorded as the queue's running task, with the id `task`. Returns the trigger steps
+/// that were taken.
 pub fn run(
     entry: &mut QueueEntry,
     verdict: &Verdict,

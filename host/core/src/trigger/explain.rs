@@ -12,39 +12,40 @@ use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
 use crate::trigger::rule::{Facts, Verdict, evaluate, open_for_input, ripe_at, unsigned};
 
-/// The name of the condition that no other host is starting a task for the queue. It is listed only
-/// when it fails.
+/// The name of the trigger condition "no other host is starting a task for this queue". `oncue
+/// explain` lists this condition only when it is not met.
 const ELSEWHERE: &str = "not-in-process-elsewhere";
 
 /// Where the value of a condition comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConditionSource {
-    /// An attribute of the queue, by its permanent name.
+    /// The condition depends on the queue attribute with this name.
     Attribute(&'static str),
     /// The trigger's on/off state, as set by an operator or by a depth trigger firing.
     Operator,
-    /// The messages on the queue.
+    /// The condition depends on the messages on the queue.
     Messages,
-    /// Outside consumers.
+    /// The condition depends on external consumers that get messages from the queue.
     Consumers,
-    /// The queue's running tasks.
+    /// The condition depends on the queue's running tasks.
     Tasks,
-    /// The process table and the result of the last task start.
+    /// The condition depends on the queue's process definition, and on whether its last task could
+    /// be started.
     Process,
-    /// The resource ledger, as of the last attempted start.
+    /// The condition depends on the resources that were free when a task was last due to start.
     Ledger,
-    /// The host and its store.
+    /// The condition depends on the state of the host and its store.
     Host,
-    /// The target that the queue may share with others.
+    /// The condition depends on the limits of the external service that the queue's handler calls.
     Target,
-    /// The channel of a transmission queue.
+    /// The condition depends on the channel that sends this transmission queue's messages.
     Channel,
 }
 
 /// One condition for starting a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// The condition's permanent name.
+    /// The condition's name, such as `get-enabled`. Names never change between releases.
     pub name: &'static str,
     /// Whether the condition is met.
     pub holds: bool,
@@ -61,8 +62,8 @@ pub struct Condition {
 pub struct Explanation {
     /// All conditions, in evaluation order.
     pub conditions: Vec<Condition>,
-    /// The overall result. Unlike [`evaluate`], it accounts for `max-tasks` and the last resource
-    /// check.
+    /// Whether a task starts, and if not, why. Unlike the result of [`evaluate`], this also takes
+    /// `max-tasks` and the available resources into account.
     pub verdict: Verdict,
 }
 
@@ -75,7 +76,8 @@ pub fn explain(facts: &Facts<'_>, now: Timestamp) -> Explanation {
     }
 }
 
-/// Combines the trigger rule with the `max-tasks` check and the result of the last resource check.
+/// Returns whether a task starts, and if not, why. In addition to the trigger rule, it considers
+/// `max-tasks` and whether resources were short at the last attempt.
 fn verdict(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     let verdict = evaluate(facts, now);
     if matches!(verdict, Verdict::Hold { .. }) {
@@ -98,7 +100,8 @@ fn verdict(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     }
 }
 
-/// Lists every condition with its present value, and marks the one that decides.
+/// Lists every condition for starting a task with its current value. If no task can start, the
+/// condition responsible is marked.
 #[must_use]
 pub fn conditions(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
     let mut list = decided_by_people(facts);
@@ -130,7 +133,8 @@ pub fn conditions(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
     list
 }
 
-/// Returns the name of the condition that a hold reason violates.
+/// Returns the name of the unmet trigger condition that corresponds to a reason for not starting a
+/// task.
 pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'static str {
     match reason {
         HoldReason::StoreStopped => "store-writes",

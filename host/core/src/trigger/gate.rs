@@ -32,14 +32,16 @@ pub struct Gate {
     owed: bool,
     control_changed: bool,
     backoff: Option<BackOffState>,
-    /// The last task start that was blocked. It is boxed because most queues never have one.
+    /// Why the last attempt to start a task was blocked, if it was. It is boxed to keep this struct
+    /// small, because most queues are never blocked.
     held: Option<Box<HeldStart>>,
     sequence: u64,
     last_fired: Option<Timestamp>,
 }
 
 impl Gate {
-    /// Creates the trigger state of a new queue, with trigger control set from its attributes.
+    /// Creates the trigger state of a new queue. The trigger starts on or off according to the
+    /// queue's `trigger-control` attribute.
     #[must_use]
     pub fn new(attributes: &QueueAttributes) -> Self {
         let control = if attributes.trigger_control {
@@ -53,7 +55,7 @@ impl Gate {
         }
     }
 
-    /// Restores a queue's trigger state from its control record after a restart.
+    /// Restores a queue's trigger state after a restart, from the part of it that was persisted.
     #[must_use]
     pub fn restore(record: ControlRecord, attributes: &QueueAttributes) -> Self {
         let ControlRecord {
@@ -69,12 +71,12 @@ impl Gate {
         gate
     }
 
-    /// Marks a trigger as pending after the rule has fired (step 10). A depth trigger also turns
-    /// itself off and records that a task start is outstanding.
+    /// Marks the queue's trigger as fired, until the returned guard is dropped. A depth trigger
+    /// also turns itself off, and records that it still needs a task.
     ///
     /// # Errors
-    /// Returns `trigger-pending` if a trigger is already pending, or the verdict's reason if the
-    /// verdict is not to fire. Nothing changes in either case.
+    /// Returns the reason for not firing if `verdict` says not to, or if the trigger is already
+    /// marked as fired. Nothing changes in either case.
     pub fn fire(
         &mut self,
         verdict: &Verdict,
@@ -104,8 +106,8 @@ impl Gate {
         Ok(Pending { gate: self, record })
     }
 
-    /// Returns whether the queue is at `max_tasks`, or another host is starting a task for it (step
-    /// 54).
+    /// Returns whether the queue already runs `max_tasks` tasks, or another host is starting a task
+    /// for it.
     #[must_use]
     pub fn second_is_running(&self, max_tasks: u32) -> bool {
         self.elsewhere || self.running() >= max_tasks
@@ -122,7 +124,7 @@ impl Gate {
         self.elsewhere
     }
 
-    /// Records that a task is starting (step 58).
+    /// Records that a task is starting for the queue.
     pub fn raise(&mut self, task: TaskId) {
         let serves_owed = self.start_owed();
         let entry = InProcess {
@@ -152,8 +154,10 @@ impl Gate {
         }
     }
 
-    /// Records that a task has ended (step 68). It re-arms a depth trigger that the task served,
-    /// and backs off if the task made no progress. Returns `false` if the task is unknown.
+    /// Records that a task has ended. Returns `false` if the task is unknown.
+    ///
+    /// If the task made no progress, the queue backs off before starting another. If a depth
+    /// trigger started the task and the task made progress, the trigger is re-armed.
     pub fn lower(
         &mut self,
         task: TaskId,
@@ -183,8 +187,8 @@ impl Gate {
         true
     }
 
-    /// Makes a depth trigger start another task later, because this task is being stopped while
-    /// messages remain.
+    /// Ensures that a depth trigger starts another task after this one ends. Call it when the task
+    /// is stopped early while messages remain.
     pub fn keep_owed(&mut self, task: TaskId) {
         if let Some(entry) = self.indicator.get_mut(&task) {
             entry.serves_owed = false;
@@ -198,8 +202,8 @@ impl Gate {
         Some(entry)
     }
 
-    /// Records that a task start was blocked. The trigger rule reports `reason` until the hold is
-    /// cleared or `refire` milliseconds have passed.
+    /// Records that a task could not be started, and why. The queue tries again after `refire`
+    /// milliseconds, or sooner if [`Self::clear_hold`] is called.
     pub fn hold(&mut self, step: Step, reason: HoldReason, refire: Millis, now: Timestamp) {
         let since = self.held_since(&reason, now);
         self.held = Some(Box::new(HeldStart {
@@ -232,7 +236,7 @@ impl Gate {
         same.map_or(now, |held| held.since)
     }
 
-    /// Clears the hold after a task has started successfully.
+    /// Forgets why earlier tasks could not be started, now that one has started.
     pub(crate) fn started(&mut self) {
         self.held = None;
     }
@@ -248,8 +252,9 @@ impl Gate {
         }
     }
 
-    /// Clears the hold and the backoff, after a change to a definition, component or setting that
-    /// may have removed their cause.
+    /// Lets the queue try to start a task immediately, by forgetting its backoff and why it was
+    /// blocked. Call it after a change to a definition, plugin or setting that may have fixed the
+    /// problem.
     pub fn clear_hold(&mut self) {
         self.held = None;
         self.backoff = None;
@@ -267,8 +272,10 @@ impl Gate {
         });
     }
 
-    /// Turns the trigger on or off for an operator. Any outstanding start of a depth trigger is
-    /// dropped; the trigger fires again if the depth is still reached.
+    /// Turns the trigger on or off at an operator's request.
+    ///
+    /// If a depth trigger has fired but its task has not started, that task is cancelled. Once the
+    /// trigger is on, it fires again if the queue is still deep enough.
     pub fn set_control(&mut self, on: bool) {
         self.owe_start();
         self.write_control(
@@ -282,8 +289,8 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Undoes [`Self::set_control`] after the change could not be persisted. If a task was serving
-    /// a fired depth trigger, the trigger requests a task start again.
+    /// Undoes [`Self::set_control`] after the change could not be persisted. `record` is the state
+    /// to go back to. If that state has a fired depth trigger, the trigger asks for a new task.
     pub fn put_control_back(&mut self, record: ControlRecord, attributes: &QueueAttributes) {
         self.write_control(record.control, record.start_owed);
         self.control_changed = false;
@@ -299,8 +306,11 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Turns a fired depth trigger back on if nothing else would re-arm it. That happens if the
-    /// trigger type is no longer `depth`, or if automatic re-arming has no task to wait for.
+    /// Turns a depth trigger back on if it turned itself off and would otherwise stay off by
+    /// mistake.
+    ///
+    /// That is the case if the trigger type is no longer `depth`. It is also the case if `rearm` is
+    /// `auto` but no task is outstanding whose end would turn the trigger on.
     fn fit_control(&mut self, attributes: &QueueAttributes) {
         if self.control != Control::OffByDepth {
             return;
@@ -311,8 +321,8 @@ impl Gate {
         }
     }
 
-    /// Cancels the task start that a depth trigger requested, because the queue is now empty. Does
-    /// nothing if a task is already serving the trigger.
+    /// Cancels the task that a depth trigger has requested, because the queue is now empty. Does
+    /// nothing if that task has already started.
     pub fn lapse(&mut self, rearm: Rearm) {
         if self.start_owed() {
             self.rearm(rearm);
@@ -346,8 +356,8 @@ impl Gate {
         self.owed = owed;
     }
 
-    /// Returns the control record if it has changed since the last call. The caller must persist
-    /// it.
+    /// Returns the persistent part of the trigger state if it has changed since the last call. The
+    /// caller must write it to the store.
     #[must_use]
     pub fn take_control_change(&mut self) -> Option<ControlRecord> {
         std::mem::take(&mut self.control_changed).then(|| self.control_record())
@@ -362,8 +372,8 @@ impl Gate {
         }
     }
 
-    /// Returns whether there is no pending trigger, running task, requested task start or unsaved
-    /// change.
+    /// Returns whether the trigger has nothing in progress. That means that no task is running or
+    /// waiting to start, and no change is waiting to be saved.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         !self.pending && self.indicator.is_empty() && !self.owed && !self.control_changed
@@ -401,19 +411,21 @@ impl Gate {
         self.control
     }
 
-    /// Returns whether a depth trigger has fired and no running task is serving it.
+    /// Returns whether a depth trigger has fired and is still waiting for its task to start.
     #[must_use]
     pub fn start_owed(&self) -> bool {
         self.owed && !self.indicator.values().any(|entry| entry.serves_owed)
     }
 
-    /// Returns the current backoff. It lasts until a task makes progress or the hold is cleared.
+    /// Returns the queue's backoff state, if its recent tasks made no progress. The state is reset
+    /// when a task makes progress or [`Self::clear_hold`] is called.
     #[must_use]
     pub fn backoff(&self) -> Option<&BackOffState> {
         self.backoff.as_ref()
     }
 
-    /// Returns the last blocked task start, if it is still blocked.
+    /// Returns why the last attempt to start a task was blocked, or `None` if the queue is not
+    /// blocked.
     #[must_use]
     pub fn held(&self) -> Option<&HeldStart> {
         self.held.as_deref()
@@ -438,8 +450,9 @@ pub(crate) fn doubled(initial: Millis, times: u32, max: Millis) -> Millis {
     initial.saturating_mul(factor).min(max)
 }
 
-/// A guard that exists while a fired trigger is being processed (steps 10 to 66). It dereferences
-/// to the [`Gate`], and clears the gate's pending flag when dropped.
+/// A guard that exists from the moment a trigger fires until its task has been started or
+/// abandoned. It dereferences to the queue's trigger state ([`Gate`]). Dropping it lets the trigger
+/// fire again.
 #[must_use = "the trigger is settled as soon as this is dropped"]
 #[derive(Debug)]
 pub struct Pending<'a> {
@@ -454,7 +467,7 @@ impl Pending<'_> {
         &self.record
     }
 
-    /// Clears the pending flag (step 66). This is an explicit form of dropping the guard.
+    /// Marks the fired trigger as fully processed. This has the same effect as dropping the guard.
     pub fn settle(self) {}
 }
 

@@ -39,7 +39,8 @@ pub enum HoldReason {
         /// The trigger priority.
         priority: u8,
     },
-    /// Messages wait for their delay, or for the time to which a handler deferred them.
+    /// The queue's messages are not due yet, because they were put with a delay or a handler
+    /// postponed them.
     Delayed {
         /// The number of messages that were put with a delay.
         delayed: u64,
@@ -48,7 +49,7 @@ pub enum HoldReason {
     },
     /// This many messages are leased to external consumers.
     Leased(u64),
-    /// The messages are in open units of work.
+    /// This many messages are being processed in units of work that have not committed yet.
     InOpenUnit(u64),
     /// The queue's trigger has already fired and is still being processed.
     TriggerPending,
@@ -56,7 +57,7 @@ pub enum HoldReason {
     TriggerOffByOperator,
     /// The depth trigger fired and turned itself off.
     TriggerOffByDepth,
-    /// The trigger type is none.
+    /// The queue has no trigger, because its `trigger` attribute is `none`.
     TriggerTypeNone,
     /// An operator paused the queue, its process or the host.
     Paused(PausedBy),
@@ -66,7 +67,8 @@ pub enum HoldReason {
     ConsumerOpen {
         /// The number of get requests that are waiting for a message.
         waiting: u32,
-        /// The number of unsettled leases from get requests that had no filter.
+        /// The number of messages that consumers have leased and not yet acknowledged. Messages
+        /// requested by id or correlation id are not counted.
         leases: u64,
     },
     /// The queue already runs its maximum number of tasks.
@@ -80,29 +82,29 @@ pub enum HoldReason {
     AlreadyInProcess,
     /// The host's memory budget has too little unreserved memory for another task.
     InsufficientMemory {
-        /// Bytes a task needs.
+        /// The bytes of memory that one task needs.
         wanted: u64,
-        /// Bytes left for this queue.
+        /// The bytes of memory that are available to this queue.
         free: u64,
     },
-    /// The machine has too little physical memory for another task. It has the same reason name as
-    /// an exhausted memory budget, because the fix is the same.
+    /// The machine has too little free physical memory for another task. Like an exhausted memory
+    /// budget, this is reported as `insufficient-memory`, because the fix is the same.
     InsufficientHostMemory {
-        /// Bytes a task needs.
+        /// The bytes of memory that one task needs.
         wanted: u64,
         /// Bytes of physical memory available.
         free: u64,
     },
     /// The host's fuel budget has too little unreserved fuel for another task.
     InsufficientFuel {
-        /// Fuel a task needs.
+        /// The fuel that one task needs to reserve.
         wanted: u64,
-        /// Fuel left for this queue.
+        /// The fuel that is available to this queue.
         free: u64,
     },
-    /// Every task slot is taken.
+    /// The maximum number of concurrent tasks is already running.
     NoTaskSlot {
-        /// The total number of slots.
+        /// The maximum number of concurrent tasks.
         slots: u32,
     },
     /// No machine could run the task even if idle. The text gives the reason for each machine.
@@ -147,11 +149,12 @@ pub enum HoldReason {
     StoreStopped,
     /// The host is stopping.
     Draining,
-    /// The queue's target has reached its limit on concurrent tasks.
+    /// The external service that the queue's handler calls has reached its limit on concurrent
+    /// tasks.
     TargetBusy(TargetName),
-    /// The queue's target has reached its rate limit.
+    /// The external service that the queue's handler calls has reached its rate limit.
     RateLimited(TargetName),
-    /// The circuit breaker of the queue's target is open.
+    /// The circuit breaker is open for the external service that the queue's handler calls.
     CircuitOpen(TargetName),
     /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
@@ -161,15 +164,16 @@ pub enum HoldReason {
     UsesMovingQueue,
 }
 
-/// Generates both `as_str` and the list of names from one table, so that every reason has a listed
-/// name.
+/// Generates `HoldReason::as_str` and `ALL_NAMES` from one table, so that the two cannot disagree.
 macro_rules! names {
     ($($reason:pat => $name:literal,)+) => {
-        /// The permanent names, in the order of the documentation.
+        /// The names of all reasons for not starting a task, in the order in which the manual lists
+        /// them.
         pub const ALL_NAMES: [&str; [$($name),+].len()] = [$($name),+];
 
         impl HoldReason {
-            /// Returns the reason's permanent name.
+            /// Returns the reason's name, such as `at-max-tasks`. Names never change between
+            /// releases.
             #[must_use]
             pub const fn as_str(&self) -> &'static str {
                 match self {
@@ -222,11 +226,11 @@ names! {
 }
 
 impl HoldReason {
-    /// Returns whether the arrival of messages could end this hold. Other holds end only through
-    /// events such as a task ending.
+    /// Returns whether a new message could remove this reason for not starting a task. If not, only
+    /// another event can, such as a task ending.
     ///
-    /// Set `starting` if a `first` trigger is waiting for a task to finish starting. New messages
-    /// cannot end that wait.
+    /// Set `starting` if the trigger type is `first` and a task is still starting. Such a trigger
+    /// waits for that task however many messages arrive.
     #[must_use]
     pub const fn wakes_on_messages(&self, starting: bool) -> bool {
         match self {
@@ -237,7 +241,8 @@ impl HoldReason {
         }
     }
 
-    /// Returns whether the trigger fired but resources were short (step 52).
+    /// Returns whether this reason means that a task is needed but no machine has the resources to
+    /// run it.
     #[must_use]
     pub const fn is_resources(&self) -> bool {
         matches!(

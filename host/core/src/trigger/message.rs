@@ -21,8 +21,8 @@ pub struct TriggerRecord {
     pub fired_at: Timestamp,
 }
 
-/// The information passed to a task when it starts: the trigger record plus values from the current
-/// definitions.
+/// The information passed to a task when it starts. It says when the trigger fired, and includes
+/// some attributes of the queue and its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerMessage {
     /// Name of the queue manager.
@@ -60,7 +60,8 @@ pub struct Application<'a> {
 }
 
 impl TriggerMessage {
-    /// Builds the trigger message from a trigger record and the current definitions (step 64).
+    /// Builds the message that is passed to a new task, from the record of the trigger firing and
+    /// the current queue and process attributes.
     #[must_use]
     pub fn complete(
         record: &TriggerRecord,

@@ -29,7 +29,8 @@ pub struct HostState {
     pub draining: bool,
     /// Whether the store has stopped accepting writes.
     pub store_stopped: bool,
-    /// The resources to reserve for a queue that has no process.
+    /// The memory and fuel to reserve for a task if the queue has no process definition that
+    /// specifies them.
     pub default_demand: Demand,
 }
 
@@ -41,13 +42,15 @@ pub struct Ask<'a> {
     pub processes: &'a ProcessTable,
     /// The current time.
     pub now: Timestamp,
-    /// The id to give the task if one is started. It is consumed only if step 58 is reached.
+    /// The id to give the task if one is started. If the evaluation stops before a task is recorded
+    /// as starting, the id stays unused.
     pub task: TaskId,
-    /// The reason why no machine can run the task, if none can. No resources are reserved then.
+    /// Why no machine can run the task, or `None` if some machine can. If this is set, the
+    /// evaluation reserves no resources.
     pub unplaced: Option<&'a HoldReason>,
 }
 
-/// The task that the caller's closure must start (step 64).
+/// A description of the task to start. [`run`] passes it to the closure that launches the task.
 #[derive(Clone, Debug)]
 pub struct Start<'a> {
     /// The new task's id.
@@ -63,24 +66,25 @@ pub struct Start<'a> {
 /// The result of one trigger evaluation.
 #[derive(Debug)]
 pub enum End {
-    /// No task needs to start (step 16).
+    /// No task needs to start for this queue.
     NextQueue {
         reason: HoldReason,
-        /// The time at which the hold expires, or `None` if only an event can end it.
+        /// When the reason for not starting a task expires, or `None` if waiting alone will not
+        /// remove it.
         until: Option<Timestamp>,
     },
-    /// A task should start, but resources are short (step 52).
+    /// A task should start, but there are not enough resources for it.
     InsufficientResources(Shortage),
-    /// No task was started, because a task is already being started for the queue (step 56).
+    /// No task was started, because a task is already being started for the queue.
     AlreadyInProcess,
     /// The task failed to start, or no machine, process or component was available for it.
     Held {
         step: Step,
         reason: HoldReason,
-        /// The time at which the start is retried if nothing changes earlier.
+        /// When the queue will try again to start a task, unless a change prompts it to try sooner.
         retry_at: Timestamp,
     },
-    /// The task has started. Pass its grant to [`finish`] when it ends.
+    /// The task has started. When it ends, pass its resource reservation (`grant`) to [`finish`].
     Started {
         task: TaskId,
         /// The resources reserved for the task.
@@ -91,16 +95,17 @@ pub enum End {
 /// The steps and the result of one trigger evaluation.
 #[derive(Debug)]
 pub struct Report {
-    /// The steps passed, in order.
+    /// The steps that the evaluation went through, in order.
     pub trace: Trace,
     /// The result of the evaluation.
     pub end: End,
 }
 
-/// Evaluates a queue's trigger rule and starts a task if it fires (steps 10 to 66).
+/// Evaluates a queue's trigger rule and starts a task if it fires.
 ///
-/// Afterwards the caller must persist [`crate::trigger::Gate::take_control_change`]. If a task
-/// started, it must call this again, because `max-tasks` may allow another.
+/// Afterwards, the caller must persist any change that
+/// [`crate::trigger::Gate::take_control_change`] returns. If a task was started, the caller must
+/// call this function again, because `max-tasks` may allow another task.
 pub fn run<S>(entry: &mut QueueEntry, ledger: &mut Ledger, ask: &Ask<'_>, start: S) -> Report
 where
     S: FnOnce(&Start<'_>) -> Result<(), String>,
@@ -167,8 +172,8 @@ where
     }
 }
 
-/// Records that a task has ended and releases its resources (step 68). The caller must then
-/// evaluate this queue again, and any queues waiting for resources.
+/// Records that a task has ended, and releases its resources. The caller must then evaluate the
+/// triggers of this queue and of all queues that are waiting for resources.
 pub fn finish(
     entry: &mut QueueEntry,
     ledger: &mut Ledger,
@@ -183,7 +188,7 @@ pub fn finish(
     std::iter::once(Step::ClearIndicator).collect()
 }
 
-/// The state that steps 50 to 68 use while starting a task for one queue.
+/// The working state for starting one task after a queue's trigger has fired.
 struct Process<'a> {
     name: &'a QueueName,
     attributes: &'a QueueAttributes,
@@ -192,7 +197,7 @@ struct Process<'a> {
     trace: Trace,
 }
 
-/// The reason why a task start was abandoned after step 58.
+/// The reason why a task was abandoned after it had been recorded as starting.
 enum Stop {
     Resources(Shortage),
     At(Step, HoldReason),
@@ -252,8 +257,8 @@ impl Process<'_> {
         }
     }
 
-    /// Looks up the process and component, and starts the task (steps 60 to 64). The resource grant
-    /// is returned to the caller on both success and failure.
+    /// Looks up the queue's process and its component, and starts the task. The task's resource
+    /// reservation is handed back to the caller on both success and failure.
     fn look_up_and_start<S>(
         &mut self,
         grant: Grant,
@@ -311,8 +316,8 @@ impl Process<'_> {
         }
     }
 
-    /// Abandons a task start that is already recorded. It clears the pending trigger and releases
-    /// the task's resources (steps 66 and 68).
+    /// Abandons a task that was recorded as starting but could not be started. It releases the
+    /// task's resources and records the reason.
     fn stop(&mut self, mut pending: Pending<'_>, grant: Grant, stop: Stop) -> End {
         let Ask { now, task, .. } = *self.ask;
         let refire = self.attributes.refire_interval;

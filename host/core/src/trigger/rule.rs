@@ -11,15 +11,15 @@ use crate::time::Timestamp;
 use crate::trigger::gate::{BackOffState, Control, HeldStart};
 use crate::trigger::hold::{HoldReason, PausedBy};
 
-/// The inputs of the trigger rule. All expiries, delays and retries due at `now` must already be
-/// applied.
+/// The state of a queue from which the trigger rule decides whether to start a task. The message
+/// counts must be up to date, including all expiries, delays and retries that have fallen due.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     /// The queue's resolved attributes.
     pub attributes: &'a QueueAttributes,
     /// Whether the trigger is on.
     pub control: Control,
-    /// Whether a depth trigger has fired and no task is serving it. See
+    /// Whether a depth trigger has fired and is still waiting for its task to start. See
     /// [`crate::trigger::Gate::start_owed`].
     pub start_owed: bool,
     /// The number of messages in each state.
@@ -28,8 +28,8 @@ pub struct Facts<'a> {
     pub running: u32,
     /// The number of tasks that have started but not completed their first get.
     pub starting: u32,
-    /// Whether another host that shares the queue is starting a task for it. Only steps 54 and 56
-    /// use this.
+    /// Whether another host that shares the queue is starting a task for it. The trigger rule
+    /// itself ignores this; it is checked later, when the task is about to start.
     pub elsewhere: bool,
     /// The pause that applies to the queue, if any.
     pub paused: Option<PausedBy>,
@@ -43,7 +43,7 @@ pub struct Facts<'a> {
     pub last_input_closed: Option<Timestamp>,
     /// The backoff that applies after a task failed to start or made no progress, if any.
     pub backoff: Option<&'a BackOffState>,
-    /// The last task start that was blocked, if any.
+    /// Why the last attempt to start a task was blocked, if it was.
     pub held: Option<&'a HeldStart>,
     /// The put time of the oldest eligible message. Used only by depth triggers with a maximum
     /// wait.
@@ -63,7 +63,7 @@ pub enum Cause {
     DepthReached,
     /// The oldest eligible message is older than `trigger-max-wait`.
     MaxWait,
-    /// The depth trigger fired before, and no task has served it.
+    /// The depth trigger fired earlier, and the task that it requested has not run yet.
     StartOwed,
 }
 
@@ -89,7 +89,8 @@ pub enum Verdict {
     /// No further task should be started.
     Hold {
         reason: HoldReason,
-        /// The time at which the hold ends by itself, or `None` if only an event can end it.
+        /// When the reason for not starting a task expires, or `None` if waiting alone will not
+        /// remove it.
         until: Option<Timestamp>,
     },
 }
@@ -108,7 +109,7 @@ impl Verdict {
         Self::Hold { reason, until }
     }
 
-    /// Returns the hold reason, or `None` if the trigger fires.
+    /// Returns the reason why no task should start, or `None` if the trigger fires.
     #[must_use]
     pub fn reason(&self) -> Option<&HoldReason> {
         match self {
@@ -147,7 +148,8 @@ impl Facts<'_> {
     }
 }
 
-/// Converts a count to unsigned. A total can be negative briefly, which is treated as zero.
+/// Converts a message count to an unsigned number. A count can briefly be negative, in which case
+/// the result is zero.
 pub(crate) fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }
@@ -182,8 +184,10 @@ pub(super) fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     None
 }
 
-/// Returns the reason why no message is eligible. If several apply, it prefers a reason that needs
-/// an operator, then one that ends with time, then one that a task or consumer resolves.
+/// Returns why none of the queue's messages can fire the trigger, or `None` if some message can.
+///
+/// If several reasons apply, those that need an operator take precedence. Next come delays, and
+/// last come messages that a task or consumer is holding.
 fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
     if facts.counted() > 0 {
         return None;
@@ -247,8 +251,8 @@ fn first(facts: &Facts<'_>, now: Timestamp) -> Verdict {
     }
 }
 
-/// Returns a hold if an external consumer is active on the queue, with the time at which that ends
-/// if it is known.
+/// Returns a reason not to start a task if an external consumer is reading from the queue. If the
+/// consumer has just left, also returns the time at which it stops counting as active.
 pub(crate) fn open_for_input(
     facts: &Facts<'_>,
     now: Timestamp,

@@ -57,7 +57,8 @@ pub(crate) fn held(step: Step, reason: HoldReason, retry_at: Timestamp) -> HeldS
     }
 }
 
-/// An owned version of the rule's facts, for building test cases.
+/// A test scenario that owns all the inputs of the trigger rule, so that tests can build and modify
+/// them.
 #[derive(Clone, Debug)]
 pub(crate) struct Scene {
     pub(crate) attributes: QueueAttributes,
@@ -235,7 +236,7 @@ fn any_past(scene: Scene) -> impl Strategy<Value = Scene> {
         )
 }
 
-/// Generates an arbitrary scene for property tests.
+/// Generates arbitrary inputs of the trigger rule, for property tests.
 pub(crate) fn any_scene() -> impl Strategy<Value = Scene> {
     (prop::sample::select(TriggerType::ALL), any_counts())
         .prop_flat_map(|(trigger, counts)| any_decisions(trigger, counts))

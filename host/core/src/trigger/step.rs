@@ -4,7 +4,8 @@
 
 use std::fmt;
 
-/// The maximum number of steps in a trace. The longest actual path has ten.
+/// The maximum number of steps recorded for one trigger evaluation. No evaluation currently takes
+/// more than ten.
 pub const MAX_TRACE: usize = 16;
 
 /// A numbered step in the procedure that evaluates a trigger and starts a task.
@@ -14,7 +15,7 @@ pub enum Step {
     CheckRule,
     /// Step 12. Check whether the queue already runs its maximum number of tasks.
     CheckMaxTasks,
-    /// Step 14. Begin starting a task, by performing steps 50 to 68.
+    /// Step 14. The trigger has fired, so begin the procedure that starts a task.
     CompleteTrigger,
     /// Step 16. Go to the next queue.
     NextQueue,
@@ -32,9 +33,9 @@ pub enum Step {
     FindProcess,
     /// Step 62. Look up the process's component version.
     FindVersion,
-    /// Step 64. Complete the trigger message, start the task.
+    /// Step 64. Build the trigger message and start the task.
     StartTask,
-    /// Step 66. Decrement the pending trigger counter.
+    /// Step 66. Mark the fired trigger as processed, so that it can fire again.
     DecrementPending,
     /// Step 68. Record that the task has ended, release its resources and evaluate the rule again.
     ClearIndicator,
@@ -59,7 +60,8 @@ impl Step {
         Self::ClearIndicator,
     ];
 
-    /// Returns the step's permanent number.
+    /// Returns the number that identifies this step in logs and in the manual. Numbers never change
+    /// between releases.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -120,7 +122,8 @@ impl fmt::Display for Step {
 /// because evaluations happen on every event and must not allocate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Trace {
-    /// The steps. Unused elements all have the same value, so that derived equality works.
+    /// The recorded steps, followed by unused elements. Unused elements always hold the same filler
+    /// value, so that the derived `PartialEq` is correct.
     steps: [Step; MAX_TRACE],
     length: usize,
 }

@@ -79,7 +79,7 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// One setting with its value and origin.
+/// One setting, with its value and the source that supplied the value.
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub setting: &'static Setting,
@@ -98,7 +98,8 @@ pub struct Config {
     file_is_named: bool,
 }
 
-/// The settings given on the command line, as (name in [`SETTINGS`], value) pairs.
+/// The settings given on the command line, as (name, value) pairs. Each name is one of those in
+/// [`SETTINGS`].
 pub type Flags = Vec<(&'static str, String)>;
 
 /// The path and contents of a settings file.
@@ -255,8 +256,8 @@ impl Config {
         }
     }
 
-    /// Returns the value of a size, count or duration (in milliseconds) setting, or `None` for
-    /// `auto`.
+    /// Returns the value of a numeric setting, or `None` if it is `auto`. Sizes are in bytes and
+    /// durations in milliseconds.
     pub fn number(&self, name: &str) -> Option<u64> {
         match self.value(name) {
             Value::Number(number) => *number,

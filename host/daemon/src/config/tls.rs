@@ -66,9 +66,11 @@ fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
     Ok(found)
 }
 
-/// Returns an explanation and a fix if the certificate of the server at `url` is unusable
-/// regardless of the CA file. By default, `openssl req` and `openssl x509` create such unusable
-/// certificates.
+/// Explains a TLS error that is caused by a defect in the certificate of the server at `url`, and
+/// says how to create a correct certificate. Returns `None` for other errors.
+///
+/// Such defects are common, because `openssl req` and `openssl x509` produce them with their
+/// default options. No CA file can make such a certificate acceptable.
 pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
     let fact = match distrusted(error)? {
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {

@@ -64,9 +64,9 @@ impl Token {
 
     /// Returns the reason why the token must not be sent, or `None` if sending it is safe.
     ///
-    /// `route` lists the settings that determine which server receives the token. An `oncue.toml`
-    /// found automatically in the working directory is untrusted. If it changes one of those
-    /// settings, the token is sent only if the token file is in that directory too.
+    /// An `oncue.toml` found in the working directory is untrusted, and could redirect the token to
+    /// an attacker's server. `route` lists the settings that could do so. If the file changes one
+    /// of them, only a token from that same directory may be sent.
     pub fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
         let setting = route
             .iter()

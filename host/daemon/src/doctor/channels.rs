@@ -7,8 +7,7 @@ use super::line::{FindingState, Line};
 use crate::config::Config;
 use crate::peers;
 
-/// The maximum number of findings about remote queue managers that hold a queue but cannot be
-/// reached.
+/// The maximum number of unreachable queue managers that `oncue doctor` reports.
 const MAX_HOMES: usize = 20;
 
 /// Returns a finding for each channel with a problem, or a single "ok" finding if there is none.

@@ -16,7 +16,8 @@ const EARLIEST_PLAUSIBLE: u64 = 1_767_225_600;
 /// The maximum tolerated drift between the wall clock and the monotonic clock while the checks run.
 const MAX_DRIFT: Duration = Duration::from_millis(50);
 
-/// How long a clock jump detected by the host is still reported, in milliseconds (one day).
+/// For how long after the wall clock has jumped `oncue doctor` still warns about it, in
+/// milliseconds (one day).
 const RECENT: Millis = 86_400_000;
 
 const NAME: &str = "clock";
@@ -28,7 +29,8 @@ const STEP_HINT: &str = "The clock has jumped. Check that it is correct, and let
 /// The file that systemd-timesyncd creates once the clock is synchronized.
 const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
 
-/// Paths whose existence shows that another time service is running, with the service's name.
+/// Pairs of a path and the name of a time service. If the path exists, that service is assumed to
+/// be running.
 const TIME_SERVICES: &[(&str, &str)] = &[
     ("/run/chrony", "chrony"),
     ("/run/ntpd.pid", "ntpd"),

@@ -27,8 +27,8 @@ impl FindingState {
     }
 }
 
-/// The process that ran a check: the host or the CLI. A result describes that process's
-/// environment.
+/// Which process ran a check: the host or the CLI. It matters because the two may have different
+/// limits, or run on different machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Of {
     /// The running host checked its own process and machine.

@@ -54,7 +54,7 @@ fn judge_files(limit: Option<u64>, open: Option<u64>) -> Line {
     }
 }
 
-/// Checks how many task slots the kernel's limit on memory mappings allows.
+/// Checks how many concurrent tasks the kernel's limit on memory mappings allows.
 pub(super) fn mappings(configured: Option<u64>) -> Line {
     let maps = fs::read_to_string("/proc/sys/vm/max_map_count").ok();
     let maps = maps.and_then(|text| text.trim().parse().ok());

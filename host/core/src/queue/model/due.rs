@@ -8,8 +8,8 @@ use crate::time::Timestamp;
 use crate::unit_of_work::OwnerId;
 
 impl Model {
-    /// Claims up to `max` messages that are due at `now`, earliest first. It also removes expired
-    /// idempotency keys.
+    /// Takes, on behalf of `owner`, up to `max` messages whose delay, lease or lifetime has ended
+    /// by `now`, earliest first. It also removes expired idempotency keys.
     pub fn claim_due(&mut self, owner: OwnerId, now: Timestamp, max: usize) -> Vec<Claimed> {
         self.forget_keys(now);
         let mut claimed = Vec::new();
@@ -25,7 +25,7 @@ impl Model {
         claimed
     }
 
-    /// Returns the time at which the next message is due.
+    /// Returns the earliest time at which any message's delay, lease or lifetime ends.
     #[must_use]
     pub fn next_due(&self) -> Option<Timestamp> {
         self.due.first_key_value().map(|((time, _), _)| *time)

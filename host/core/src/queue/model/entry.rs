@@ -8,17 +8,17 @@ use crate::queue::Counts;
 use crate::time::Timestamp;
 use crate::unit_of_work::{LeaseToken, OwnerId, Wait};
 
-/// A stored message with its delivery state and current owner.
+/// A stored message, with its delivery state and the unit of work that currently holds it, if any.
 #[derive(Clone, Debug)]
 pub(super) struct MessageEntry {
     pub(super) message: Message,
-    /// The state that the message returns to when its owner releases it.
+    /// The state that the message has when no unit of work holds it.
     pub(super) location: Location,
-    /// The owner that currently holds the message, if any.
+    /// The unit of work that has taken the message, if any.
     pub(super) holder: Option<OwnerId>,
 }
 
-/// The state of a message while no owner holds it.
+/// The state of a message while no unit of work holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     Free,
@@ -90,7 +90,8 @@ impl MessageEntry {
         i64::try_from(self.message.body.len()).expect("a body fits into memory")
     }
 
-    /// Adds `sign` (1 or -1) to the count for `state`. The byte count is not changed.
+    /// Adds `sign` (1 or -1) to the number of messages that `counts` records for `state`. The total
+    /// size in bytes is not changed.
     pub(super) fn count(&self, counts: &mut Counts, state: State, sign: i64) {
         let field = match state {
             State::Ready => &mut counts.ready[priority(self.key())],
@@ -115,7 +116,8 @@ impl MessageEntry {
         }
     }
 
-    /// Returns the properties that store-wide indexes depend on.
+    /// Returns the two facts about this message that are tracked across all queues: its next
+    /// deadline, and whether it is being retried after a crash.
     pub(super) fn outside(&self) -> Outside {
         Outside {
             due: self.due(),
@@ -124,8 +126,8 @@ impl MessageEntry {
     }
 }
 
-/// The properties of a message that the store-wide indexes track. Per-queue indexes do not use this
-/// type.
+/// The facts about a message that the store tracks across all queues: its next deadline, and
+/// whether it is being retried after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) due: Option<Timestamp>,

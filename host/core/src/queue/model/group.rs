@@ -31,18 +31,20 @@ pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],
     set_back: BTreeSet<Sequence>,
     in_flight: BTreeMap<Holder, usize>,
-    /// The group's current contribution to the queue's indexes and counts.
+    /// What this message group last added to its queue's indexes and counts. It is kept so that it
+    /// can be subtracted when the group changes.
     pub(super) listed: Listing,
 }
 
-/// A group's contribution to its queue's indexes and counts.
+/// The index entries and message counts that one message group adds to its queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing {
     pub(super) ready: [i64; PRIORITIES],
     pub(super) held: i64,
     /// The group's next message, if any task or consumer may take it.
     pub(super) open: Option<Key>,
-    /// The group's next message, if only the given owner may take it.
+    /// The group's next message, if it is reserved for the unit of work that already holds earlier
+    /// messages of the group.
     pub(super) own: Option<(OwnerId, Key)>,
     /// The group's first ready message at each priority.
     pub(super) firsts: Vec<Key>,
@@ -80,7 +82,9 @@ impl ModelGroup {
             && self.free.iter().all(BTreeSet::is_empty)
     }
 
-    /// Returns whether an otherwise available message is ready, as opposed to blocked by its group.
+    /// Returns whether the group allows the message with this sequence number to count as ready. It
+    /// does not if another message of the group is in flight, or if an earlier one is waiting or
+    /// parked.
     pub(super) fn is_ready(&self, sequence: Sequence) -> bool {
         self.in_flight.is_empty() && sequence < self.barrier()
     }
@@ -91,7 +95,8 @@ impl ModelGroup {
         self.set_back.first().copied().unwrap_or(Sequence(u64::MAX))
     }
 
-    /// Computes the group's current contribution to its queue's indexes and counts.
+    /// Computes the index entries and message counts that this message group should add to its
+    /// queue.
     pub(super) fn list(&self) -> Listing {
         let barrier = self.barrier();
         let mut listing = Listing::default();
@@ -135,8 +140,9 @@ fn length(count: usize) -> i64 {
     i64::try_from(count).expect("memory ends before an i64 does")
 }
 
-/// Counts the sequence numbers in `set` below `barrier`. It scans only the shorter side of the
-/// barrier, which is usually empty.
+/// Counts the elements of `set` that are less than `barrier`. It walks the elements below and above
+/// `barrier` together, and stops when either side runs out. One side is usually empty, so this is
+/// usually immediate.
 fn count_before(set: &BTreeSet<Sequence>, barrier: Sequence) -> usize {
     let (mut before, mut behind) = (set.range(..barrier), set.range(barrier..));
     let mut walked = 0;

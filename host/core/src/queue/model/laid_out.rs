@@ -9,16 +9,19 @@ use crate::queue::checks::PutView;
 use crate::time::Timestamp;
 use crate::unit_of_work::{IdempotencyKey, Put, PutAnswer, Unit, Wait};
 
-/// A unit of work with the allocations for its commit already made. After the commit it holds the
-/// removed messages, so that the caller can free them outside the lock.
+/// A unit of work for which all memory has been allocated in advance, so that its commit allocates
+/// little while the store is locked. After the commit, it holds the removed messages so that the
+/// caller can free them outside the lock.
 #[derive(Debug)]
 pub struct LaidOut {
-    /// The unit, with its puts moved to `puts`.
+    /// The unit of work. Its own list of puts is empty, because they were moved to the `puts`
+    /// field.
     pub(super) unit: Unit,
     pub(super) puts: Vec<LaidPut>,
     /// Preallocated space for one result per put.
     pub(super) answers: Vec<PutAnswer>,
-    /// The messages removed by the commit, with space preallocated for one per settlement.
+    /// The messages that the commit removed. Capacity is preallocated for every message that the
+    /// unit of work took.
     #[expect(
         clippy::vec_box,
         reason = "they come in boxes, and are not moved out of them"

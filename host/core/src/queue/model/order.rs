@@ -50,7 +50,7 @@ impl PriorityOrder {
             .chain(by_arrival.into_iter().flatten())
     }
 
-    /// Iterates in arrival order, by merging the sequences of all priorities.
+    /// Iterates over the messages in arrival order, by merging the sorted lists of all priorities.
     fn by_arrival(&self) -> impl Iterator<Item = Key> {
         let mut priorities: Vec<_> = (0..=MAX_PRIORITY)
             .map(|priority| of_priority(&self.by_priority, priority).peekable())
@@ -66,8 +66,8 @@ impl PriorityOrder {
     }
 }
 
-/// Merges `order` and `more` into one sequence, in arrival order if `fifo` is set and otherwise by
-/// priority.
+/// Iterates over the messages in `order` and in `more` as one sorted list. They are sorted by
+/// arrival if `fifo` is set, and by priority otherwise.
 pub(super) fn merged<'a>(
     order: Option<&'a PriorityOrder>,
     mut more: Vec<Key>,

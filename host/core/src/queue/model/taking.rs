@@ -54,15 +54,15 @@ impl Model {
         Some(chosen)
     }
 
-    /// Returns whether a message interrupted by a crash is in flight and still blocks other such
-    /// messages.
+    /// Returns whether a message is being redelivered after a crash. While it is, other messages
+    /// from a crash are held back, so that another crash can be blamed on one message.
     #[must_use]
     pub fn has_suspect_in_flight(&self) -> bool {
         self.suspects_in_flight > self.suspects_overdue
     }
 
-    /// Marks the in-flight suspects (messages redelivered after a crash) as overdue, so that
-    /// another suspect can be delivered.
+    /// Lets another message that was interrupted by a crash be redelivered, although the current
+    /// ones have not finished. Normally only one such message is in flight at a time.
     pub fn mark_suspects_overdue(&mut self) {
         self.suspects_overdue = self.suspects_in_flight;
     }
@@ -74,7 +74,8 @@ impl Model {
         }
     }
 
-    /// Takes a leased message by its token, unless an owner holds it.
+    /// Takes the leased message that has this lease token. Returns `None` if there is none, or if a
+    /// unit of work already holds it.
     pub fn take_leased(
         &mut self,
         owner: OwnerId,
@@ -85,7 +86,8 @@ impl Model {
         Some((queue, message))
     }
 
-    /// Takes a message whatever its state, unless an owner holds it.
+    /// Takes a message by id, even if it is delayed, leased or parked. Returns `None` if it does
+    /// not exist, or if a unit of work already holds it.
     pub fn take_any(
         &mut self,
         owner: OwnerId,

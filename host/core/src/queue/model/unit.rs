@@ -51,8 +51,8 @@ impl Lookup for &Model {
     }
 }
 
-/// Drains a list, skipping empty ones. Most lists of a unit are empty, and dropping a `Drain` is
-/// not free.
+/// Drains `list`, calling `each` on every element. It returns early for an empty list, which is the
+/// common case, to avoid the cost of creating and dropping a `Drain`.
 fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
     if !list.is_empty() {
         list.drain(..).for_each(each);
@@ -68,8 +68,8 @@ impl Model {
         self.commit_laid_out(&mut LaidOut::from(unit))
     }
 
-    /// Like [`Model::commit`], but for a prepared unit. The caller drops `laid` afterwards, outside
-    /// any lock.
+    /// Like [`Model::commit`], but for a unit of work whose memory is preallocated. The caller
+    /// should drop `laid` only after releasing the store's lock.
     ///
     /// # Errors
     /// The same as [`Model::commit`].
@@ -137,7 +137,8 @@ impl Model {
         }
     }
 
-    /// Applies one settlement. Returns the message if it was removed.
+    /// Removes, requeues, delays, leases, moves or parks one message, as `settle` specifies.
+    /// Returns the message if it was removed.
     fn settle(&mut self, settle: Settle) -> Option<Box<MessageEntry>> {
         let mut entry = self.lift(&settle.queue, settle.sequence);
         entry.holder = None;

@@ -15,7 +15,8 @@ pub enum Control {
     On,
     /// Off until an operator turns it on.
     OffByOperator,
-    /// Off because a depth trigger fired. Its re-arm rule or an operator turns it on again.
+    /// The depth trigger turned itself off when it fired. It is turned on again automatically or by
+    /// an operator, depending on the queue's `rearm` attribute.
     OffByDepth,
 }
 
@@ -37,7 +38,7 @@ impl Control {
 pub struct ControlRecord {
     /// Whether the trigger is on, or who turned it off.
     pub control: Control,
-    /// Whether a depth trigger has fired and no task has finished serving it.
+    /// Whether a depth trigger has fired and the task that it requested has not yet completed.
     pub start_owed: bool,
 }
 
@@ -50,17 +51,17 @@ pub struct BackOffState {
     pub until: Timestamp,
 }
 
-/// The record of a blocked task start. It is kept until the hold is cleared or the start is
-/// retried.
+/// The record of why a queue could not start a task. It is kept until a task starts, or until a
+/// change may have removed the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldStart {
     pub reason: HoldReason,
-    /// The step of the trigger process that blocked the task start: the resource check (52),
-    /// process lookup (60), component lookup (62) or launch (64).
+    /// The step at which starting the task failed: reserving resources, looking up the process,
+    /// looking up the component, or launching the task.
     pub step: Step,
-    /// The time since which starts have been blocked for this kind of reason.
+    /// When this kind of reason first prevented the queue from starting a task.
     pub since: Timestamp,
-    /// The time at which the start is retried if nothing changes earlier.
+    /// When the queue will try again to start a task, unless a change prompts it to try sooner.
     pub retry_at: Timestamp,
 }
 

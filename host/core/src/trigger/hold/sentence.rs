@@ -116,7 +116,8 @@ impl HoldReason {
         }
     }
 
-    /// Formats the reasons that come from a target's limits or from starting the task.
+    /// Formats the reasons for which a needed task could not be started, such as missing resources,
+    /// a missing plugin or the limits of an external service.
     fn fmt_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InsufficientMemory { wanted, free } => write!(
