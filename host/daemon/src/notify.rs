@@ -65,8 +65,9 @@ pub(super) fn stopping() {
     send(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
-/// Sends systemd watchdog notifications for as long as the queue manager responds. If `manager`
-/// returns `None`, as it does on a follower, the notifications are sent unconditionally.
+/// Sends systemd watchdog notifications for as long as the queue manager responds. A host that does
+/// not own the shared store runs no queue manager. On such a host, `manager` returns `None` and the
+/// notifications are always sent.
 pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;

@@ -34,7 +34,8 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
         .map_err(|error| error.0 + whose.unwrap_or_default())
 }
 
-/// Reads the CA certificates from a channel's `ca-file`, or the host's if `file` is empty.
+/// Reads the CA certificates for a channel from `file`. If `file` is empty, uses the host's
+/// `ca-file` setting, or else the system's certificates.
 pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
     let file = Some(file).filter(|file| !file.is_empty());
     let found = read_roots(file.or(config.optional("ca-file")));
@@ -48,7 +49,7 @@ pub(super) fn trust(config: &Config) -> Result<Trust, Failure> {
     Ok(trust)
 }
 
-/// Makes `trust` reload its certificates from the `ca-file` setting's file, if one is set.
+/// If the `ca-file` setting names a file, makes `trust` reload its CA certificates from that file.
 pub(super) fn follow_ca_file(config: &Config, trust: &Trust) {
     if let Some(file) = config.optional("ca-file").map(str::to_owned) {
         trust.reread_with(move || read_roots(Some(&file)).map_err(|it| it.message));

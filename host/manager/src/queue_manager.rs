@@ -66,13 +66,15 @@ pub struct ManagerConfig {
     pub name: String,
     /// The program's build information, shown in the status.
     pub build: BuildView,
-    /// The slots, memory and fuel available for tasks.
+    /// The resources available for tasks: the number of concurrent tasks, memory and fuel (the
+    /// WebAssembly CPU budget).
     pub capacity: Resources,
-    /// The labels that `runs-on` can match on this host, in addition to `host` and the host's name.
+    /// This host's labels, which a process definition's `runs-on` attribute can select. The label
+    /// `host` and the host's name always match as well.
     pub labels: BTreeSet<Label>,
     /// Whether to run every process on this host regardless of `runs-on`, for local development.
     pub ignores_runs_on: bool,
-    /// The resources that the trigger reserves for a queue that has no process.
+    /// The resources that a task is assumed to need if its queue has no process definition.
     pub default_demand: Demand,
     /// The interval at which every queue is reevaluated, in milliseconds.
     pub sweep_period: Millis,
@@ -80,17 +82,19 @@ pub struct ManagerConfig {
     pub retention: Retention,
     /// Whether an expired dead letter is marked and kept instead of deleted.
     pub keeps_expired_dead_letters: bool,
-    /// The path of the in-flight file, or `None` for a manager without a data directory.
+    /// The path of the file that lists the messages being handled, for crash recovery. `None` if
+    /// the manager has no data directory.
     pub in_flight: Option<PathBuf>,
-    /// The in-flight messages of the previous run, as returned by [`Manager::in_flight`].
-    /// Simulations use this instead of the in-flight file.
+    /// The messages that were being handled when the previous run ended, as returned by
+    /// [`Manager::in_flight`]. Simulations set this instead of using a file.
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
-    /// This host's membership in a shared store. The host must be the store's owner.
+    /// This host's registration among the hosts that share a store, or `None` for a local store.
+    /// The host must currently own the store.
     pub member: Option<Arc<Member>>,
     /// The transport to other managers. Without it, channels retry forever.
     pub channel_link: Option<Arc<dyn ChannelLink>>,
-    /// The grace period after startup or a store outage during which consumers' leases do not
-    /// expire, in milliseconds. It gives acknowledgements buffered on other hosts time to arrive.
+    /// How long consumers' leases are kept from expiring after startup or a store outage, in
+    /// milliseconds. This gives acknowledgements that other hosts have buffered time to arrive.
     pub lease_grace: Millis,
     /// The time without contact after which a worker is considered lost and its messages are
     /// redelivered, in milliseconds.
@@ -104,8 +108,8 @@ pub struct ManagerConfig {
     pub traces: Option<TraceConfig>,
     /// A test hook that observes handlers' operations. It is `None` in production.
     pub probe: Option<Arc<dyn Probe>>,
-    /// Whether a plugins directory will be scanned. Until the first scan ends, an unreported
-    /// component is treated as compiling rather than missing.
+    /// Whether a plugins directory will be scanned. If so, a component that has not been found yet
+    /// is reported as compiling rather than missing until the first scan ends.
     pub awaits_plugins: bool,
 }
 
@@ -229,7 +233,8 @@ impl Manager {
         Vec::from_iter(self.marks().into_iter().map(|mark| (mark.queue, mark.id)))
     }
 
-    /// Returns the entries of the in-flight file, for [`crate::scheduler::inheritance::publish`].
+    /// Returns the entries for the messages that handlers are working on, in the form that
+    /// [`crate::scheduler::inheritance::publish`] takes.
     #[must_use]
     pub fn marks(&self) -> Vec<Mark> {
         self.shared.in_flight.marked()
@@ -371,7 +376,8 @@ impl QueueManager {
     }
 }
 
-/// Opens the in-flight file, and returns the entries that an unclean shutdown left in it.
+/// Opens the file that tracks the messages being handled. Also returns the entries that a crash of
+/// the previous run left in the file.
 fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), ApiError> {
     if let Some(left) = config.left_in_flight.take() {
         let internal = |error| ApiError::new(Code::Internal, error);

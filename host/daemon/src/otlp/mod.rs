@@ -68,8 +68,8 @@ const HEADER_VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_HEADERS",
 ];
 
-/// The tracing configuration for the queue manager, together with the exporter that is not yet
-/// started.
+/// An OpenTelemetry span exporter that has been configured but not started. It also holds the queue
+/// manager's tracing configuration.
 pub(crate) struct Otlp {
     config: TraceConfig,
     sender: Sender,

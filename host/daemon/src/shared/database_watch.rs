@@ -13,8 +13,8 @@ use oncue_store::cluster::{Condition, Member, Role};
 /// instead if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// The back-off factor after a vacuum that an old database snapshot made ineffective. The delay
-/// before the next vacuum is the last vacuum's duration times this factor.
+/// The back-off factor for PostgreSQL vacuums. A vacuum cannot remove rows that an old transaction
+/// can still see. After such a vacuum, the next vacuum is delayed by this many times its duration.
 const REST_WHEN_BLOCKED: u32 = 4;
 
 /// Starts the maintenance thread, which exits once `member` is dropped.

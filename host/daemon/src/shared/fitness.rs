@@ -36,11 +36,13 @@ const MAX_SECRETS: usize = 256;
 /// interval is used instead if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The owner refreshes its list of required secrets once per this many fitness checks.
+/// The number of health checks between two updates of the list of secrets that processes and
+/// channels need. Only the host that owns the store updates the list.
 const CHECKS_PER_READ: usize = 3;
 
-/// The number of lease periods after which an unreachable host is considered unfit to own the
-/// store. Hosts probe each other once per lease period, and a single failed probe is inconclusive.
+/// How long a host may be unreachable before it is considered unfit to own the store, in multiples
+/// of the ownership lease's duration. Hosts probe each other once per lease duration, so this
+/// tolerates a single failed probe.
 const UNREACHED_LEASES: u32 = 2;
 
 pub(super) struct Fitness {
@@ -61,7 +63,8 @@ impl Fitness {
         }
     }
 
-    /// Periodically checks whether this host is fit to own the store, until `front` is dropped.
+    /// Periodically checks whether this host is healthy enough to own the shared store, and
+    /// publishes the result. Returns once the HTTP front end has been dropped.
     pub(super) async fn watch(mut self, front: Weak<Front>) {
         for round in (0..CHECKS_PER_READ).cycle() {
             let Some(handle) = front

@@ -20,7 +20,8 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The interval between log messages while the host waits for the database.
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// The key under which a host that advertises a loopback address publishes its machine's name.
+/// The key in a host's published status that holds the name of its machine. A host sets the key
+/// only if it advertises a loopback address.
 const MACHINE: &str = "loopback-of";
 
 /// Runs a database operation, retrying until it succeeds or fails with a permanent error.
@@ -60,8 +61,8 @@ pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
     Ok(secret)
 }
 
-/// Fails if the local replica belongs to a different store. This must run before the host shares
-/// its tokens and plugins.
+/// Fails if the local replica is a copy of a different store than the one in the database. Call
+/// this before the host uploads its access tokens and plugins to the database.
 pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(), Failure> {
     let Some(origin) = origin_of_copy(copy) else {
         return Ok(());

@@ -21,8 +21,8 @@ use crate::home::{self, Home};
 use crate::host::{Host, end_host, open_failure, start_on, store_options};
 use crate::peers;
 
-/// How long the remaining tasks may keep running during a handover, once client requests are
-/// blocked waiting for the new owner.
+/// How long the last running tasks may delay the handover of the store to another host. The limit
+/// is short because client requests are already blocked at that point.
 const LAST_TASKS: Duration = Duration::from_millis(100);
 
 /// The extra milliseconds added to message leases after a failover. This gives buffered requests
@@ -118,9 +118,10 @@ impl SharedHost<'_> {
         end_host(host, LAST_TASKS).await;
     }
 
-    /// Waits until this host must give up ownership of the store, because of a handover request, a
-    /// shutdown, a drain or a healthier host. Then lets running tasks finish and picks the next
-    /// owner. Clients are served throughout.
+    /// Prepares to hand the shared store over to another host, while still serving clients.
+    ///
+    /// First waits for a reason to hand over: an operator's request, a shutdown, a drain or a
+    /// healthier host. Then lets the running tasks finish and picks the next owner.
     async fn prepare_handover(&self, term: &Term) {
         let named = tokio::select! {
             biased;

@@ -16,9 +16,9 @@ use crate::store_settings::invalid;
 
 const FACT: &str = "name";
 
-/// Fails if this host is joining the store for the first time and its queue manager name differs
-/// from the name recorded in the store. A host that has joined before only logs a warning. This
-/// must run before the host shares its tokens and plugins.
+/// Checks that this host's queue manager name matches the name recorded in the shared store. A
+/// mismatch is an error for a host that joins for the first time, and a warning otherwise. Call
+/// this before the host uploads its access tokens and plugins to the database.
 pub(super) async fn check(
     database: &Postgres,
     config: &Config,

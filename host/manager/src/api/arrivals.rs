@@ -46,17 +46,17 @@ impl From<ApiError> for Obstacle {
     }
 }
 
-/// The prefix added to the manager name in a dead letter's origin if the sender's token does not
-/// prove that name.
+/// The prefix that marks a queue manager's name as unverified in a received dead letter's source
+/// queue. A name is unverified if the sender's access token is not bound to that name.
 const UNVERIFIED: &str = "unverified.";
 
-/// How far an invalid message may exceed the property limits of a put, as a number of properties
-/// and a size in bytes. The allowance is needed because managers add their own properties to
-/// messages that may already be at the limit.
+/// The extra number of properties, and the extra bytes, that a received message with an invalid
+/// header may keep beyond the usual limits. Queue managers add their own properties in transit, so
+/// a message that was within the limits can arrive above them.
 const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
 
-/// The validation errors and the remaining properties of a received message whose header is
-/// invalid.
+/// The result of repairing a received message's invalid header: the validation errors, and the
+/// properties that could be kept.
 struct Salvaged {
     faults: String,
     properties: Vec<(String, String)>,
@@ -161,8 +161,9 @@ impl<'a> Arrivals<'a> {
         Ok(None)
     }
 
-    /// Converts a received message to a local put. Also returns the validation errors if its header
-    /// is invalid. The sender has already applied defaults.
+    /// Converts a message received from another queue manager to a local put. Also returns the
+    /// validation errors if the message's header is invalid. No queue defaults are applied, because
+    /// the sender has applied its own.
     pub(super) fn put_of(&self, carried: &Carried) -> Result<(Put, Option<String>), ApiError> {
         let (shared, now) = (self.shared, self.shared.now());
         let mut options = carried.options();
@@ -195,12 +196,12 @@ impl<'a> Arrivals<'a> {
         Ok((put, faults))
     }
 
-    /// Returns the queue to which a redrive sends a dead letter that failed on the sender's queue
-    /// `origin`.
+    /// Returns the source queue to record for a dead letter that was received over a channel.
+    /// `origin` is the source queue that the sender reported.
     ///
-    /// A redrive uses this manager's channel tokens, so it must not reach a queue that the sender
-    /// could not reach itself. The target must be covered by the sender's token or be one of the
-    /// sender's own queues.
+    /// A later redrive sends the message to the recorded queue with this manager's credentials. To
+    /// prevent privilege escalation, the queue must be one that the sender may put to, or one of
+    /// the sender's own queues. Any other queue is marked as unverified.
     fn redrive_target(&self, origin: &QueueName) -> QueueName {
         let here = self.shared.name_here(origin, self.from);
         if self.rights.queues.has(&here) {
@@ -216,9 +217,11 @@ impl<'a> Arrivals<'a> {
         origin.at(&marked.expect("a prefix and a shortened name make a valid name"))
     }
 
-    /// Rejects a message from a queue's old home while the queue is still being moved to this
-    /// manager. After a forced move, the old home forwards its remaining messages early. Without
-    /// this check, they would bounce between the two managers until they hit the hop limit.
+    /// Rejects a message for a queue that is still being moved here from the sending manager.
+    ///
+    /// After a forced move, the sender forwards the queue's remaining messages before this manager
+    /// is ready to store them. This manager would forward them back, and they would bounce until
+    /// they hit the hop limit.
     fn check_no_return(&self, queue: &QueueName) -> Result<(), ApiError> {
         let (homes, queue) = (&self.shared.homes, self.shared.localized(queue));
         match homes.is_used().then(|| homes.move_of(&queue)).flatten() {
@@ -299,8 +302,9 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Caps the expiry of a reply. Also stops a sender that may not put to `oncue.replies` from
-    /// forging a reply through a handler.
+    /// Applies two restrictions on replies to a message received from another queue manager. A
+    /// reply expires no later than the reply queue's default expiry. A sender that may not put to
+    /// `oncue.replies` also cannot make a handler put a forged reply there.
     fn limit_reply(&self, put: &mut Put, attributes: &QueueAttributes) {
         let (replies, header) = (QueueName::replies(), &mut put.header);
         if put.queue == replies {
@@ -313,8 +317,8 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    /// Rejects a message if an earlier message of its group is a dead letter, to preserve the
-    /// group's order.
+    /// Rejects a message if an earlier message of the same message group has become a dead letter.
+    /// Delivering the later message would break the group's order.
     fn check_group(&mut self, put: &Put) -> Result<(), Obstacle> {
         if canary("channel-group-passes-dead-letter") {
             return Ok(());

@@ -27,8 +27,8 @@ pub(super) const BULK_PAGE: usize = 250;
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// Returns the period from `began` (a monotonic time) until now. The period is in wall-clock
-    /// time, like the timestamps of browsed messages.
+    /// Returns the period from `began` until now. `began` is a monotonic time. The result uses
+    /// wall-clock time, so that it can be compared with the timestamps of browsed messages.
     pub(super) fn wall_period_since(&self, began: Timestamp) -> Period {
         Period {
             after: self.shared.to_wall(began),
@@ -148,8 +148,9 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
     error
 }
 
-/// The time span during which a bulk operation has been running. It has an upper bound, so that a
-/// dead letter dated in the future by a wrong clock is not skipped forever.
+/// The time span from the start of a bulk operation until now. The operation skips messages that
+/// became dead letters within this span. The span has an end, so that a dead letter with a wrong
+/// future timestamp is not skipped forever.
 #[derive(Clone, Copy)]
 pub(super) struct Period {
     after: Timestamp,
@@ -157,15 +158,17 @@ pub(super) struct Period {
 }
 
 impl Period {
-    /// Returns whether the message became a dead letter during this period. Only its record can
-    /// show this, because a moved message keeps its sequence number.
+    /// Returns whether a message became a dead letter during this period, according to its
+    /// dead-letter record. The message's sequence number cannot be used for this, because it does
+    /// not change when the message is dead-lettered.
     pub(super) fn covers(self, record: Option<&DeadLetter>) -> bool {
         record.is_some_and(|record| self.after < record.time && record.time <= self.until)
     }
 }
 
-/// A guard that blocks redrives to a queue while the queue is being cleared. A redriven message has
-/// an old sequence number and no record, so the clear would remove it.
+/// A guard that blocks redrives of dead letters to a queue while the queue is being cleared. A
+/// redriven message keeps its old sequence number, so the clear operation would mistake it for an
+/// old message and remove it.
 struct ClearMark(Arc<QueueState>);
 
 impl ClearMark {
@@ -296,7 +299,8 @@ impl<'a> BulkUnit<'a> {
         self.settles.push((message, disposition));
     }
 
-    /// Converts the most recent settlement into a put if it moves a message to another manager's
+    /// Reroutes the message that was last added to this batch, if its destination queue is on
+    /// another queue manager. The local move is replaced by a removal and a put to the transmission
     /// queue.
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;

@@ -66,8 +66,8 @@ impl Channels<'_> {
         Ok(self.define(name, patch).await?.0)
     }
 
-    /// Deletes a channel and its empty transmission queue. The channel's batch numbers are kept,
-    /// because the receiver keeps them too.
+    /// Deletes a channel and its empty transmission queue. The sequence number of the last sent
+    /// batch is kept, because the receiver will expect it if the channel is defined again.
     ///
     /// # Errors
     /// `unknown-channel`, `queue-not-empty`, `queue-in-use`.
@@ -87,7 +87,7 @@ impl Channels<'_> {
     }
 
     /// Starts a stopped channel, or makes a retrying channel retry now. The channel stops again if
-    /// sender and receiver still disagree.
+    /// the sender and the receiver still disagree about which batch was delivered last.
     ///
     /// # Errors
     /// Same as [`Channels::stop`].
@@ -96,7 +96,8 @@ impl Channels<'_> {
         self.get(&name)
     }
 
-    /// Makes a stopped channel continue from the receiver's position. This needs no connection.
+    /// Resets a stopped channel, so that it continues after the last batch that the receiver has
+    /// stored. The receiver does not have to be reachable for the reset.
     ///
     /// # Errors
     /// Same as [`Channels::stop`], or `channel-not-stopped`.
@@ -118,8 +119,9 @@ impl Channels<'_> {
             .await
     }
 
-    /// Tests a channel's connection, token, manager name and batch numbers. If the sender's and
-    /// receiver's batch numbers differ, the channel runs its own comparison and stops.
+    /// Tests a channel's connection, access token and remote manager name. Also checks that both
+    /// ends agree on the last delivered batch. If they disagree, the channel is made to repeat the
+    /// check itself, which stops it.
     ///
     /// # Errors
     /// `unknown-channel`, or `channel-failed` with the reason.

@@ -12,8 +12,9 @@ use crate::contract::error::ApiError;
 use crate::contract::failures::{FailuresView, LastFailure};
 use crate::queues::failing::DeadLetterCount;
 
-/// The queue depth up to which dead letters are recounted after every change. For a deeper queue, a
-/// count is cached for one millisecond per message read.
+/// The largest queue depth at which dead letters are recounted after every change to the queue.
+/// Counting a deeper queue is expensive, so the result is cached for one millisecond per message
+/// that was read.
 const ALWAYS_COUNTED: u64 = 500;
 
 impl DeadLetters<'_> {
@@ -52,8 +53,9 @@ impl DeadLetters<'_> {
         queues
     }
 
-    /// Returns the queue's current depth, removal count and clock skew if its dead letters must be
-    /// recounted.
+    /// Checks whether the cached count of a queue's dead letters must be refreshed. If so, returns
+    /// the new cache key: the queue's depth, its number of removed messages and the wall clock's
+    /// offset.
     fn due_for_count(self, holder: &QueueName) -> Option<(u64, u64, i64)> {
         let state = self.shared.queue_state(holder)?;
         let depth = state.depth();
@@ -71,11 +73,12 @@ impl DeadLetters<'_> {
         is_due.then_some(of)
     }
 
-    /// Counts the dead letters on the given queues, blocking on disk reads. After twice
-    /// [`MAX_DEAD_LETTERS`] messages, the remaining queues are left for the next call.
+    /// Counts the dead letters on the given queues, blocking on disk reads. Once twice
+    /// [`MAX_DEAD_LETTERS`] messages have been read, the remaining queues are left for the next
+    /// call.
     ///
     /// # Errors
-    /// A failed read.
+    /// The store could not be read.
     pub fn count(self, holders: BTreeSet<QueueName>) -> Result<(), ApiError> {
         let failing = &self.shared.failing;
         let _alone = failing.counting.lock();

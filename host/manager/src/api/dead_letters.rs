@@ -69,8 +69,9 @@ impl DeadLetterFilter {
                 .is_none_or(|text| record.detail.contains(text))
     }
 
-    /// Returns whether a matching dead letter may be redriven. A `not-permitted` message must be
-    /// selected by reason or id, so that a general redrive cannot deliver a forbidden put.
+    /// Returns whether a dead letter that matches the filter may be redriven. A message that was
+    /// dead-lettered as `not-permitted` must be selected explicitly, by reason or by id. Otherwise
+    /// a routine redrive would deliver a message that its sender was not allowed to put.
     fn frees(&self, record: &DeadLetter) -> bool {
         record.reason != DeadLetterReason::NotPermitted
             || self.reason.is_some()
@@ -95,18 +96,19 @@ impl DeadLetterFilter {
 pub struct DeadLettersDone {
     /// The number of dead letters that were redriven or discarded.
     pub done: u64,
-    /// The number of selected dead letters that stayed in place, because they are in flight or
-    /// `not-permitted`, or their source queue is deleted or being cleared.
+    /// The number of selected dead letters that could not be moved or removed. This happens if a
+    /// message is in flight or was `not-permitted`, or if its source queue is deleted or being
+    /// cleared.
     pub stayed: u64,
     /// The number of dead letters that a redrive skipped because they have expired.
     pub expired: u64,
     /// The number of dead letters that a redrive skipped because they were resent.
     pub resent: u64,
-    /// The plugins of the destination queues that began compiling a new version during the redrive.
-    /// Their previous version handles the messages until the new one is ready.
+    /// The plugins that handle the redriven messages and began compiling a new version during the
+    /// redrive. Each plugin's old version handles the messages until the new version is ready.
     pub compiling: Vec<PluginName>,
-    /// The plugins of the destination queues whose newest file was rejected, so that their previous
-    /// version handles the messages.
+    /// The plugins that handle the redriven messages and whose newest file was rejected. An older
+    /// version of each plugin handles the messages.
     pub quarantined: Vec<PluginName>,
 }
 
@@ -152,11 +154,12 @@ impl DeadLetters<'_> {
     }
 
     /// Moves dead letters back to their source queues and resets their attempt counts. First waits
-    /// for any new plugin files of those queues to be loaded or rejected.
+    /// until any new plugin files for those queues have been loaded or rejected.
     ///
-    /// A dead letter stays in place if its source queue is deleted or being cleared, if it is
-    /// `not-permitted` and not selected by reason or id, or if it is marked as expired or resent
-    /// and the filter does not include such messages.
+    /// A dead letter is not moved in these cases:
+    /// - Its source queue is deleted or being cleared.
+    /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
+    /// - It is marked as expired or resent, and the filter does not include such messages.
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a failed write.
@@ -213,8 +216,9 @@ impl DeadLetters<'_> {
         Ok(selected.map(|(_, origin)| origin).collect())
     }
 
-    /// Selects the oldest dead letters that match the filter. The whole queue is scanned, because
-    /// a browse is ordered by priority, and a redrive in that order would reorder groups.
+    /// Selects the oldest dead letters that match the filter. The store returns messages in
+    /// priority order, so the whole queue is scanned to find the oldest. Redriving in priority
+    /// order would reorder the messages of a group.
     async fn select_dead_letters(
         self,
         queue: &QueueName,
@@ -257,9 +261,10 @@ impl DeadLetters<'_> {
             .await
     }
 
-    /// Settles the matching dead letters, one page per unit of work. A dead letter stays in place
-    /// if `decide` returns `None`, or if it failed after this call began, since the operator has
-    /// not seen that failure.
+    /// Moves or removes each matching dead letter as `decide` specifies, committing one page of
+    /// messages at a time. A dead letter is left alone if `decide` returns `None`. A message that
+    /// failed again after this call began is also left alone, because the operator has not seen
+    /// that failure.
     async fn settle_dead_letters(
         self,
         queue: &QueueName,

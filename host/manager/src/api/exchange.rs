@@ -20,7 +20,8 @@ use crate::contract::worker::WorkerRights;
 use crate::queues::Phase;
 use crate::tasks::remote::{Connection, RemoteHost};
 
-/// The workers that have joined. Lost workers are removed at the next join.
+/// The remote workers that have joined this host. A worker whose connection was lost stays in the
+/// map until another join request arrives.
 pub(super) struct Joined {
     timeout: Millis,
     by_seat: Mutex<BTreeMap<u64, Member>>,
@@ -45,20 +46,23 @@ impl Joined {
 }
 
 impl Workers<'_> {
-    /// Runs the host's side of all tasks on workers, and detects unresponsive workers. A manager
-    /// that accepts workers must poll this future until it completes at shutdown.
+    /// Drives the host's side of every task that runs on a remote worker, and detects unresponsive
+    /// workers. A manager that accepts workers must keep polling this future, which completes at
+    /// shutdown.
     pub async fn serve(self) {
         let (shared, futures) = (Arc::clone(self.shared), &self.handle.joined.futures);
         futures.add(async move { shared.reached(Phase::Cancelling).await });
         futures.run().await;
     }
 
-    /// Handles a worker's request, and responds within a fifth of the worker timeout. Requests may
-    /// be repeated or late, and the future is safe to drop. If `entrance` is `None`, tasks get no
+    /// Handles one request from a remote worker. The response is sent within a fifth of the worker
+    /// timeout. Duplicate and late requests are harmless, and the future is cancellation safe.
+    ///
+    /// `entrance` supplies the secrets for the worker's tasks. If it is `None`, the tasks get no
     /// secrets.
     ///
     /// # Errors
-    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and those of
+    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and the errors of
     /// [`Self::register`].
     pub async fn exchange(
         self,
@@ -172,7 +176,8 @@ impl Workers<'_> {
     }
 }
 
-/// Returns the numbers of connected workers with this identity and with other identities.
+/// Counts the connected workers. Returns how many authenticated as `identity`, and how many as any
+/// other identity.
 fn count_workers(members: &BTreeMap<u64, Member>, identity: &str) -> (usize, usize) {
     let connected = || {
         members

@@ -14,8 +14,8 @@ use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 use crate::observe::failed_units::{FailedUnit, KeptBody};
 
-/// The maximum number of body bytes that one export reads from queues, in addition to the bytes
-/// kept in memory.
+/// The maximum number of message body bytes that are read from queues when a failed unit of work is
+/// exported. Bodies that are already in memory do not count.
 pub(super) const MAX_FOUND: u64 = 64 << 20;
 
 /// A failed unit of work, with references to the task's other failed units.

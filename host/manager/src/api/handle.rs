@@ -31,7 +31,8 @@ pub struct Handle {
     pub(super) plugins: mpsc::Sender<PluginCommand>,
     pub(crate) seats: Arc<Seats>,
     pub(super) joined: Arc<Joined>,
-    /// Whether a plugins directory exists to receive the commands sent on `plugins`.
+    /// Whether the host has a plugins directory. Without one, nothing receives plugin commands such
+    /// as a rollback.
     pub(super) has_directory: bool,
     pub(super) ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
     pub(super) lease_locks: Arc<LeaseLocks>,
@@ -141,7 +142,7 @@ impl Handle {
         self.ask(Command::Status).await
     }
 
-    /// Returns the capacity of all machines and its use.
+    /// Returns how much capacity for tasks all machines have, and how much of it is in use.
     ///
     /// # Errors
     /// Fails only if the manager has stopped.
@@ -149,7 +150,8 @@ impl Handle {
         self.ask(Command::Ledger).await
     }
 
-    /// Subscribes to the host's events. A reader that lags skips events and is notified of that.
+    /// Subscribes to the host's events. A subscriber that falls behind misses events and receives a
+    /// lag error.
     #[must_use]
     pub fn events(&self) -> broadcast::Receiver<HostEvent> {
         self.shared.events.subscribe()
@@ -205,9 +207,9 @@ impl Handle {
         &self.shared.name
     }
 
-    /// Returns a handle for a request that may outlive its client. Waiting for plugins to load
-    /// fails once `client` is closed, so that no work begins long after the client has
-    /// disconnected.
+    /// Returns a handle that detects when the requesting client disconnects, which closes `client`.
+    /// A request that is waiting for plugins to load then fails, instead of starting work that
+    /// nobody is waiting for.
     #[must_use]
     pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
         Self {

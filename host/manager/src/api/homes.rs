@@ -23,11 +23,13 @@ use crate::contract::home::{
 use crate::contract::put::MAX_TEXT;
 use crate::scheduler::homes::mover::call;
 
-/// The maximum time that a client's put waits while a moving queue switches to its new home.
+/// The maximum time that a client's put is held back during the final switchover of a queue that is
+/// moving to another queue manager.
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
 
 impl Homes<'_> {
-    /// Returns whether any queue has a `home` attribute. The check is cheap.
+    /// Returns whether any queue has a `home` attribute, which names the queue manager that stores
+    /// the queue's messages. The check is cheap.
     #[inline]
     #[must_use]
     pub fn in_use(self) -> bool {
@@ -41,7 +43,8 @@ impl Homes<'_> {
         self.shared.home_elsewhere(queue)
     }
 
-    /// Returns the local attributes of a queue, if the queue has a `home` attribute.
+    /// Returns this manager's definition of a queue, but only if its `home` attribute is set. That
+    /// attribute names the queue manager that stores the queue's messages.
     #[must_use]
     pub fn queue_with_home(self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
         let attributes = self.shared.look_up(queue, |it| it.attributes.load_full());
@@ -54,14 +57,14 @@ impl Homes<'_> {
         Some(self.shared.channels.get(manager)?.attributes())
     }
 
-    /// Returns the error message for a manager to which no channel leads.
+    /// Returns the error message that says that no channel to `manager` is defined.
     #[must_use]
     pub fn no_channel_to(self, manager: &ManagerName) -> String {
         self.shared.no_channel(manager)
     }
 
-    /// Returns the home managers that no channel connects to, each with one of the queues that it
-    /// stores.
+    /// Returns the remote queue managers that store one of this manager's queues although no
+    /// channel to them is defined. Each manager is mapped to one such queue as an example.
     #[must_use]
     pub fn unreachable(self) -> BTreeMap<ManagerName, QueueName> {
         let mut homes = BTreeMap::new();
@@ -83,8 +86,9 @@ impl Homes<'_> {
         }
     }
 
-    /// Checks that an operation that cannot be forwarded may run on this manager. This is allowed
-    /// if this manager is the queue's home or still stores some of the queue's messages.
+    /// Checks that this manager may run an operation that cannot be forwarded to another manager.
+    /// The operation is allowed if the queue is stored here, or if some of its messages are still
+    /// here.
     ///
     /// # Errors
     /// `home-elsewhere`.
@@ -95,8 +99,8 @@ impl Homes<'_> {
         })
     }
 
-    /// Waits up to [`SWITCH_WAIT`] while any of the queues refuses puts because it is switching to
-    /// a new home manager.
+    /// Waits while any of the queues refuses puts because its storage is switching over to another
+    /// queue manager. Waits at most [`SWITCH_WAIT`].
     pub async fn wait_for_switch(self, queues: &[QueueName]) {
         let homes = &self.shared.homes;
         let is_switching = |queue| self.shared.check_no_switch(queue).is_err();
@@ -171,8 +175,8 @@ impl Homes<'_> {
         Ok(Agreement { turn, safeguards })
     }
 
-    /// Handles another manager's request to move a queue or to check a queue's home. The sender's
-    /// name has already been verified.
+    /// Handles another queue manager's request to move a queue here, or to confirm which manager
+    /// stores a queue. The sender's name has already been verified.
     pub(super) async fn answer_home(
         self,
         rights: &SenderRights,
@@ -233,8 +237,9 @@ impl Homes<'_> {
         }
     }
 
-    /// Converts the payload of a queue move to a unit of work. The queue's limits do not apply,
-    /// because the old home already accepted these messages.
+    /// Converts the messages and idempotency keys of a queue that is moving here to a unit of work.
+    /// The queue's limits are not enforced, because the previous manager already accepted these
+    /// messages.
     fn unpack(
         self,
         arrivals: &Arrivals<'_>,

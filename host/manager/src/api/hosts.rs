@@ -34,8 +34,9 @@ impl Handle {
         }
     }
 
-    /// Converts a request's error to `store-moved` if the request should be retried at the next
-    /// owner. The request must have changed nothing, unless the error is `commit-unknown`.
+    /// Replaces a request's error with `store-moved` if the client should retry on the host that
+    /// owns the shared store next. Call this only if the request changed nothing or the error is
+    /// `commit-unknown`, which is never replaced.
     #[cold]
     pub(super) fn refusal(&self, error: impl Into<ApiError>) -> ApiError {
         let error = error.into();

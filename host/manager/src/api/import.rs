@@ -60,11 +60,11 @@ impl DeadLetters<'_> {
     /// Puts exported dead letters on `queue` in one unit of work. Duplicates are detected only
     /// among imports with the same `label`.
     ///
-    /// The returned counts depend only on message bodies in `browsable` queues. Otherwise a caller
-    /// could use the counts to confirm a guess at a body that it may not read.
+    /// Message bodies are compared only on the `browsable` queues. Otherwise the returned duplicate
+    /// counts would let a caller test guesses about a body that it may not read.
     ///
     /// # Errors
-    /// `invalid-parameter` if a dead letter does not belong on `queue`, and those of
+    /// `invalid-parameter` if a dead letter does not belong on `queue`, and the errors of
     /// [`crate::Handle::put`].
     pub async fn import(
         self,
@@ -113,8 +113,8 @@ impl DeadLetters<'_> {
         Ok(counts)
     }
 
-    /// Checks that dead letters of `origin` belong on `queue`. On an unrelated queue, the wrong
-    /// handler would process them.
+    /// Checks that `queue` may hold dead letters whose source queue is `origin`. On an unrelated
+    /// queue, the wrong handler would process them.
     fn check_holder(self, queue: &QueueName, origin: &QueueName) -> Result<(), ApiError> {
         if self.handle.messages().places_after(origin).contains(queue) {
             return Ok(());

@@ -14,8 +14,8 @@ pub(super) struct LeaseCommit<'a> {
     /// The pending commit, or `None` once it has completed.
     pub(super) commit: Option<Commit>,
     pub(super) held: ClaimedMessages<'a>,
-    /// The lease's lock. It is dropped after `held`, so that the next waiter finds the message
-    /// released.
+    /// The lock that grants exclusive access to the lease. This field is dropped after `held`, so
+    /// the message is released before another request can lock the lease.
     pub(super) lock: Option<LeaseLock>,
     /// The leases that the commit grants. They are released if the caller never receives them.
     pub(super) new_leases: Vec<LeaseToken>,

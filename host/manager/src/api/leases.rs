@@ -321,8 +321,8 @@ impl<'a> Leases<'a> {
         Ok(self.shared.to_wall(until))
     }
 
-    /// Returns whether this manager stores the lease even though another manager is the queue's
-    /// home. This can happen after a forced queue move.
+    /// Returns whether the leased message is stored on this queue manager. A forced move of a queue
+    /// to another manager can leave leased messages behind.
     pub async fn holds(self, queue: &QueueName, token: LeaseToken) -> bool {
         if self.shared.depth(queue) == 0 {
             return false;
@@ -414,7 +414,8 @@ impl<'a> Leases<'a> {
     }
 }
 
-/// Returns how many of the leading messages fit into one response. The result is at least 1.
+/// Returns how many messages from the start of the slice fit into one response. The first message
+/// always counts, even if it is too large.
 fn fitting(messages: &[Message], max_bytes: u64) -> usize {
     if messages.len() == 1 {
         return 1;
@@ -428,8 +429,8 @@ fn fitting(messages: &[Message], max_bytes: u64) -> usize {
     messages.iter().take_while(fits).count().max(1)
 }
 
-/// Creates an unguessable lease token with 127 random bits. The lowest bit records whether the get
-/// was selective, so that this is still known when the lease is extended.
+/// Creates an unguessable lease token with 127 random bits. The remaining bit records whether the
+/// get selected its message by id or correlation id. Extending the lease needs that information.
 fn new_token(random: &Random, selective: bool) -> LeaseToken {
     LeaseToken(random.secret() & !1 | u128::from(selective))
 }

@@ -23,8 +23,8 @@ pub struct Lineage {
     pub messages: Vec<Relative>,
     /// Whether messages were omitted because the tree is too large.
     pub truncated: bool,
-    /// Whether the first message has a parent that is no longer in memory or that the caller may
-    /// not see.
+    /// Whether the root of the tree has a parent message that cannot be shown, because its history
+    /// is no longer in memory or the caller may not see it.
     pub earlier_unknown: bool,
 }
 

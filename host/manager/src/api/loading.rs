@@ -60,8 +60,9 @@ impl Plugins<'_> {
         self.until_loaded(&mut loading, is_meant, end).await
     }
 
-    /// Waits until the newest plugin files for the given queues are either active or rejected. The
-    /// `queues` future is awaited only if some plugin is being replaced.
+    /// Waits until the handlers of the given queues are up to date. Every new plugin file must be
+    /// loaded or rejected, and tasks of replaced versions must have ended. The `queues` future is
+    /// awaited only if some plugin is being replaced.
     pub(super) async fn handlers_current(
         self,
         queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,

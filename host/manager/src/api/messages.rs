@@ -125,9 +125,10 @@ impl Handle {
         answer
     }
 
-    /// Converts a commit error to an API error. The store's `queue-full` error needs rewriting for
-    /// a batch, because its depth includes the batch's own messages and it does not say whether the
-    /// batch could ever fit.
+    /// Converts a commit error to an API error.
+    ///
+    /// A `queue-full` error for a batch of puts gets a new message. The store's message counts the
+    /// batch itself in the queue's depth, and does not say when a batch is too large to ever fit.
     #[cold]
     fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
         let CommitError::QueueFull { queue, max, .. } = &error else {
@@ -374,7 +375,8 @@ pub(super) struct ClaimedMessages<'a> {
 }
 
 impl<'a> ClaimedMessages<'a> {
-    /// Returns an empty claim with a new owner.
+    /// Creates a guard that holds no messages yet, with a new owner id for claiming messages in the
+    /// store.
     pub(super) fn new(handle: &'a Handle) -> Self {
         Self {
             handle,

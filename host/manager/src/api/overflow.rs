@@ -12,24 +12,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::queues::ManagerState;
 
-/// How long a queue stays marked as overflowing after its last overflow, in milliseconds. After
-/// this time, a channel again waits for room on the full queue.
+/// How long a full queue is remembered as overflowing, in milliseconds. During this time, channel
+/// messages that do not fit become dead letters immediately. Afterwards the channel waits for room
+/// again.
 const REMEMBERED: Millis = 3_600_000;
 
-/// The maximum number of overflowing queues tracked per sender. Each further queue costs one
-/// timeout per batch.
+/// The maximum number of overflowing queues that are remembered per sending manager. For any other
+/// full queue, the channel waits until a timeout on every batch.
 const MAX_QUEUES: usize = 256;
 
-/// The full queues whose excess channel messages become dead letters immediately, each with the
-/// time of its latest overflow. The map is persisted.
+/// The stored set of overflowing queues, each with the time of its latest overflow. If a message
+/// from a channel does not fit on such a queue, it becomes a dead letter immediately instead of
+/// blocking the channel.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Overflowing(BTreeMap<QueueName, Timestamp>);
 
 impl Overflowing {
-    /// Removes the overflow mark from queues that are at most half full. Removing it as soon as one
-    /// message fits would make the channel wait for a timeout after each message that a slow
-    /// consumer takes.
+    /// Stops treating a queue as overflowing once it is at most half full, or its last overflow is
+    /// old. Room for a single message is not enough. With a slow consumer, the queue would fill
+    /// again and block the channel after every message.
     pub(super) fn forget_drained(&mut self, shared: &ManagerState) {
         self.0.retain(|queue, latest| {
             let state = shared.queue_state(queue);

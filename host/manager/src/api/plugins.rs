@@ -19,10 +19,11 @@ use crate::contract::plugin::{
 };
 
 impl Plugins<'_> {
-    /// Applies a plugin's update, and waits until it is durable and in effect.
+    /// Applies a change to a plugin, and waits until the change is durable and in effect.
     ///
     /// # Errors
-    /// [`PluginRefusal`]: the directory quarantines the plugin with that reason.
+    /// Returns a [`PluginRefusal`] if the change is rejected. The caller then quarantines the
+    /// plugin with that reason.
     pub async fn update(self, update: PluginUpdate) -> Result<(), PluginRefusal> {
         self.ask(|answer| Command::Plugin(Box::new(update), answer))
             .await
@@ -81,8 +82,8 @@ impl Plugins<'_> {
         self.change_version(name, PluginCommand::Rollback).await
     }
 
-    /// Sends all messages to the next version of a rollout, if its digest begins with `version`.
-    /// Returns that digest.
+    /// Completes a gradual rollout, so that the plugin's new version handles all messages. The new
+    /// version's digest must begin with `version`. Returns the full digest.
     ///
     /// # Errors
     /// `unknown-plugin`, `no-rollout`, `plugin-refused`, `plugin-loading`, or no plugins directory.

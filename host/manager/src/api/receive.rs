@@ -27,11 +27,12 @@ use crate::queues::own_name;
 /// The state namespace that stores a [`Received`] record for each sender.
 const RECEIVED: &str = "oncue/received";
 
-/// The state namespace of a row that is written only to prove that this host can still commit.
+/// The key-value namespace of a dummy row. The host writes the row only to verify that it can still
+/// commit to the store.
 const ASKED: &str = "oncue/asked";
 
-/// The maximum number of sender names that one identity may use, so that it cannot exhaust the
-/// limit for others.
+/// The maximum number of queue manager names under which one access token may send. This stops one
+/// token from using up the overall limit on senders.
 const NAMES_OF_ONE: usize = 100;
 
 /// The maximum number of attempts to commit a batch when concurrent changes cause conflicts.
@@ -50,13 +51,14 @@ struct Received {
     /// The number of dead letters in the last batch, which every response reports.
     last_dead_letters: u64,
     overflowing: Overflowing,
-    /// The cursor at which the next batch continues the cleanup of blocked-group rows.
+    /// The cursor of an incremental scan that deletes outdated records of message groups blocked by
+    /// a dead letter. Each received batch continues the scan.
     cleaning_cursor: Option<String>,
 }
 
 impl Received {
-    /// Returns whether `batch` directly follows the last received batch. `origin` is the id of the
-    /// receiving store.
+    /// Returns whether `batch` is the next batch expected from this sender and is addressed to this
+    /// store. `origin` is this store's id.
     fn is_followed_by(&self, batch: &Batch, origin: u32) -> bool {
         if canary("channel-repeat-committed") && batch.position == self.last {
             return true;
@@ -65,7 +67,8 @@ impl Received {
     }
 }
 
-/// Returns an empty unit of work that commits only if the sender's row still has this revision.
+/// Returns an empty unit of work that commits only if the stored record of `sender` is still at
+/// `revision`.
 fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     let read = StateRead {
         namespace: RECEIVED.to_owned(),
@@ -205,7 +208,8 @@ impl Channels<'_> {
         })))
     }
 
-    /// Returns a sender's stored record, or a new record if the limits on senders allow one.
+    /// Returns the stored record of a sending queue manager. For an unknown sender, returns a new
+    /// record, or an error if there are too many senders.
     fn received_from(
         self,
         sender: &ManagerName,
@@ -235,8 +239,8 @@ impl Channels<'_> {
         Ok((Received::default(), None))
     }
 
-    /// Unbinds a sender's name from its token, so that another identity can use the name. The batch
-    /// numbers are kept.
+    /// Releases the binding between a sending manager's name and its access token, so that another
+    /// token can use the name. The sequence number of the last received batch is kept.
     ///
     /// # Errors
     /// `unknown-channel`, or a failed write.

@@ -20,7 +20,8 @@ pub struct Repeatable {
     pub id: u128,
     /// How long retries of the request are recognized, in milliseconds.
     pub window: Millis,
-    /// The time since an earlier attempt that may have succeeded, if there was one.
+    /// The time elapsed since an earlier attempt of this request whose outcome is unknown. `None`
+    /// if no earlier attempt can have succeeded.
     pub in_doubt_for: Option<Millis>,
 }
 

@@ -33,7 +33,8 @@ const OVERLAP: u64 = 4 * MAX_SEARCH as u64;
 /// The maximum number of queues that one call of a search across all queues examines.
 const MAX_QUEUES: usize = 1_000;
 
-/// The scope that is included in the checksum of a cursor for a search across all queues.
+/// A label that is mixed into the checksum of a pagination cursor. It marks the cursor as belonging
+/// to a search across all queues.
 const ALL_QUEUES: [&str; 1] = ["messages of all queues"];
 
 /// The parameters of a message search.

@@ -59,11 +59,11 @@ impl TaskFilter {
 }
 
 impl Tasks<'_> {
-    /// Returns task records, newest first: running tasks, recent ones, then earlier failures. A
-    /// short page is the last one.
+    /// Returns task records, newest first. The list covers running tasks, recently ended tasks and
+    /// older failed tasks. A page with fewer records than requested is the last page.
     ///
     /// # Errors
-    /// A failed read.
+    /// The store could not be read.
     pub async fn list(self, filter: TaskFilter) -> Result<Vec<TaskRecord>, ApiError> {
         let max = filter.max();
         let running = self.running_tasks().await?;
@@ -115,8 +115,8 @@ impl Tasks<'_> {
         Ok(self.shared.to_wall(record))
     }
 
-    /// Returns the running tasks. Every other task that started before the call has been recorded
-    /// when this returns.
+    /// Returns the running tasks. Also waits until the records of tasks that have just ended are
+    /// saved, so that a listing misses no task.
     async fn running_tasks(self) -> Result<RunningTasks, ApiError> {
         let running = self.ask(Command::Running).await?;
         if running.is_any_ending {

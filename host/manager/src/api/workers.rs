@@ -13,8 +13,9 @@ use crate::contract::worker::{Offer, WorkerRights, WorkersView};
 use crate::tasks::{TaskHost, WorkerSeat};
 
 impl Workers<'_> {
-    /// Registers a worker without waiting for the scheduler. Its tasks are started on `task_host`,
-    /// which the scheduler keeps until the session is closed and those tasks have ended.
+    /// Registers a remote worker without waiting for the scheduler. The scheduler uses `task_host`
+    /// to start tasks on the worker. It keeps `task_host` until the worker's session is closed and
+    /// its tasks have ended.
     ///
     /// # Errors
     /// `invalid-worker`, `worker-name-taken`, `too-many-workers`, `store-moved`.
@@ -58,9 +59,9 @@ impl Workers<'_> {
         self.handle.seats.drained.subscribe()
     }
 
-    /// Drains a machine or returns it to service, and waits until the change is durable. `name` is
-    /// a worker, `host`, or a host of the shared store. A drained machine's tasks end after their
-    /// current unit of work.
+    /// Starts (`on`) or stops draining a machine, and waits until the change is durable. A drained
+    /// machine gets no new tasks, and its running tasks end after their current unit of work.
+    /// `name` is a worker's name, the word `host`, or the name of a host that shares the store.
     ///
     /// # Errors
     /// `unknown-machine`, `too-many-workers`, or a failed write.

@@ -58,17 +58,17 @@ pub struct SenderRights {
     pub identity: Option<String>,
     /// The queues that the sender may put to. Messages for other queues become dead letters.
     pub queues: VisibleQueues,
-    /// The queues on which the sender may put, get and browse on behalf of its clients. A queue's
-    /// former home needs this right.
+    /// The queues on which the sending manager may put, get and browse on behalf of its clients. A
+    /// manager needs this right to keep serving a queue that it has moved here.
     pub forwards: VisibleQueues,
     /// The only manager name that the sender may use, if the token specifies a name.
     pub manager: Option<ManagerName>,
 }
 
 impl SenderRights {
-    /// Returns whether an administrator has bound this token to the manager `sender`, either
-    /// explicitly or by giving the token that manager's name. If not, the sender name in a batch is
-    /// unverified.
+    /// Returns whether an administrator has bound this access token to the queue manager `sender`.
+    /// A token is bound explicitly, or by having the same name as the manager. Without a binding,
+    /// the sender's name in a batch cannot be trusted.
     pub(crate) fn vouches_for(&self, sender: &ManagerName) -> bool {
         match (&self.manager, &self.identity) {
             (Some(manager), _) => manager == sender,

@@ -49,7 +49,8 @@ pub enum Command {
         ProcessPatch,
         Answer<Result<ProcessView, ApiError>>,
     ),
-    /// Deletes a process definition. Queues that refer to it get the hold reason `no-process`.
+    /// Deletes a process definition. Queues that still refer to it start no tasks and report the
+    /// reason `no-process`.
     DeleteProcess(ProcessName, Answer<Result<(), ApiError>>),
     /// Computes the changes that a set of definitions would make. Applies them only if they equal
     /// the list of changes that the caller approved.
@@ -60,7 +61,8 @@ pub enum Command {
     ),
     /// Defines, deletes, stops, starts or resets a channel.
     Channel(ManagerName, ChannelOrder),
-    /// Performs one step of moving a queue to another queue manager, or checks a queue's home.
+    /// Performs one step of moving a queue to another queue manager, or checks which manager stores
+    /// a queue.
     Home(super::home::HomeOrder),
     /// Pauses (`true`) or resumes (`false`) a queue, a process or the host.
     Pause(PauseTarget, bool, Answer<Result<(), ApiError>>),
@@ -99,7 +101,7 @@ pub enum Command {
     Ledger(Answer<LedgerView>),
     /// Lists the machines that run tasks.
     Workers(Answer<WorkersView>),
-    /// Drains a machine so that it gets no new tasks (`true`), or returns it to service (`false`).
+    /// Starts (`true`) or stops (`false`) draining a machine. A drained machine gets no new tasks.
     Drain(String, bool, Answer<Result<WorkersView, ApiError>>),
     /// Returns the component version with the given digest, if the worker's rights allow it to
     /// fetch that component.

@@ -19,8 +19,8 @@ pub struct ApiError {
     pub message: String,
     /// All validation errors found in the input.
     pub faults: Vec<Fault>,
-    /// The structured parts of `message`. A front end uses them to render the message again with a
-    /// "did you mean" suggestion.
+    /// The problem and the fix from `message` as separate fields. A front end uses them to rebuild
+    /// the message with a "did you mean" suggestion.
     pub advice: Option<Box<Advice>>,
     /// The number of messages that a bulk operation had already changed when it failed.
     pub changed_messages: u32,
@@ -33,8 +33,8 @@ pub enum Suggestion {
     Manager(ManagerName),
 }
 
-/// A problem and its fix, with an optional suggested name that is shown only to callers who may see
-/// that object.
+/// The problem and the fix of an error message. It may also suggest a similar object name, which is
+/// shown only to callers who may see that object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
     pub problem: String,

@@ -27,14 +27,15 @@ pub(crate) fn longest_hold(timeout: Millis) -> Millis {
     timeout / 5
 }
 
-/// The endpoint through which a worker's requests arrive. The endpoint that handled the join
-/// request is used for the whole worker session.
+/// The server-side hooks for a remote worker's session, such as admission and the lookup of
+/// secrets. A session keeps the hooks of the listener that received its join request.
 pub trait Entrance: Send + Sync {
-    /// Decides whether another worker may join with this token. `own` workers are connected with
-    /// the same identity, and `others` with other identities.
+    /// Decides whether one more worker may join with the caller's token. `own` is the number of
+    /// connected workers with the same identity. `others` is the number of all other connected
+    /// workers.
     ///
     /// # Errors
-    /// The refusal that the worker receives.
+    /// Returns the error to send to the rejected worker.
     fn admit(&self, _own: usize, _others: usize) -> Result<(), super::error::ApiError> {
         Ok(())
     }
@@ -63,8 +64,8 @@ pub struct Join {
     /// A random number chosen when the worker starts, which distinguishes two workers with the same
     /// name.
     pub incarnation: u64,
-    /// The number of this session, counted by the worker. The worker has stopped all tasks of its
-    /// earlier sessions.
+    /// A counter that the worker increments for each new session. By sending a new value, the
+    /// worker confirms that it has stopped all tasks of its earlier sessions.
     pub term: u64,
     pub offer: Offer,
 }
@@ -77,14 +78,14 @@ pub struct Poll {
     pub number: u64,
     /// Whether the host may delay the response until it has data to send (a long poll).
     pub may_wait: bool,
-    /// The largest segment, in bytes, that the connection is known to transfer within the timeout,
-    /// in either direction.
+    /// The largest chunk of stream data, in bytes, that this connection has been seen to transfer
+    /// before the timeout. The limit applies to both requests and responses.
     pub max_bytes: Option<usize>,
     pub segment: Segment,
 }
 
 impl Poll {
-    /// Returns the maximum size of the response's segment, in bytes.
+    /// Returns the maximum number of stream bytes that the response to this request may carry.
     pub(crate) fn segment_bytes(&self) -> usize {
         let wanted = self.max_bytes.unwrap_or(SEGMENT_BYTES);
         wanted.clamp(FIRST_SEGMENT_BYTES, SEGMENT_BYTES)

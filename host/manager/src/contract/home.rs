@@ -23,33 +23,38 @@ fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(CarriedKey, MessageId
 /// An operator's command to move a queue to another queue manager.
 #[derive(Clone, Debug)]
 pub struct MoveOrder {
-    /// The manager that becomes the queue's new home. Naming the current home cancels a move in
-    /// progress.
+    /// The queue manager that will store the queue's messages. Naming the manager that stores them
+    /// now cancels a move in progress.
     pub to: ManagerName,
-    /// Confirms that the state of the queue's plugin is left at the old home.
+    /// The operator's confirmation that the handler's key-value state stays behind on the old
+    /// manager when the queue moves.
     pub leave_state: bool,
-    /// Confirms that the plugin continues with the state that it already has at the new home.
+    /// The operator's confirmation that the handler may continue with the key-value state that
+    /// already exists on the new manager.
     pub reuse_state: bool,
-    /// Changes the queue's home immediately, on this manager only. This manager abandons any move
-    /// of the queue that is in progress.
+    /// Whether to reassign the queue immediately, without contacting the other manager. Only this
+    /// manager's definition changes, and it abandons any move of the queue that is in progress.
     pub force: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeRequest {
-    /// States that the sender is the home of these queues.
+    /// Announces that the sending manager stores these queues, so that the receiver can report a
+    /// conflict.
     Claims(#[serde(deserialize_with = "list")] Vec<QueueName>),
-    /// States that the sender has moved these queues to the receiver.
+    /// Announces that the sending manager has moved these queues to the receiver, so that the
+    /// receiver can report a conflict.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
     /// Asks whether the receiver could accept the queue. Nothing is written.
     Check(QueueName, Needs),
-    /// Performs one step of a move. Includes the sender's record of the move.
+    /// Performs one step of moving a queue to the receiving manager. The request includes the
+    /// sender's record of the move's progress.
     Step(QueueName, Move, MoveStep<Cargo>),
 }
 
-/// An idempotent step of a queue move. `C` is the payload, either in wire format or converted to a
-/// unit of work.
+/// An idempotent step in moving a queue to another queue manager. The type `C` holds the
+/// transferred data, either as sent over the network or as a unit of work ready to commit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveStep<C> {
@@ -69,8 +74,8 @@ pub struct Cargo {
     pub keys: Vec<(CarriedKey, MessageId)>,
 }
 
-/// Identifies a message at the old home by id and put time. The time is needed because a store
-/// restored from an old copy reuses ids.
+/// Identifies a message on the manager that a queue is moving away from, by message id and put
+/// time. The time is needed because a store that was restored from a backup reuses ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shipped(pub MessageId, pub Timestamp);
 
@@ -90,17 +95,18 @@ pub struct Moved {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeAnswer {
-    /// The queues whose home is in conflict. After `Claims`, these are queues that the receiver
-    /// also stores. After `Given`, they are queues that the receiver believes the sender stores.
+    /// The queues for which the two managers disagree about who stores the messages. In response to
+    /// `Claims`, both managers claim these queues. In response to `Given`, each manager believes
+    /// that the other stores them.
     Disputed(Vec<QueueName>),
     /// The receiver can accept the queue. The value is the sequence number that identifies this
     /// queue move.
     Fits(u64),
-    /// Like `Fits`, and the receiver also passes the safety checks that the sender requested. It is
-    /// sent only if the sender requested such checks.
+    /// The receiver can accept the queue and has passed the extra safety checks that the sender
+    /// asked for. If the sender asked for none, the response is `Fits`.
     FitsSafely(u64),
-    /// The messages that the receiver has stored and the sender has yet to remove. They may be from
-    /// an earlier batch than the one just sent.
+    /// The messages that the receiver has stored, which the sender can now remove from its own
+    /// queue. After a retry, they may belong to an earlier batch than the one just sent.
     Taken(Vec<Shipped>),
     /// The receiver is not ready, for the given reason. The sender should retry.
     Waits(String),
@@ -109,7 +115,7 @@ pub enum HomeAnswer {
     Done,
 }
 
-/// The terms under which the new home has agreed to accept a queue.
+/// The destination manager's agreement to accept a queue that is about to be moved there.
 #[derive(Clone, Debug)]
 pub struct Agreement {
     pub turn: u64,
@@ -121,13 +127,16 @@ type Told<T> = Answer<Result<T, ApiError>>;
 /// A scheduler command for queue moves. These commands are serialized with definition changes.
 #[derive(Debug)]
 pub enum HomeOrder {
-    /// Starts or cancels a queue move. If the new home must agree first and no agreement is given,
-    /// the reply lists the requirements to check with the new home.
+    /// Starts or cancels the move of a queue to another manager. If the destination's agreement is
+    /// needed and missing, nothing starts. The reply then lists the requirements that the
+    /// destination must confirm.
     Move(QueueName, MoveOrder, Option<Agreement>, Told<Option<Needs>>),
-    /// Returns what the queue's move is waiting for before its next step, if anything.
+    /// Describes the tasks or leases that must end before the queue's move to another manager can
+    /// continue. The reply is `None` if there are none.
     Users(QueueName, Told<Option<String>>),
-    /// Removes the messages that were transferred to the new home, then advances the queue move to
-    /// the given phase or ends it. Has no effect if the move record has changed in the meantime.
+    /// Records the progress of a queue's move to another manager. Removes the listed messages,
+    /// which the destination has stored, and then enters the given phase or ends the move. Does
+    /// nothing if the move's record has changed in the meantime.
     Advance(
         QueueName,
         Move,
@@ -136,7 +145,8 @@ pub enum HomeOrder {
         Told<()>,
     ),
     Check(QueueName, ManagerName, Needs, Told<HomeAnswer>),
-    /// Applies a step of an incoming move. The move's `other` field names the sender.
+    /// Applies one step of a queue's move to this manager. The `other` field of the [`Move`] names
+    /// the sending manager.
     Step(QueueName, Move, MoveStep<Box<Unit>>, Told<HomeAnswer>),
     Disputed(ManagerName, Vec<QueueName>),
 }

@@ -11,14 +11,14 @@ use super::cluster::{Condition, HostRow, Member, Reason, Role, Roster, Takeover}
 /// The maximum number of failed connections between hosts that a view lists.
 const MAX_UNREACHED: usize = 10;
 
-/// Returns the key of a note in the shared host roster. In that note, a host reports why it could
-/// not forward requests to the host process identified by `nonce`.
+/// Returns the key under which a host publishes why it cannot forward requests to another host.
+/// `nonce` identifies the unreachable host's process.
 #[must_use]
 pub fn unreached_note(nonce: u64) -> String {
     format!("unreached-{nonce}")
 }
 
-/// Returns the alarm that a condition raises.
+/// Returns the alarm to raise for a problem that a host of a shared store reports.
 #[must_use]
 pub const fn alarm_of(condition: Condition) -> Alarm {
     match condition {
@@ -29,7 +29,8 @@ pub const fn alarm_of(condition: Condition) -> Alarm {
     }
 }
 
-/// Returns the hosts as of the last read of the roster, without querying the database.
+/// Returns the hosts that share the store. Uses the cached host list and does not query the
+/// database.
 #[must_use]
 pub fn hosts_view(member: &Member) -> HostsView {
     let mut roster = Roster::clone(&member.roster().unwrap_or_default());

@@ -47,26 +47,28 @@ pub struct LoopView {
     pub workers: Vec<WorkerView>,
     /// The external services that handlers call.
     pub targets: Vec<TargetView>,
-    /// The number of refused task starts, by the resource that was lacking.
+    /// How often a task could not start for lack of capacity, by the resource that was exhausted.
     pub refused: RefusalCounts,
     /// The number of messages on all queues, by state.
     pub counts: Counts,
     /// The number of messages that are eligible to trigger a task, over all queues.
     pub counted: u64,
-    /// The number of eligible messages for which no task is starting yet, over all queues.
+    /// The number of messages, over all queues, that could trigger a task and have no task starting
+    /// for them yet.
     pub owed: u64,
-    /// The number of queues whose trigger has fired but is not yet complete (trigger steps 10 to
-    /// 66).
+    /// The number of queues whose trigger has fired and whose task is still being launched.
     pub pending: u64,
-    /// The number of tasks whose first get has not returned yet.
+    /// The number of tasks that have been launched but have not yet completed their first attempt
+    /// to get a message.
     pub starting: u64,
-    /// The number of get requests from external consumers that are waiting for any message.
+    /// The number of external consumers' get requests that are waiting for a message. Requests for
+    /// a specific message are not counted.
     pub waiting_inputs: u64,
-    /// The number of non-empty queues that start no task, by hold reason.
+    /// The number of queues that have messages but are not starting a task, grouped by the reason.
     pub held: BTreeMap<&'static str, u64>,
     /// The number of triggers fired, by trigger type.
     pub fired: [(&'static str, u64); TRIGGER_TYPES.len()],
-    /// The number of trigger evaluations that started no task, by hold reason.
+    /// How often a trigger was evaluated and did not start a task, grouped by the reason.
     pub suppressed: Vec<(&'static str, u64)>,
     /// The task counters of each process definition.
     pub processes: Vec<(String, ProcessCounts)>,
@@ -104,13 +106,14 @@ pub struct QueueNumbers {
     pub counts: Counts,
     /// The number of messages that are eligible to trigger a task.
     pub counted: u64,
-    /// The number of eligible messages for which no task is starting yet.
+    /// The number of messages that could trigger a task and have no task starting for them yet.
     pub owed: u64,
-    /// Whether the trigger has fired but is not yet complete (trigger steps 10 to 66).
+    /// Whether the queue's trigger has fired and its task is still being launched.
     pub pending: bool,
     /// The number of running tasks.
     pub running: u32,
-    /// The number of get requests from external consumers that are waiting for any message.
+    /// The number of external consumers' get requests that are waiting for a message. Requests for
+    /// a specific message are not counted.
     pub waiting_inputs: u32,
     /// The maximum number of messages that the queue accepts.
     pub max_depth: u64,
@@ -145,7 +148,8 @@ fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }
 
-/// Returns the number of a queue's eligible messages for which no task is starting yet.
+/// Returns how many of a queue's messages could trigger a task, minus the number of tasks that are
+/// already starting.
 fn owed(entry: &QueueEntry) -> u64 {
     entry
         .counted()

@@ -24,8 +24,9 @@ pub struct PluginUpdate {
     pub file: String,
     /// The plugin's state, including the version that can run.
     pub state: PluginState,
-    /// The process and queues from the plugin's manifest, or the defaults if it has no manifest.
-    /// `None` keeps the current definitions, as when an invalid file replaces a working version.
+    /// The process and queue definitions from the plugin's manifest, or the defaults if it has no
+    /// manifest. `None` leaves the current definitions unchanged, for example when the new plugin
+    /// file is invalid.
     pub definitions: Option<PluginDefinitions>,
     /// The digests of earlier working versions that are available for rollback, newest first.
     pub previous: Vec<String>,
@@ -37,7 +38,8 @@ pub struct PluginUpdate {
 /// toolchain bug could not be applied to this version.
 pub const UNGUARDED: &str = "unguarded";
 
-/// Like [`UNGUARDED`], for the next version in a rollout.
+/// The key of the [`UNGUARDED`] warning when it concerns the new version that is being rolled out,
+/// rather than the active version.
 pub const NEXT_UNGUARDED: &str = "next version unguarded";
 
 impl PluginUpdate {
@@ -111,8 +113,8 @@ impl PluginState {
         }
     }
 
-    /// Returns the component state that the scheduler checks before it starts a task of this
-    /// plugin.
+    /// Returns whether the plugin's WebAssembly component is ready, compiling, missing or
+    /// quarantined. The scheduler checks this before it starts a task.
     #[must_use]
     pub fn component(&self, demand: oncue_core::admission::Demand) -> ComponentState {
         match self {
@@ -172,8 +174,8 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
-/// The key prefix for notes in the shared host roster that list the plugin files which a host
-/// cannot share with other hosts.
+/// The prefix of the keys under which a host publishes the plugin files that it cannot share with
+/// the other hosts.
 pub const UNSHARED: &str = "unshared-";
 
 /// The loading progress of plugin files that are neither active nor rejected yet.
@@ -208,7 +210,8 @@ pub enum PluginCommand {
         String,
         super::command::Answer<Result<String, super::error::ApiError>>,
     ),
-    /// Saves a rollout's counters and applies its verdict.
+    /// Saves the statistics of a gradual rollout, and promotes or withdraws the new version if the
+    /// rollout has been decided.
     Rollout(Box<RolloutReport>),
     /// Switches to the previous version until the plugin's file changes again.
     Rollback(

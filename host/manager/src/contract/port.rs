@@ -107,12 +107,13 @@ pub enum PortError {
     /// retried.
     #[error("{0}")]
     Conflict(String),
-    /// The handler sent a request, but the replying handler cannot start while this task runs. The
-    /// requesting handler is terminated and its unit of work is retried, without counting a failed
-    /// attempt.
+    /// The handler's request would deadlock, because the handler that must reply cannot start while
+    /// this task runs. The requesting handler is terminated. Its unit of work is retried without
+    /// counting a failed attempt.
     #[error("{0}")]
     Cancelled(String),
-    /// A test probe terminated the handler. This counts as a failed attempt, like any other trap.
+    /// A fault injected by a test terminated the handler. This counts as a failed attempt, like a
+    /// WebAssembly trap.
     #[error("{0}")]
     Cut(String),
     /// The host is stopping. The handler is terminated without counting a failed attempt.

@@ -17,9 +17,11 @@ use super::port::{PutOptions, PutRequest};
 /// The maximum length of a correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
 
-/// The prefix of the idempotency keys that imports generate. Ordinary puts must not use it. Such a
-/// key contains the digest of a body, so a put with that key could confirm a guess at the body or
-/// make a later import skip the message.
+/// The prefix of the idempotency keys that are generated when dead letters are imported.
+///
+/// Ordinary puts must not use this prefix. The keys contain a digest of the message body, so a
+/// client could use them to test guesses about a body. A client could also make a later import skip
+/// a message as a duplicate.
 pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 
 /// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.
@@ -96,8 +98,9 @@ pub fn build(
     })
 }
 
-/// Returns whether the queue's attributes reject the put. A retried put must still get its original
-/// result, because the attributes may have changed since the first attempt.
+/// Returns whether the queue's current attributes forbid the put. The caller must still check
+/// whether the put is a retry. A retry gets its original result even if the attributes have changed
+/// since.
 pub(crate) fn is_refused_by(request: &PutRequest, attributes: &QueueAttributes) -> bool {
     !attributes.put
         || request.body.len() as u64 > attributes.max_message_length

@@ -14,14 +14,15 @@ use oncue_core::time::Millis;
 
 use super::port::PutRequest;
 
-/// The message property that holds the id of the originating request.
+/// The name of the message property that identifies the request which a message belongs to. It is
+/// used to match a reply to a handler's request.
 pub const REQUEST: &str = "oncue-request";
 
 /// The value of [`REQUEST`] for a message that did not originate from a handler's request.
 pub(crate) const NO_REQUEST: &str = "none";
 
-/// The default expiry on `oncue.replies`, in milliseconds. It equals the lifetime of a request's
-/// idempotency key.
+/// The default time to live of a message on `oncue.replies`, in milliseconds. A reply is kept for
+/// as long as a retry of its request is recognized as a duplicate.
 pub const REPLY_LIFETIME: Millis = 7 * 24 * 3_600_000;
 
 /// Returns whether the queue is `oncue.replies` of any manager.

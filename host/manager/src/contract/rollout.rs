@@ -12,13 +12,16 @@ use oncue_core::rollout::{Tally, Verdict};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextVersion {
     pub digest: String,
-    /// The version's handler style, or the reason why it cannot run alongside the current version.
+    /// How the new version's handler is invoked (per message or per trigger). An error explains why
+    /// the new version cannot run alongside the current version.
     pub style: Result<Style, String>,
-    /// The saved counters from which the manager resumes if it does not know this rollout yet.
+    /// The rollout's saved statistics. The manager continues from them if it is not yet tracking
+    /// this rollout, for example after a restart.
     pub tally: Tally,
 }
 
-/// A rollout's counters and verdict, for the plugins directory to save and apply.
+/// The statistics of a gradual rollout, and the decision whether to promote or withdraw the new
+/// version. The plugin loader saves the statistics and carries out the decision.
 #[derive(Debug)]
 pub struct RolloutReport {
     pub plugin: PluginName,

@@ -62,8 +62,8 @@ pub struct QueueFilter {
     pub search: String,
     /// Selects only queues that contain messages.
     pub non_empty: bool,
-    /// Whether the `non_empty` filter still includes an empty queue that is failing, has dead
-    /// letters or has an alarm.
+    /// Whether to keep empty queues that have a problem when `non_empty` is set. A problem is a
+    /// failing handler, dead letters or an alarm.
     pub keeps_troubled: bool,
     /// Excludes the queue manager's reserved queues.
     pub no_reserved: bool,

@@ -37,13 +37,14 @@ pub struct Delivered {
     pub queue: QueueName,
     /// The message, with its timestamps converted to wall-clock time.
     pub message: Message,
-    /// The offset that was added to convert the timestamps. It is saved because the clock may
-    /// change while the message is in flight.
+    /// The offset that was added to the message's timestamps to convert them to wall-clock time. It
+    /// is saved for converting back, because the wall clock may jump while the message is in
+    /// flight.
     pub skew: oncue_core::time::Skew,
     /// The attempts left before the message moves to the backout queue, including this attempt.
     pub attempts_left: u32,
-    /// Whether this is the first delivery of the message to this task. A first delivery renews a
-    /// trigger-style task's fuel and deadline.
+    /// Whether this task is receiving the message for the first time. For a handler that gets its
+    /// own messages, each such delivery resets the task's fuel (CPU budget) and deadline.
     pub fresh: bool,
 }
 

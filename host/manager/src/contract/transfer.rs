@@ -59,31 +59,35 @@ pub(super) fn list_of<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from.deserialize_seq(AtMost(most, PhantomData))
 }
 
-/// A channel request. Without a batch, it only queries the receiver's position.
+/// A request from one queue manager to another over a channel. A request with neither `batch` nor
+/// `home` only asks which batch the receiver stored last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transfer {
     pub from: ManagerName,
     pub to: ManagerName,
     pub batch: Option<Batch>,
-    /// A request about a queue's home, sent instead of a batch.
+    /// A request to move a queue or to check which manager stores it. It is sent instead of a batch
+    /// of messages.
     #[serde(default)]
     pub home: Option<HomeRequest>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
-    /// The origin id of the store that the batch is addressed to.
+    /// The id of the store that the batch is addressed to.
     pub receiver: u32,
-    /// The position that the receiver must be at to accept the batch.
+    /// Identifies the preceding batch. The receiver accepts this batch only if that batch is the
+    /// last one it stored.
     pub after: Position,
     pub position: Position,
-    /// The destination queues whose retries are exhausted. Messages that do not fit on them become
-    /// dead letters.
+    /// The destination queues that have stayed full through all of the sender's retries. A message
+    /// that does not fit on one of these queues becomes a dead letter.
     #[serde(default, deserialize_with = "list")]
     pub overflow: Vec<QueueName>,
     #[serde(deserialize_with = "list")]
     pub messages: Vec<Carried>,
-    /// The id of the first omitted message, if the batch is being resent in truncated form.
+    /// The id of the first message that was left out, if a shortened version of the batch is being
+    /// resent.
     pub cut_at: Option<MessageId>,
 }
 
@@ -111,10 +115,12 @@ pub struct Carried {
     /// The remaining time to live.
     pub expiry: Option<Millis>,
     pub body: Bytes,
-    /// The idempotency key of a put to a queue with a home.
+    /// The put's idempotency key. It is sent only if the destination queue has a `home` attribute,
+    /// which names the manager that stores the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// See [`Envelope::is_stray`].
+    /// Whether the message is being forwarded because it was found on a manager that no longer
+    /// stores its queue. See [`Envelope::is_stray`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stray: bool,
     /// The message's dead-letter record, and the age of that record.
@@ -200,7 +206,7 @@ impl Carried {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TransferAnswer {
-    /// The receiver's durable position after this request.
+    /// Reports the last batch that the receiver has stored durably, after handling this request.
     Stands(ReceiverPosition),
     /// Nothing was stored, because the destination queue of the first message is full.
     Full(QueueName),

@@ -103,7 +103,8 @@ pub struct FailedUnit {
     pub listed_keys: bool,
     /// Whether the handler browsed a queue or read a queue's depth.
     pub browsed: bool,
-    /// The number of items that were omitted because the unit exceeded its size limit.
+    /// The number of messages, replies, puts and state entries that were left out of this copy
+    /// because there were too many.
     pub not_kept: usize,
     /// Whether a secret was found in the unit and replaced by its name.
     pub masked: bool,

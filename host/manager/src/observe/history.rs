@@ -14,10 +14,10 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Skew, Timestamp};
 use parking_lot::Mutex;
 
-/// The number of slots for recent messages. The full table takes 4 MiB.
+/// The number of entries in the table of recent messages' histories. The full table takes 4 MiB.
 const SLOTS: usize = 32_768;
 
-/// The number of slots that are allocated together on first use.
+/// The number of history table entries that are allocated at once, when the first of them is used.
 const BLOCK: usize = 64;
 
 /// The capacity of the table of failed messages and their ancestors, which takes at most 5 MiB.
@@ -87,7 +87,8 @@ impl Kept {
 
 pub(crate) struct History {
     blocks: Box<[OnceLock<Box<[Slot]>>]>,
-    /// The failed messages and their ancestors. Never lock this while holding a slot's lock.
+    /// The histories of failed messages and of the messages that led to them. To avoid deadlock,
+    /// never lock this while an entry of the recent-messages table is locked.
     kept: Mutex<Kept>,
 }
 
@@ -131,16 +132,16 @@ impl History {
         }
     }
 
-    /// Copies a recent message to the long-lived table, so that its entry survives the reuse of its
-    /// slot.
+    /// Copies a message's history to the long-lived table, so that it is not lost when a newer
+    /// message overwrites it in the table of recent messages.
     pub(crate) fn keep(&self, id: MessageId) {
         if let Some(entry) = self.recent(id) {
             self.kept.lock().keep(entry);
         }
     }
 
-    /// Records an event for a message on `queue`. `skew` is the offset that was added to the
-    /// message's timestamps.
+    /// Adds an event to the history of a message on `queue`. `skew` is the offset that converted
+    /// the message's timestamps to wall-clock time.
     pub(crate) fn note(&self, queue: &QueueName, message: &Message, skew: Skew, event: Event) {
         let id = message.header.id;
         let mut slot = self.slot(id).lock();

@@ -12,8 +12,8 @@ use super::failed_units::{FailedUnit, KeptBody};
 
 mod recording;
 
-/// The minimum length in bytes of a partial secret that is removed when a truncated body ends in
-/// the middle of the secret.
+/// The shortest fragment of a secret that is removed from the end of a truncated body, in bytes.
+/// Truncation can cut a secret in two, and the remaining part would not be masked.
 const MIN_PREFIX: usize = 4;
 
 /// Pairs of a secret value and its replacement. The longest value comes first, because one secret
@@ -28,7 +28,8 @@ impl fmt::Debug for Secrets {
 }
 
 impl Secrets {
-    /// Creates the masks from pairs of secret name and value.
+    /// Creates a set of replacements that masks each secret's value with `[secret NAME]`. Takes
+    /// pairs of name and value.
     pub(crate) fn new(granted: &[(String, String)]) -> Self {
         Self::masked_by(granted, |name| format!("[secret {name}]"))
     }

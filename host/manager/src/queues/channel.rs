@@ -25,7 +25,8 @@ use super::ManagerState;
 use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
 use crate::contract::error::ApiError;
 
-/// The state namespace that stores each channel's [`Progress`]. It is not a valid plugin name.
+/// The key-value namespace that stores each channel's [`Progress`]. No plugin can have this name,
+/// so it cannot collide with a handler's state.
 pub(crate) const SENT: &str = "oncue/sent";
 
 /// Reads the state row that this manager stores about the manager `name`.
@@ -94,16 +95,16 @@ pub(crate) struct Outage {
 pub(crate) struct RefusedMessage {
     pub(crate) id: MessageId,
     pub(crate) why: String,
-    /// Whether the message was refused a second time. The second attempt uses the channel's next
-    /// address.
+    /// Whether the receiver refused the message again on a second attempt. If the channel has
+    /// several addresses, the second attempt goes to the next one.
     pub(crate) is_confirmed: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Status {
     pub(crate) definition: ChannelDefinition,
-    /// The channel's durable progress. It is updated after each commit, while [`Channel::held`] is
-    /// locked.
+    /// The stored record of which batches the channel has sent. It is updated after each commit,
+    /// while [`Channel::held`] is locked.
     pub(crate) progress: Progress,
     /// The number of messages in the unconfirmed batch, and the put time of the first message.
     held: (usize, Option<Timestamp>),
@@ -111,12 +112,13 @@ pub(crate) struct Status {
     pub(crate) full: FullTargets,
     pub(crate) size: BatchSize,
     pub(crate) refused: Option<RefusedMessage>,
-    /// The cursor at which the cleanup of blocked-group rows continues.
+    /// The cursor of an incremental scan that deletes outdated records of message groups blocked by
+    /// a dead letter.
     pub(crate) cleaning_cursor: Option<String>,
-    /// Whether the receiver's last reported position matched the sender's. No batch is built or
-    /// sent until it does.
+    /// Whether the sender and the receiver are known to agree on the last delivered batch. No batch
+    /// is built or sent until they do.
     pub(crate) is_in_step: bool,
-    /// Whether to compare positions with the receiver even if no message is waiting.
+    /// Whether to ask the receiver for its last stored batch even if there is no message to send.
     pub(crate) wants_check: bool,
     /// Whether the transmission queue's trigger is on and nothing is paused.
     pub(crate) may_send: bool,
@@ -155,11 +157,13 @@ pub(crate) struct Channel {
     pub(crate) name: ManagerName,
     /// The channel's transmission queue.
     pub(crate) queue: QueueName,
-    /// A message id that is lower than every id assigned since the channel was opened.
+    /// A message id that was allocated when the channel was opened. Every message put since then
+    /// has a higher id.
     pub(crate) first_id: MessageId,
     pub(crate) owner: OwnerId,
-    /// The messages of the unconfirmed batch. They stay claimed, so that no get, clear or expiry
-    /// can remove them. The lock is held during commits, but never during network calls.
+    /// The messages of the batch that the receiver has not confirmed yet. They stay claimed in the
+    /// store, so that a get, a clear or expiry cannot remove them. This lock is held during
+    /// commits, but never during network calls.
     pub(crate) held: tokio::sync::Mutex<Vec<Message>>,
     pub(crate) status: Mutex<Status>,
 }
@@ -199,7 +203,7 @@ impl Channel {
         })
     }
 
-    /// Returns the origin id of the local store.
+    /// Returns the id of the local store, which is part of every message id that the store assigns.
     pub(crate) fn origin(&self) -> u32 {
         self.first_id.origin
     }

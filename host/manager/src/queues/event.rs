@@ -33,13 +33,14 @@ pub const MAX_WAITING_COMMANDS: usize = 4096;
 /// An event for the scheduler to process.
 #[derive(Debug)]
 pub enum Event {
-    /// A task's first get has returned, so the task no longer counts as starting.
+    /// A task has completed its first attempt to get a message, which ends its startup.
     FirstGet(TaskId),
-    /// A task is waiting for a reply from the given queue's handler, and frees its slot while it
-    /// waits.
+    /// A task is waiting for a reply from the given queue's handler. While it waits, it does not
+    /// count towards the limit on concurrent tasks.
     TaskWaits(TaskId, QueueName),
-    /// A waiting task needs its slot back. The sender is notified when a slot is free, and is
-    /// `None` if the handler call was already terminated.
+    /// A task that was waiting for a reply wants to continue. The scheduler responds on the channel
+    /// once the limit on concurrent tasks allows that. There is no channel if the handler was
+    /// terminated while waiting.
     TaskResumes(TaskId, Option<Answer<()>>),
     /// A handler call has opened or closed the target's circuit breaker.
     CircuitChanged(TargetName),
@@ -48,7 +49,8 @@ pub enum Event {
     /// The task of a transmission queue has ended. The flag is true if the receiver confirmed a
     /// batch.
     ChannelEnded(TaskId, QueueName, bool),
-    /// The unfinished commits of a lost task, which the scheduler must now wait for.
+    /// A task disappeared while these commits were still in progress. The scheduler must wait for
+    /// their results in its place.
     Orphaned(Vec<Pending>),
     /// A command from an operator, an application or the plugins directory.
     Command(Box<Command>),
@@ -61,8 +63,8 @@ pub enum Event {
 pub struct Inbox {
     state: Mutex<InboxState>,
     wake: Condvar,
-    /// A counter that is incremented whenever the scheduler takes commands, before it replies to
-    /// any of them.
+    /// A counter that lets other threads detect that a command may have taken effect. The scheduler
+    /// increments it when it takes commands, before it replies to any of them.
     heard: AtomicU64,
 }
 
@@ -120,8 +122,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds a queue to the dirty list, and wakes the scheduler if `wanted` is true. The caller must
-    /// have just set the queue's dirty flag.
+    /// Adds a queue to the list of changed queues, and wakes the scheduler if `wanted` is true. The
+    /// caller must have just set the queue's dirty flag, which prevents duplicate entries.
     pub fn ready(&self, queue_state: Arc<QueueState>, wanted: bool) {
         self.add(wanted, |state| state.dirty.push_back(queue_state));
     }
@@ -159,7 +161,8 @@ impl Inbox {
         )
     }
 
-    /// Increments the command counter before a command takes effect.
+    /// Increments the counter that [`Self::commands_heard`] returns. Call this before a command
+    /// takes effect.
     pub(crate) fn note_command(&self) {
         self.heard.fetch_add(1, Ordering::SeqCst);
     }
@@ -190,13 +193,13 @@ impl Inbox {
         }
     }
 
-    /// Returns the number of queues on the dirty list.
+    /// Returns the number of changed queues that the scheduler has not collected yet.
     pub fn dirty_len(&self) -> usize {
         self.state.lock().dirty.len()
     }
 
-    /// Clears the dirty list, for fault injection. The queues' dirty flags stay set, so only the
-    /// periodic sweep finds the changes.
+    /// Discards the list of changed queues, to simulate lost notifications in tests. The queues
+    /// stay flagged as changed, so only the scheduler's periodic check of all queues finds them.
     pub fn lose_dirty_list(&self) {
         self.state.lock().dirty.clear();
     }
@@ -242,10 +245,11 @@ pub struct Timer {
 /// The report that the scheduler receives when a task ends.
 #[derive(Debug)]
 pub struct TaskEnd {
-    /// The task's record, complete except for the trigger steps.
+    /// The task's record. The scheduler still has to add the list of trigger steps that started the
+    /// task.
     pub record: TaskRecord,
-    /// Whether the task durably settled at least one message so that it is no longer eligible for
-    /// the trigger.
+    /// Whether the task made progress, by committing an outcome that removes or delays at least one
+    /// message.
     pub progressed: bool,
     /// Whether the task tried to get messages but never received any.
     pub found_none: bool,

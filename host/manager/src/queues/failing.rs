@@ -27,15 +27,16 @@ struct Attempts {
     total: u64,
     last_hour: LastHour,
     last: LastFailure,
-    /// The value of the queue's removal counter at the time of the last failure.
+    /// How many commits had removed messages from the queue when the last failure happened.
     removals: u64,
 }
 
-/// The cache metadata for the last count of the dead letters on a queue.
+/// Describes when the dead letters on a queue were last counted, in order to decide whether the
+/// cached count is still valid.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadLetterCount {
-    /// The queue's depth, its removal counter and the clock skew at the time of the count. The
-    /// count is valid while they are unchanged.
+    /// The cache key: the queue's depth, its number of commits that removed messages, and the wall
+    /// clock's offset. The cached count is valid while all three are unchanged.
     pub(crate) of: (u64, u64, i64),
     /// The earliest time at which the dead letters may be counted again.
     pub(crate) next_count_at: Timestamp,
@@ -50,7 +51,7 @@ pub(crate) struct FailingQueues {
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     pub(crate) last_errors: last_errors::LastErrors,
-    /// The metadata of the last count, keyed by the queue that holds the dead letters.
+    /// The cache state of the last dead-letter count, for each queue that holds dead letters.
     pub(crate) dead_letter_counts: Mutex<BTreeMap<QueueName, DeadLetterCount>>,
     /// Locked while dead letters are counted, so that concurrent readers share one count.
     pub(crate) counting: Mutex<()>,

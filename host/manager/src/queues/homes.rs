@@ -27,15 +27,15 @@ pub(crate) struct Moving {
     pub(crate) hindrance: Option<String>,
     /// The time at which the move last made progress.
     pub(crate) since: Timestamp,
-    /// The queues whose handlers sent a request to the moving queue. They start no tasks, because
-    /// no reply can arrive until the queue move ends.
+    /// The queues whose handlers have sent a request to the queue that is being moved. No reply can
+    /// arrive until the move ends, so these queues start no tasks until then.
     pub(crate) askers: BTreeSet<QueueName>,
 }
 
 #[derive(Default)]
 pub(crate) struct Homes {
-    /// Whether any queue has had a `home` attribute since the host started. A moving queue always
-    /// has that attribute.
+    /// Whether any queue has had a `home` attribute, which names the manager that stores it, since
+    /// the host started. If not, no queue can be moving either.
     pub(crate) used: AtomicBool,
     pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
     /// The destination of each queue's most recent outgoing move, whether or not the move
@@ -85,8 +85,8 @@ impl ManagerState {
         })?
     }
 
-    /// Rejects a put from an application or a channel while the queue is switching to a new home.
-    /// Call this before routing the put.
+    /// Rejects a put from an application or a channel during the final switchover of a queue that
+    /// is moving to another manager. Call this before routing the put.
     #[inline]
     pub(crate) fn check_no_switch(&self, queue: &QueueName) -> Result<(), ApiError> {
         match self.homes.is_used() && self.homes.holds_puts(&self.localized(queue)) {
@@ -95,8 +95,8 @@ impl ManagerState {
         }
     }
 
-    /// Fails if the queue is being moved. Its messages may then exist on both managers, so only the
-    /// move may settle them.
+    /// Fails if the queue is being moved to or from another manager. During a move, a message can
+    /// exist on both managers, so other operations must not remove or change it.
     #[inline]
     pub(crate) fn check_no_move(&self, queue: &QueueName) -> Result<(), ApiError> {
         match self.homes.is_used() && self.homes.move_of(queue).is_some() {
@@ -116,8 +116,8 @@ impl ManagerState {
             .map_or(Ok(()), |home| Err(elsewhere(queue, home)))
     }
 
-    /// Stops the queue `asker` from starting tasks until `target` has moved. Returns false if
-    /// `target` is not being moved.
+    /// Stops the queue `asker` from starting tasks until the queue `target` has finished moving to
+    /// another manager. Returns false if `target` is not being moved.
     pub(crate) fn hold_requester(&self, target: &QueueName, asker: &QueueName) -> bool {
         if !self.homes.is_used() {
             return false;
@@ -134,8 +134,9 @@ impl ManagerState {
         self.homes.is_used() && self.homes.moves.read().iter().any(holds)
     }
 
-    /// Looks up an idempotency key on the local queue and on every transmission queue, because the
-    /// queue's home may have changed since the first put.
+    /// Looks up an idempotency key on the local queue and on every transmission queue. The queue
+    /// may have moved between managers since the original put, so the key can be in any of these
+    /// places.
     pub(crate) fn find_key_on_any_route(
         &self,
         queue: &QueueName,
@@ -153,8 +154,9 @@ impl ManagerState {
         Ok(None)
     }
 
-    /// Translates a queue name used by the manager `from` into the local name. A queue with a home
-    /// has the same name on every manager.
+    /// Translates a queue name that the manager `from` uses into the name of the same queue on this
+    /// manager. A name without a manager gets the suffix `@from`, unless the queue has a `home`
+    /// attribute. Such a queue has the same name on every manager.
     pub(crate) fn name_here(&self, queue: &QueueName, from: &ManagerName) -> QueueName {
         match queue.is_remote() || self.has_home(queue) {
             true => self.localized(queue),

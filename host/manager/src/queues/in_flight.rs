@@ -16,15 +16,17 @@ use oncue_core::trigger::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of messages in the in-flight file. Further messages are handled normally, but
-/// cannot be identified as suspects after a crash.
+/// The maximum number of entries in the file that tracks which messages are being handled. Further
+/// messages are handled normally, but cannot be identified as the possible cause of a crash.
 const SLOTS: usize = 8192;
 
-/// The number of slots when the in-flight table is kept in memory instead of a file.
+/// The maximum number of in-flight messages that are tracked when the table is kept in memory
+/// instead of a file.
 const SLOTS_IN_MEMORY: usize = 256;
 
-/// The size of one slot in bytes. A slot holds a used flag, the length of the queue name, the
-/// interrupted count, the message id, the queue name and the task id.
+/// The size of one entry of the in-flight file, in bytes. An entry holds an in-use flag, the length
+/// of the queue name, the message's interruption count, the message id, the queue name and the task
+/// id.
 const SLOT: usize = 160;
 
 const USED: usize = 0;
@@ -33,8 +35,8 @@ const INTERRUPTED: usize = 2;
 const ORIGIN: usize = 4;
 const SEQUENCE: usize = 8;
 const NAME: usize = 16;
-/// The offset of the task id, which follows the longest possible queue name. Files from older
-/// versions have zero here.
+/// The byte offset of the task id within an entry of the in-flight file. It lies after the longest
+/// possible queue name. Files written by older versions have zero here.
 const TASK: usize = SLOT - 8;
 
 /// An entry in the in-flight file, identifying a message that a handler is working on.
@@ -42,8 +44,9 @@ const TASK: usize = SLOT - 8;
 pub struct Mark {
     pub queue: QueueName,
     pub id: MessageId,
-    /// The low byte of the message's interrupted count when it was marked. If the stored count is
-    /// now higher, this crash has already been counted.
+    /// How often a crash had interrupted the message when this entry was written (the low byte
+    /// only). If the message's stored count is now higher, recovery has already processed this
+    /// entry.
     pub interrupted: u8,
     /// The task that is handling the message. Older versions do not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,8 +62,9 @@ pub struct InFlight(Option<Mutex<Slots>>);
 struct Slots {
     map: MmapMut,
     free: Vec<u32>,
-    /// Whether in-flight messages would be suspected of causing a crash. It becomes false once a
-    /// shutdown is requested, and new entries are then written without their used flag.
+    /// Whether the messages being handled should be suspected if the process now ends abruptly.
+    /// This becomes false once a shutdown is requested. New entries are then written as unused, so
+    /// that recovery ignores them.
     marks_suspects: bool,
 }
 
@@ -121,7 +125,8 @@ impl InFlight {
         slots.map_or_else(Vec::new, |slots| marked(&slots.lock().map))
     }
 
-    /// Marks a message as in flight and returns its slot, or `None` if no slot is available.
+    /// Records that a message is being handled. Returns the index of its entry in the table, or
+    /// `None` if no entry is available.
     pub fn mark(
         &self,
         queue: &QueueName,
@@ -149,8 +154,8 @@ impl InFlight {
         Some(number)
     }
 
-    /// Invalidates all current and future entries. Called when a shutdown is requested, after which
-    /// no message should be blamed for the process ending.
+    /// Makes crash recovery ignore all current and future entries. Call this when a shutdown is
+    /// requested, so that no message is suspected if the process is then killed.
     pub fn clear_suspects(&self) {
         let Some(slots) = &self.0 else { return };
         let mut slots = slots.lock();
@@ -159,13 +164,13 @@ impl InFlight {
         flags.filter(|used| **used != 0).for_each(|used| *used = 0);
     }
 
-    /// Returns whether all slots are in use.
+    /// Returns whether the table of in-flight messages has no free entry.
     pub fn is_full(&self) -> bool {
         let slots = self.0.as_ref();
         slots.is_some_and(|slots| slots.lock().free.is_empty())
     }
 
-    /// Frees a slot after its message has been settled or released.
+    /// Frees a message's entry in the table after the message has been settled or released.
     pub fn clear(&self, slot: Option<u32>) {
         if let (Some(number), Some(slots)) = (slot, &self.0) {
             let mut slots = slots.lock();

@@ -72,7 +72,7 @@ const MAX_COMPARED_NAMES: usize = 10_000;
 pub struct ManagerState {
     /// The message store.
     pub store: Arc<dyn Store>,
-    /// This host's term as owner, if the store is shared between hosts.
+    /// Tracks whether this host still owns the shared store. `None` if the store is local.
     tenure: Option<tenure::OwnerTerm>,
     /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
@@ -99,19 +99,19 @@ pub struct ManagerState {
     pub alarm_counts: AlarmCounts,
     /// Broadcasts host events to subscribers.
     pub events: broadcast::Sender<HostEvent>,
-    /// True while a queue cannot start a task because the host is at capacity. Running tasks then
-    /// end when their time slice is used up.
+    /// Whether some queue cannot start a task because the host is at capacity. While this is set,
+    /// each running task ends when its time slice is used up, to make room.
     pub starved: AtomicBool,
     /// The maximum number of tasks that can execute in parallel, over all machines.
     pub(crate) workers: AtomicUsize,
-    /// The expected time from starting a task to calling its handler.
+    /// The expected delay between starting a new task and the first call of its handler.
     pub(crate) begins_in: Duration,
     /// The number of running tasks, over all queues.
     pub(crate) running: AtomicUsize,
     /// The number of running tasks that will soon poll their queue again (see
     /// [`crate::tasks::live::polling`]).
     pub(crate) about_to_poll: AtomicUsize,
-    /// The memory that tasks use beyond their memory grants, in bytes.
+    /// The total memory that tasks have borrowed beyond their own memory limits, in bytes.
     pub(crate) borrowed_bytes: AtomicU64,
     /// Notified when the host begins to stop, so that waiting get requests return.
     pub stop: Notify,
@@ -124,8 +124,8 @@ pub struct ManagerState {
     number: u64,
     queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
     owners: AtomicU64,
-    /// The exclusive lock of each state namespace. A unit of work takes it after three state
-    /// conflicts, so that its next attempt cannot conflict.
+    /// A lock for each namespace of handlers' key-value state. A unit of work that has had three
+    /// write conflicts takes the lock exclusively, so that its next attempt cannot conflict.
     alone: Mutex<HashMap<String, Arc<tokio::sync::RwLock<()>>>>,
     /// The tracer, if tracing is enabled.
     pub(crate) tracer: Option<Tracer>,
@@ -133,8 +133,9 @@ pub struct ManagerState {
     pub(crate) probe: Option<Arc<dyn Probe>>,
 }
 
-/// Returns whether a change in a queue's message counts can affect its trigger or timers. Messages
-/// that become ready are not considered here.
+/// Returns whether `delta` changes the number of messages that are leased, delayed, parked or
+/// otherwise waiting. Such a change can affect the queue's trigger or timers. The caller handles
+/// changes in ready messages separately.
 fn moves_time(delta: &Counts) -> bool {
     // Destructured so that a new field cannot be forgotten here.
     let Counts {
@@ -156,8 +157,8 @@ fn moves_time(delta: &Counts) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Running,
-    /// The store is being handed over to another host. Tasks end as in `Draining`, but clients are
-    /// still served.
+    /// The store is being handed over to another host. No new tasks start, and running tasks end
+    /// after their current unit of work. Clients are still served.
     HandingOver,
     /// The host is stopping. No new tasks start, and running tasks end after their current unit of
     /// work.
@@ -306,7 +307,8 @@ impl ManagerState {
         ApiError::misspelled_queue(queue, meant)
     }
 
-    /// Adds a queue to the dirty list, unless it is already listed, and wakes the scheduler.
+    /// Adds a queue to the scheduler's list of changed queues, unless it is already listed, and
+    /// wakes the scheduler.
     pub fn mark(&self, queue_state: &Arc<QueueState>) {
         queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
     }
@@ -420,22 +422,24 @@ impl ManagerState {
         }
     }
 
-    /// Records that messages were settled outside a task. This may lift the limit of one message
-    /// per unit of work that their failure imposed.
+    /// Records that messages were settled by something other than a task. After a batch fails, its
+    /// queue is processed one message at a time until the batch's messages are settled, so this
+    /// call may end that restriction.
     pub fn settled(&self, queue: &QueueName, messages: impl IntoIterator<Item = Sequence>) {
         if let Some(queue_state) = self.queue_state(queue) {
             queue_state.settled(messages);
         }
     }
 
-    /// Returns the exclusive lock of a state namespace, creating it if needed. A unit of work that
-    /// keeps conflicting takes the write lock before its first read. Other units take the read lock
-    /// while they commit.
+    /// Returns the lock for a namespace of handlers' key-value state, creating it if needed. A unit
+    /// of work that keeps conflicting takes the write lock before its first read. Other units take
+    /// the read lock while they commit.
     pub fn alone(&self, namespace: &str) -> Arc<tokio::sync::RwLock<()>> {
         Arc::clone(self.alone.lock().entry(namespace.to_owned()).or_default())
     }
 
-    /// Returns the exclusive lock of a state namespace, if the lock was ever needed.
+    /// Returns the lock for a namespace of handlers' key-value state, or `None` if repeated
+    /// conflicts have never made the lock necessary.
     #[must_use]
     pub fn existing_exclusive_lock(&self, namespace: &str) -> Option<Arc<tokio::sync::RwLock<()>>> {
         self.alone.lock().get(namespace).cloned()
@@ -453,7 +457,8 @@ impl ManagerState {
         self.tracer.as_ref().map_or(0, time)
     }
 
-    /// Returns the current steady time (see [`crate::contract::time`]).
+    /// Returns the host's current monotonic time, which is unaffected by jumps of the wall clock
+    /// (see [`crate::contract::time`]).
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.time.at(self.clock.ran())
@@ -465,7 +470,7 @@ impl ManagerState {
         self.to_wall(self.now())
     }
 
-    /// Converts a value's timestamps from steady time to wall-clock time.
+    /// Converts a value's timestamps from the host's monotonic time to wall-clock time.
     pub(crate) fn to_wall<T: ToWall>(&self, mut value: T) -> T {
         self.shift_to_wall(&mut value);
         value

@@ -10,7 +10,8 @@ use oncue_store::{Store, StoreError};
 use super::ManagerState;
 use crate::contract::channel::DEFAULT_NAME;
 
-/// The state namespace of the stored name. It is not a valid plugin name.
+/// The key-value namespace in which the queue manager's name is stored. No plugin can have this
+/// name, so it cannot collide with a handler's state.
 const NAMESPACE: &str = "oncue/manager";
 const KEY: &str = "name";
 

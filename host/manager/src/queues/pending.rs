@@ -7,10 +7,11 @@ use oncue_store::Commit;
 
 use crate::observe::traces::Span;
 
-/// An owner id and the messages claimed under that id.
+/// A set of messages that are claimed in the store, with the id of the owner that claimed them.
 pub(crate) type HeldBy = (OwnerId, Vec<(QueueName, Sequence)>);
 
-/// An unfinished commit that the scheduler waits for, either its own or that of a lost task.
+/// A commit whose result the scheduler is waiting for. The scheduler either submitted the commit
+/// itself, or took it over from a task that disappeared.
 #[derive(Debug)]
 pub struct Pending {
     pub(crate) commit: Commit,

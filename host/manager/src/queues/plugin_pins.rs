@@ -55,8 +55,8 @@ impl PluginPins {
         rows.collect()
     }
 
-    /// Records that the rows of [`Self::unsaved`] are durable. The plugins directory is the only
-    /// writer, so nothing has changed in between.
+    /// Records that the changes returned by [`Self::unsaved`] are now durable. No other change can
+    /// have happened since that call, because the plugin loader is the only writer.
     pub(crate) fn mark_saved(&self) {
         let mut pins = self.0.lock();
         for (plugin, pin) in std::mem::take(&mut pins.unsaved) {

@@ -20,8 +20,8 @@ pub(crate) struct Route {
     pub(crate) queue: Arc<QueueState>,
     /// The attributes whose defaults and limits apply to the put.
     pub(crate) attributes: Guard<Arc<QueueAttributes>>,
-    /// The final destination, if the put did not name `queue` directly. It is boxed because this is
-    /// rare.
+    /// The queue that the put was addressed to, if that differs from the local queue which stores
+    /// the message. It is boxed because most puts do not need it.
     to: Option<Box<QueueName>>,
 }
 
@@ -104,8 +104,8 @@ impl ManagerState {
         }
     }
 
-    /// Routes a put to a queue that has a home. The local definition's defaults apply even if the
-    /// home is remote, and so does `put = false`.
+    /// Routes a put to a queue whose `home` attribute names the manager that stores it. Even if
+    /// that manager is remote, the local definition supplies the defaults and can disable puts.
     #[cold]
     fn route_home(&self, own: Route) -> Result<Route, Box<ApiError>> {
         let home = own.attributes.home_elsewhere(&self.name);

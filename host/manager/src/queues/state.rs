@@ -31,12 +31,13 @@ pub struct QueueState {
     pub last_input_closed: AtomicU64,
     /// Notified when messages become ready.
     pub arrivals: Notify,
-    /// Limits units of work to one message after a multi-message unit fails, until all messages of
-    /// that unit are settled.
+    /// Isolates a poison message after a batch fails. Each unit of work is limited to one message
+    /// until all messages of the failed batch are settled.
     unit_limit: Mutex<UnitLimit>,
     /// Whether `unit_limit` is in effect, cached so that it can be read without locking.
     limited: AtomicBool,
-    /// The number of consecutive state conflicts in this queue's trigger-style units of work.
+    /// How many units of work in a row have conflicted on key-value state. Only handlers that get
+    /// their own messages (trigger style) use this counter.
     pub conflicts: AtomicU32,
     /// The number of clear operations in progress.
     pub(crate) clears: AtomicU16,
@@ -66,8 +67,8 @@ pub(super) struct HotCounters {
     pub(super) removals: AtomicU64,
     /// The number of messages that applications and handlers have put.
     puts: AtomicU64,
-    /// The time of the oldest urgent change that the scheduler has not collected, in milliseconds
-    /// since the epoch, or 0 if there is none.
+    /// The time of the oldest unprocessed change to the queue that woke the scheduler, in
+    /// milliseconds since the epoch. It is 0 if there is no such change.
     pub(super) marked: AtomicU64,
     /// The same instant as `marked`, in microseconds of the monotonic clock.
     pub(super) marked_micros: AtomicU64,
@@ -123,7 +124,7 @@ impl QueueState {
         &self.moving.wakeups
     }
 
-    /// Wakes the waiting tasks that may start on messages whose put is not yet durable.
+    /// Wakes the idle tasks that are allowed to take a message before its put is durable.
     pub(crate) fn wake_for_uncommitted(&self) {
         if self.wakeups().has_uncommitted_waits() {
             self.arrivals.notify_waiters();
@@ -156,7 +157,8 @@ impl QueueState {
         self.gone.load(Ordering::SeqCst)
     }
 
-    /// Returns and clears the time of the change that [`QueueState::take_delta`] just collected.
+    /// Returns and clears the time at which a change to this queue woke the scheduler. Call this
+    /// after [`QueueState::take_delta`] has collected the change.
     pub(crate) fn take_marked(&self) -> Option<Moment> {
         let micros = self.moving.marked_micros.load(Ordering::Relaxed);
         let marked = self.moving.marked.swap(0, Ordering::Relaxed);

@@ -11,8 +11,8 @@ use crate::contract::hosts::{HostsView, hosts_view};
 
 pub(crate) struct OwnerTerm {
     member: Arc<Member>,
-    /// Whether this host's term as the store's owner has ended. `member` cannot answer this,
-    /// because it outlives this manager and may own the store again in a later term.
+    /// Whether this queue manager has stopped being the store's owner for good. The flag is needed
+    /// because the host may later regain ownership, but it then starts a new queue manager.
     is_over: AtomicBool,
 }
 
@@ -46,9 +46,9 @@ impl ManagerState {
         }
     }
 
-    /// Returns whether this host's lease has expired, so that another host may own the store. This
-    /// reads the clock, because a process that was frozen resumes before the store notices the
-    /// expiry.
+    /// Returns whether this host's lease on the shared store has expired, so that another host may
+    /// now own the store. This checks the clock directly. After the process has been paused, the
+    /// store's own status can briefly be out of date.
     #[inline]
     pub(crate) fn is_lease_lapsed(&self) -> bool {
         self.tenure.as_ref().is_some_and(OwnerTerm::is_lapsed)

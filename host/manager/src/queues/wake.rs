@@ -10,11 +10,12 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use super::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 
-/// The queue is not on the dirty list.
+/// The queue is not on the scheduler's list of changed queues.
 const CLEAN: u8 = 0;
-/// The queue is on the dirty list, and can wait for the scheduler's next iteration.
+/// The queue is on the scheduler's list of changed queues, but the scheduler has not been woken for
+/// it.
 const LISTED: u8 = 1;
-/// The queue is on the dirty list, and the scheduler has been woken.
+/// The queue is on the scheduler's list of changed queues, and the scheduler has been woken.
 const URGENT: u8 = 2;
 
 /// The interface through which one queue notifies the scheduler.
@@ -22,12 +23,13 @@ pub(crate) trait WakeTarget {
     /// Records the current time, from which the next task's start latency is measured. Called
     /// before the scheduler is woken.
     fn note_time(&self);
-    /// Adds the queue to the dirty list, and wakes the scheduler if `wake` is true.
+    /// Adds the queue to the scheduler's list of changed queues, and wakes the scheduler if `wake`
+    /// is true.
     fn list(&self, wake: bool);
-    /// Wakes the scheduler for a queue that is already on the dirty list.
+    /// Wakes the scheduler for a queue that is already on its list of changed queues.
     fn wake(&self);
-    /// Returns whether every running task will soon poll its queue, so that no task occupies a
-    /// thread for long.
+    /// Returns whether every running task is about to check its queue for another message. If so,
+    /// no slow handler is occupying a thread.
     fn are_all_polling(&self) -> bool;
 }
 
@@ -38,7 +40,8 @@ pub(crate) struct CountChange {
     pub(crate) ready: i64,
     /// Whether any message became ready.
     pub(crate) arrived: bool,
-    /// Whether a delay, lease or hold began or ended, so that the scheduler must update its timers.
+    /// Whether a message started or stopped waiting, for example on a delay or a lease. If so, the
+    /// scheduler must update its timers.
     pub(crate) moves_time: bool,
 }
 
@@ -60,7 +63,8 @@ pub(crate) struct Wakeups {
     uncommitted_waits: AtomicU32,
     /// The number of tasks that will soon poll the queue again.
     polling: AtomicU32,
-    /// Whether new messages were left for polling tasks to take, instead of waking the scheduler.
+    /// Whether new messages arrived without the scheduler being woken, because running tasks were
+    /// expected to fetch them soon.
     left: AtomicBool,
 }
 
@@ -97,9 +101,9 @@ impl Wakeups {
         }
     }
 
-    /// Adds the queue to the dirty list. Wakes the scheduler unless a running task will handle the
-    /// change or the change cannot start a task. If a message arrived, the caller must wake the
-    /// waiting tasks.
+    /// Reports a change of the queue to the scheduler. The scheduler is not woken if a running task
+    /// will pick up the new message, or if the change cannot start a task. If a message arrived,
+    /// the caller must also wake the tasks that are waiting on the queue.
     pub(crate) fn changed(&self, change: CountChange, target: &impl WakeTarget) {
         if change.ready != 0 {
             self.ready.fetch_add(change.ready, SeqCst);
@@ -122,8 +126,8 @@ impl Wakeups {
         }
     }
 
-    /// Adds the queue to the dirty list unless it is already listed, and wakes the scheduler if
-    /// `wake` is true.
+    /// Adds the queue to the scheduler's list of changed queues unless it is already listed. Wakes
+    /// the scheduler if `wake` is true.
     pub(crate) fn mark(&self, wake: bool, target: &impl WakeTarget) {
         if wake {
             target.note_time();
@@ -137,9 +141,11 @@ impl Wakeups {
         }
     }
 
-    /// Tries to let running tasks that will soon poll the queue pick up new messages, so that the
-    /// scheduler need not be woken. Returns false if there is no such task, if a task is waiting
-    /// for a single message, or if slow tasks may occupy the threads.
+    /// Tries to avoid waking the scheduler, by leaving new messages to running tasks that are about
+    /// to check the queue.
+    ///
+    /// Returns false if no task is about to check the queue. Also returns false if a task is idle
+    /// on this queue, or if slow handlers may be occupying the threads.
     fn is_left_to_tasks(&self, target: &impl WakeTarget) -> bool {
         !self.idle_wait.load(SeqCst)
             && self.polling.load(SeqCst) > 0
@@ -147,9 +153,12 @@ impl Wakeups {
             && self.leave(|polling| polling > 0)
     }
 
-    /// Flags that messages were left to polling tasks, then rechecks that enough tasks are polling.
-    /// Each task either sees the flag or is seen to have stopped polling. If this returns false,
-    /// the caller must wake the scheduler.
+    /// Hands responsibility for new messages to the tasks that are about to check the queue.
+    /// Returns false if there are too few such tasks, in which case the caller must wake the
+    /// scheduler.
+    ///
+    /// The flag is set before the tasks are counted. A task that stops concurrently therefore
+    /// either sees the flag or is not counted.
     pub(crate) fn leave(&self, suffice: impl Fn(u32) -> bool) -> bool {
         self.left.store(true, SeqCst);
         suffice(self.polling.load(SeqCst)) || !self.take_left()
@@ -173,8 +182,9 @@ impl Wakeups {
         self.dirty.load(SeqCst) == CLEAN
     }
 
-    /// Sets whether new messages wake the scheduler. Returns true if the scheduler must run again,
-    /// because messages may have arrived under the old setting.
+    /// Sets whether new messages on this queue wake the scheduler. Returns true if wake-ups were
+    /// just enabled and the queue has already changed. The scheduler must then run again, because
+    /// that change did not wake it.
     #[must_use]
     pub(crate) fn set_wakes_loop(&self, wakes: bool) -> bool {
         if self.wakes_loop.load(Relaxed) == wakes {
@@ -195,8 +205,8 @@ impl Wakeups {
         self.polling.fetch_add(1, SeqCst);
     }
 
-    /// Unregisters a polling task. Returns true if messages were left to polling tasks, in which
-    /// case the caller must wake the scheduler.
+    /// Records that a task is no longer about to check the queue. Returns true if the task was
+    /// expected to fetch new messages, in which case the caller must wake the scheduler.
     #[must_use]
     pub(crate) fn stop_polling(&self) -> bool {
         self.polling.fetch_sub(1, SeqCst);
@@ -207,8 +217,9 @@ impl Wakeups {
         self.left.load(SeqCst)
     }
 
-    /// Clears and returns the flag that messages were left to polling tasks. If it was set, the
-    /// caller must poll the queue or wake the scheduler.
+    /// Returns whether new messages are waiting for running tasks to fetch them, and clears that
+    /// flag. The scheduler was not woken for such messages, so on `true` the caller must fetch them
+    /// or wake the scheduler.
     #[must_use]
     pub(crate) fn take_left(&self) -> bool {
         self.left.swap(false, SeqCst)

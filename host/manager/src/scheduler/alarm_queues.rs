@@ -22,7 +22,8 @@ use crate::contract::put;
 use crate::contract::status::AlarmView;
 use crate::queues::{ManagerState, QueueState};
 
-/// The `put-by` value of alarm messages. It is not a valid token name.
+/// The producer name in the `put-by` header of alarm messages. No access token can have this name,
+/// so clients cannot forge it.
 const PUT_BY: &str = "oncue.alarm";
 
 /// The message property that holds the number of alarm messages that were dropped before this
@@ -43,7 +44,8 @@ const DELIVERY_GRACE: Millis = 30_000;
 #[derive(Default)]
 pub(crate) struct AlarmQueues {
     pub(super) by_name: BTreeMap<QueueName, Receiver>,
-    /// The time of the last alarm notice, if one was sent since the last checkpoint.
+    /// The time at which an alarm notification was last sent, or `None` if none was sent since the
+    /// scheduler's last checkpoint.
     pub(super) last_sent: Option<Timestamp>,
 }
 
@@ -51,10 +53,12 @@ pub(crate) struct AlarmQueues {
 pub(crate) struct Receiver {
     queue: Arc<QueueState>,
     outbox: Outbox,
-    /// The commit in progress, with its notices and the number of dropped notices that it reports.
+    /// The commit in progress, with the alarm notifications that it puts and the number of dropped
+    /// notifications that it reports.
     under_way: Option<(Commit, Vec<Notice>, u64)>,
     not_before: Timestamp,
-    /// The time since which notices have been waiting or dropped without a successful put.
+    /// The time at which delivery of alarm notifications to this queue stalled. A successful put
+    /// resets it.
     blocked_since: Option<Timestamp>,
     /// Whether `alarms-undelivered` is raised.
     pub(super) is_reported: bool,
@@ -118,7 +122,8 @@ impl AlarmQueues {
         }
     }
 
-    /// Returns the notice of an alarm, or `None` if the alarm must not be sent.
+    /// Builds the notification message for an alarm. Returns `None` if putting the message could
+    /// itself raise or clear the alarm, which would cause a loop.
     fn notice(
         &self,
         catalog: &Catalog,
@@ -157,7 +162,8 @@ impl AlarmQueues {
     }
 }
 
-/// Returns whether a message to `receiver` could raise or clear the alarm directly.
+/// Returns whether putting a message on the queue `receiver` could directly raise or clear this
+/// alarm.
 fn could_cause(catalog: &Catalog, receiver: &QueueName, alarm: &AlarmView) -> bool {
     let attributes = catalog.queues.get(receiver).map(|entry| &entry.attributes);
     if let Some(queue) = &alarm.queue {

@@ -53,8 +53,8 @@ struct Listed {
     detail: String,
 }
 
-/// The active alarms. Queue alarms may be omitted when the list is full, because each queue also
-/// tracks its own alarms. For other subjects this list is the only record.
+/// The list of active alarms. When the list is full, further alarms about queues are left out,
+/// because each queue also tracks its own alarms. Alarms about anything else are tracked only here.
 #[derive(Default)]
 pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,

@@ -38,8 +38,8 @@ pub(crate) struct Catalog {
     pub(super) plugins_awaited: bool,
     /// Whether the host was just upgraded from version 0.1.0.
     pub(super) is_upgraded: bool,
-    /// The queues that may not start tasks or write rows until the current command's write
-    /// completes.
+    /// The queues that an operator's command is currently changing. Until the change is durable,
+    /// these queues start no tasks and their stored records are not otherwise updated.
     pub(super) frozen: BTreeSet<QueueName>,
 }
 
@@ -75,7 +75,8 @@ impl Catalog {
         entry.ok_or_else(|| self.shared.unknown_queue(name))
     }
 
-    /// Returns the inputs of the trigger rule for a queue.
+    /// Returns the facts about a queue, its process and the host that decide whether the queue's
+    /// trigger fires.
     pub(super) fn facts<'a>(&self, entry: &'a QueueEntry) -> Facts<'a> {
         entry.facts(&self.host, &self.processes)
     }
@@ -119,9 +120,11 @@ impl Catalog {
         plugins.find(|plugin| plugin.name.as_str() == process.as_str())
     }
 
-    /// Returns the plugin that provides a process's component. A plugin with the process's name is
-    /// preferred, followed by a plugin that uses the component's file. If several plugins share
-    /// that file, the plugin named after the file is chosen.
+    /// Returns the plugin that provides a process's WebAssembly component.
+    ///
+    /// A plugin with the same name as the process is preferred. Otherwise the plugin is found by
+    /// the component's file name. If several plugins use that file, the plugin named after the file
+    /// wins.
     pub(super) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {
         if let Some(own) = self.plugin_named(process) {
             return Some(own);
@@ -228,7 +231,8 @@ pub(crate) fn find_cycle(
     None
 }
 
-/// Returns a manifest's patch for a queue, bound to the manifest's process.
+/// Returns a queue's attributes from a plugin manifest, with the `process` attribute defaulting to
+/// the plugin's process.
 pub(super) fn bound(patch: &QueuePatch, process: &ProcessName) -> QueuePatch {
     let binding = Raw::Table(vec![("process".to_owned(), Raw::Text(process.to_string()))]);
     let mut binding = QueuePatch::parse(&binding).expect("a process name is a valid binding");

@@ -38,9 +38,9 @@ pub(super) const CHANNEL_ROW: &str = "channel/";
 /// restart of the receiver.
 const RETRY_GRACE: Millis = 60_000;
 
-/// How long the alarm about dead letters at the receiver stays active after the latest dead letter,
-/// in milliseconds. The alarm needs a timeout because the sender never learns that they were
-/// redriven.
+/// How long an alarm stays active after the receiving manager has dead-lettered one of a channel's
+/// messages, in milliseconds. The alarm clears by timeout, because the sender is not notified when
+/// the dead letters are redriven.
 const DEAD_LETTER_NOTICE: Millis = 3_600_000;
 
 const NO_CHANNEL: ChannelFacts = ChannelFacts {
@@ -49,8 +49,9 @@ const NO_CHANNEL: ChannelFacts = ChannelFacts {
     is_owed: false,
 };
 
-/// Lets a channel keep sending while the disk is full. A full disk rejects only puts, and sending
-/// may be the only way to free space.
+/// Adjusts the inputs of a transmission queue's trigger, so that a full disk does not stop the
+/// channel. A full disk rejects only new puts, and sending messages may be the only way to free
+/// space.
 fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'a> {
     facts.store_stopped &= stopped != Some(StopReason::Full);
     facts
@@ -138,8 +139,8 @@ impl ChannelTable {
         Some((verdict, trace))
     }
 
-    /// Updates the transmission queue's trigger state after a channel's task has ended (trigger
-    /// step 68).
+    /// Records that a channel's sending task has ended, so that the transmission queue's trigger
+    /// can fire again.
     pub(super) fn task_ended(
         &self,
         cx: &mut Context,
@@ -284,8 +285,8 @@ impl ChannelTable {
         Some(channel::explain(&facts, &of_channel, state, now))
     }
 
-    /// Returns a validation error if the definition would change the usage of a transmission queue
-    /// that a channel uses.
+    /// Returns a validation error if `wanted` would turn a channel's transmission queue into an
+    /// ordinary queue.
     pub(super) fn usage_fault(&self, queue: &QueueName, wanted: &QueueDefinition) -> Option<Fault> {
         let name = &self.by_queue.get(queue)?.name;
         let message = format!("must stay \"transmission\" while channel \"{name}\" uses the queue");

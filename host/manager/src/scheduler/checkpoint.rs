@@ -32,9 +32,11 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Reads the previous run's checkpoint. If there is no checkpoint, the in-flight file's
-    /// modification time serves as a lower bound for the current time. Without this bound, stored
-    /// due times would appear decades away on a host that starts with an unset clock.
+    /// Reads the checkpoint that the previous run saved.
+    ///
+    /// If there is none, the modification time of the file `in_flight` is used as the earliest
+    /// possible current time. Otherwise a host that boots with its clock unset would see stored
+    /// deadlines as decades away.
     pub(crate) fn of(recovered: &Recovered, in_flight: Option<&Path>) -> Result<Self, ApiError> {
         match find(recovered, RecordKind::Host, ROW) {
             Some(bytes) => read(RecordKind::Host, ROW, bytes),

@@ -22,7 +22,7 @@ impl Commits {
         Self { shared, pending }
     }
 
-    /// Submits a unit that only changes records.
+    /// Submits a commit that changes only metadata records, such as definitions, and no messages.
     pub(super) fn write(&mut self, records: Vec<RecordChange>) {
         let unit = Unit {
             records,

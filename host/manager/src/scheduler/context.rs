@@ -26,7 +26,8 @@ pub(crate) struct Context {
     pub(crate) ready: Fairness,
     pub(crate) alarms: Alarms,
     pub(crate) commits: Commits,
-    /// The value of [`crate::Clock::ran`] at the start of this iteration.
+    /// The monotonic clock's reading ([`crate::Clock::ran`]) at the start of this iteration of the
+    /// scheduler loop.
     pub(crate) ran: Millis,
 }
 
@@ -58,8 +59,8 @@ impl Context {
         self.report_alarms(queue, change, now);
     }
 
-    /// Raises an alarm with the given detail, or clears it for `None`. The list itself records
-    /// whether the alarm is raised.
+    /// Raises an alarm with the description in `raised`, or clears the alarm if that is `None`. The
+    /// caller does not need to track whether the alarm is already active.
     pub(super) fn set_alarm(
         &mut self,
         subject: Subject,
@@ -100,8 +101,8 @@ impl Context {
         }
     }
 
-    /// Persists a change of a queue's trigger control. The store commits in order, so the change is
-    /// durable before any commit of a task that it causes to start.
+    /// Saves whether a queue's trigger is on or off, if that has changed. The store commits in
+    /// order, so the change is durable before any work of a task that starts as a result.
     pub(super) fn write_control(&mut self, queue: &QueueName) {
         if !self.catalog.frozen.contains(queue)
             && let Some(entry) = self.catalog.queues.get_mut(queue)
@@ -112,8 +113,8 @@ impl Context {
         }
     }
 
-    /// Clears the hold reasons of all queues bound to a process, and schedules their triggers for
-    /// evaluation.
+    /// Makes the scheduler reevaluate every queue of a process, forgetting the reasons why those
+    /// queues could not start a task.
     pub(super) fn clear_holds_of(&mut self, process: &ProcessName) {
         self.clear_holds_where(|bound| bound == process);
     }

@@ -23,8 +23,8 @@ const PAGE: usize = 32;
 /// The maximum number of bytes that dead-letter scans read per sweep.
 const SWEEP_BYTES: u64 = 4 << 20;
 
-/// The minimum and maximum that one message counts towards [`SWEEP_BYTES`]. Large bodies are not
-/// read.
+/// The minimum and maximum number of bytes that one scanned message is charged against the budget
+/// [`SWEEP_BYTES`]. There is a maximum because large bodies are not read.
 const MESSAGE_BYTES: (u64, u64) = (4 << 10, 1 << 20);
 
 /// The delay before a scan that missed messages or failed is repeated.
@@ -33,11 +33,11 @@ const RESCAN_DELAY: Millis = 60_000;
 /// Numbers of dead letters by the queue that they came from.
 type Origins = BTreeMap<QueueName, u64>;
 
-/// The depth and removal count of a queue that holds dead letters. Its contents cannot change while
-/// both stay the same.
+/// A queue's depth and its number of commits that removed messages. If both are unchanged, the
+/// queue still holds the same dead letters.
 type Version = (u64, u64);
 
-/// Counts dead letters by their origin, and raises an alarm for each origin.
+/// Counts dead letters by the queue that they came from, and raises an alarm for each such queue.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
@@ -73,8 +73,8 @@ fn add(origins: &mut Origins, origin: &QueueName, count: u64) {
     }
 }
 
-/// Raises each count in `origins` to at least that in `other`. New queues are added only while
-/// `origins` has fewer than [`MAX_LISTED`] entries.
+/// Merges the dead-letter counts in `other` into `origins`, keeping the larger count for each
+/// source queue. New queues are added only while `origins` has fewer than [`MAX_LISTED`] entries.
 fn merge(origins: &mut Origins, other: &Origins) {
     for (origin, count) in other {
         let known = origins.get(origin).copied().unwrap_or(0);

@@ -36,8 +36,9 @@ struct Plan {
 }
 
 impl Manager {
-    /// Computes the changes that a set of definitions would make, and stages them for writing if
-    /// they equal the changes that the caller approved (`agreed`).
+    /// Computes the changes that a set of definitions would make. If `agreed` is `None`, this is a
+    /// dry run. Otherwise the changes are written, provided that they equal the list in `agreed`
+    /// that the caller approved.
     pub(super) fn apply(
         &mut self,
         set: DefinitionSet,
@@ -171,8 +172,8 @@ fn check_plan(
     Err(ApiError::with_faults(Code::InvalidDefinition, what, faults))
 }
 
-/// Returns a definition that consists of the manifest's attributes overridden by exactly the
-/// operator's attributes in `layer`.
+/// Returns a definition in which `layer` replaces all attributes that an operator has set. The
+/// attributes from the plugin's manifest are kept as defaults.
 fn with_layer<P: Patch>(
     known: Option<&Layered<P>>,
     of_manifest: impl FnOnce() -> Layered<P>,

@@ -28,9 +28,9 @@ const DUE_UNITS: usize = 16;
 
 /// Processes messages whose delivery delay, lease or time to live has expired.
 pub(crate) struct DueMessages {
-    /// The grace period after an outage in which consumers could not settle messages. Due messages
-    /// are not processed during the grace period, because a late acknowledgement would fail for a
-    /// message that the scheduler has claimed.
+    /// How long expiry processing is suspended after an outage, in milliseconds. Consumers could
+    /// not acknowledge messages during the outage, and their late acknowledgements would fail if
+    /// the scheduler revoked the leases first.
     grace: Millis,
     is_grace_owed: bool,
     grace_until: Option<Timestamp>,

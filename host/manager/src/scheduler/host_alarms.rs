@@ -21,11 +21,12 @@ pub(crate) struct HostAlarms {
     onsets: BTreeMap<Alarm, Timestamp>,
 }
 
-/// The time that a follower has to restart and catch up without an alarm, in lease periods.
+/// How long a standby host may take to restart and catch up before an alarm is raised, in multiples
+/// of the ownership lease's duration.
 const RESTART_LEASES: u64 = 6;
 
-/// The time until the roster is accurate again after a host or the database returns, in lease
-/// periods.
+/// How long the shared list of hosts can be out of date after a host or the database comes back, in
+/// multiples of the ownership lease's duration.
 const ROSTER_LEASES: u64 = 2;
 
 /// How long the failover alarm stays active, in milliseconds.
@@ -95,7 +96,8 @@ impl HostAlarms {
     }
 }
 
-/// Returns how long a condition must persist before its alarm is raised, in lease periods.
+/// Returns how long a problem must persist before its alarm is raised, in multiples of the
+/// ownership lease's duration.
 fn leases_before_alarm(condition: Condition) -> u64 {
     match condition {
         Condition::HostUnfit | Condition::DatabaseBloat => 2,

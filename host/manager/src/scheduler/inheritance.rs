@@ -16,15 +16,16 @@ use crate::contract::time::TimeNote;
 use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
 
-/// The maximum number of in-flight entries in a heartbeat or on the host roster. Any further
-/// entries are processed when their host next owns the store.
+/// The maximum number of in-flight messages that a host publishes to the other hosts for crash
+/// recovery. Any further messages are recovered when that host next owns the store.
 const MAX_MARKS: usize = 512;
 
-/// The key of the roster note that lists a restarted host's in-flight messages.
+/// The key under which a restarted host publishes the messages that it was handling when it
+/// crashed.
 const NOTE: &str = "in-hand";
 
-/// The lifetime of the roster note that lists in-flight messages. If the store's owner survives
-/// this long, the listed messages have not crashed it.
+/// How long a restarted host publishes the messages that it was handling when it crashed. If the
+/// store's current owner runs this long without crashing, those messages are evidently harmless.
 const NOTE_TIME: Duration = Duration::from_secs(600);
 
 /// The state that the store's owner includes in its heartbeats, for the host that takes over. Other
@@ -32,7 +33,7 @@ const NOTE_TIME: Duration = Duration::from_secs(600);
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Inheritance {
-    /// The nonce of the process that wrote this state.
+    /// The random id of the host process that wrote this state.
     nonce: u64,
     /// The owner's clock state, which is more recent than the checkpoint's.
     pub(crate) time: TimeNote,
@@ -49,8 +50,9 @@ pub fn publish(member: &Member, marks: Vec<Mark>) {
     }
 }
 
-/// Truncates the entries to [`MAX_MARKS`]. Suspects are kept first, because a failed attempt is
-/// counted only if there is exactly one suspect.
+/// Truncates the list of in-flight messages to [`MAX_MARKS`]. Messages that an earlier crash also
+/// interrupted are kept first, because recovery needs all of them to tell which one caused the
+/// crash.
 fn bounded(mut marks: Vec<Mark>) -> Vec<Mark> {
     marks.sort_by_key(|mark| Reverse(mark.interrupted));
     marks.truncate(MAX_MARKS);
@@ -58,8 +60,9 @@ fn bounded(mut marks: Vec<Mark>) -> Vec<Mark> {
 }
 
 impl Inheritance {
-    /// Returns the state from the previous owner's last heartbeat, plus the in-flight entries that
-    /// restarted hosts have published.
+    /// Returns the recovery state for a host that is taking over the shared store. It combines the
+    /// previous owner's last heartbeat with the in-flight messages that restarted hosts have
+    /// published.
     pub(crate) fn of(member: &Member) -> Self {
         let mut found: Self = serde_json::from_slice(&member.inherited()).unwrap_or_default();
         let (own, roster) = (member.report(), member.roster().unwrap_or_default());
@@ -74,8 +77,9 @@ impl Inheritance {
         found
     }
 
-    /// Makes each heartbeat carry this manager's state. Call this after the previous owner's state
-    /// has been committed.
+    /// Includes this manager's clock state and in-flight messages in every heartbeat, for the host
+    /// that takes over next. This overwrites the previous owner's state, so call it only after that
+    /// state has been committed.
     pub(crate) fn pass_on(shared: &Arc<ManagerState>) {
         let Some(member) = shared.member() else {
             return;
@@ -96,8 +100,8 @@ impl Inheritance {
     }
 }
 
-/// Returns whether the process that lost the lease still sends heartbeats, which means that no
-/// message crashed it.
+/// Returns whether the previous owner of the store is still sending heartbeats. If so, it did not
+/// crash, and its in-flight messages are not under suspicion.
 fn has_survived(nonce: u64, roster: &Roster, member: &Member) -> bool {
     let now = member.database_now().unwrap_or(roster.state.now);
     let is_recent = |seen| Duration::from_millis(now.since(seen)) < member.beat() * 3;

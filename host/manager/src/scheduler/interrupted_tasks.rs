@@ -29,8 +29,8 @@ const DETAIL: &str = "the host ended uncleanly while the task was running, so it
 
 type Held<'a> = BTreeSet<(MessageId, &'a QueueName)>;
 
-/// Writes a record for each task named in the in-flight entries. Call this before their messages
-/// are marked as suspects.
+/// Writes a task record for each task that a crash interrupted. Call this before recovery marks
+/// those tasks' messages as possible causes of the crash.
 pub(super) fn record_interrupted_tasks(
     cx: &mut Context,
     retention: &RecordRetention,

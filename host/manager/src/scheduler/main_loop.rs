@@ -63,7 +63,7 @@ pub struct Manager {
 }
 
 impl Drop for Manager {
-    /// Returns the resource grants of tasks that are still running to their ledgers.
+    /// Releases the capacity that is reserved for tasks which are still running.
     fn drop(&mut self) {
         while let Some((_, running)) = self.cx.tasks.running.pop_first() {
             let ledger = self.machines.ledger_mut(running.place);
@@ -206,7 +206,8 @@ impl Manager {
         }
     }
 
-    /// Handles one event. If a task has made its first get, adds the task's queue to `begun`.
+    /// Handles one scheduler event. If the event reports that a task has finished starting, adds
+    /// the task's queue to `begun`.
     fn handle(&mut self, event: Event, now: Timestamp, begun: &mut Vec<QueueName>) {
         let cx = &mut self.cx;
         match event {
@@ -249,7 +250,7 @@ impl Manager {
         self.cx.alarms.view(&self.shared)
     }
 
-    /// Returns the current steady time, which is the time base of [`Self::turn`].
+    /// Returns the host's current monotonic time. The result of [`Self::turn`] uses the same clock.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.now()
@@ -261,18 +262,20 @@ impl Manager {
         self.stats.asked
     }
 
-    /// Returns the number of queues on the dirty list. Used by tests.
+    /// Returns the number of changed queues that the scheduler has not collected yet. Used by
+    /// tests.
     #[must_use]
     pub fn dirty_len(&self) -> usize {
         self.shared.inbox.dirty_len()
     }
 
-    /// Clears the dirty list, so that tests can check that the sweep recovers lost changes.
+    /// Discards the list of changed queues, so that tests can verify that the periodic check of all
+    /// queues recovers from lost notifications.
     pub fn lose_dirty_list(&self) {
         self.shared.inbox.lose_dirty_list();
     }
 
-    /// Records whether another manager of the same store is running the trigger process for the
+    /// Records whether another manager of the same store is currently starting a task for the
     /// queue. Used by tests with two managers.
     pub fn set_elsewhere(&mut self, queue: &QueueName, running: bool) {
         if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
@@ -303,8 +306,8 @@ impl Manager {
         commits.pending.is_empty() && self.commands.is_idle() && tasks.running.is_empty()
     }
 
-    /// Checks the next slice of queues in the periodic sweep, if the slice is due. Returns true
-    /// once all queues have been checked in this round.
+    /// Advances the periodic check of all queues by one batch of queues, if a batch is due. Returns
+    /// true once every queue has been checked in this round.
     fn sweep(&mut self, now: Timestamp) -> bool {
         let Some(due) = self.sweep.due(now) else {
             return false;
@@ -407,7 +410,8 @@ impl Manager {
         !self.channels.actions.is_empty()
     }
 
-    /// Reads the clocks at the start of an iteration, and returns the steady time.
+    /// Reads the clocks at the start of an iteration of the scheduler loop, and returns the host's
+    /// monotonic time.
     pub(crate) fn read_clocks(&mut self) -> Timestamp {
         self.cx.ran = self.shared.clock.ran();
         let wall = self.shared.clock.now();

@@ -14,12 +14,13 @@ use crate::queues::event::Timer;
 /// The scheduler's bookkeeping for one queue, used mostly by `explain` and for traces.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Note {
-    /// The steps of the most recent trigger evaluation that fired.
+    /// The steps that the scheduler performed the last time that the queue's trigger fired.
     pub(crate) trace: Trace,
-    /// The time of the change that causes the next trigger evaluation.
+    /// The time of the change to the queue that its next trigger evaluation responds to. Task start
+    /// latency is measured from this time.
     pub(crate) changed: Option<Moment>,
-    /// The hold reasons since the trigger last fired, with their times. They are recorded only if
-    /// tracing is on.
+    /// The reasons why the queue could not start a task since its trigger last fired, each with a
+    /// timestamp. They are recorded only if tracing is on.
     pub(crate) held: Vec<(&'static str, u64)>,
     /// The time of the queue's next timer-driven evaluation.
     pub(crate) next_check: Option<Timestamp>,

@@ -62,8 +62,9 @@ impl Manager {
         tasks.stop_where(|task| is_outdated(catalog, task));
     }
 
-    /// Removes a deleted plugin's process, but keeps the operator's attributes and pause for a
-    /// future version. The plugin's queues remain.
+    /// Removes the process definition of a deleted plugin. If an operator has overridden attributes
+    /// or paused the process, those settings are kept in case the plugin is installed again. The
+    /// plugin's queues are not deleted.
     fn plugin_removed(
         &mut self,
         update: PluginUpdate,
@@ -185,7 +186,7 @@ fn emit_plugin_event(shared: &ManagerState, update: &PluginUpdate, now: Timestam
 }
 
 /// Returns the queues that the plugin's previous manifest listed and the new manifest omits. These
-/// queues are kept, but are no longer bound to the process.
+/// queues continue to exist, but the plugin no longer handles their messages.
 fn left_out(
     catalog: &Catalog,
     process: &ProcessName,

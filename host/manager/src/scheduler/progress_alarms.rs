@@ -19,7 +19,8 @@ pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,
 }
 
-/// The alarms that already explain why a queue completes no messages.
+/// The alarms that already explain why a queue's messages are not being processed. They take
+/// precedence over the general `no-progress` alarm.
 const EXPLANATIONS: [Alarm; 4] = [
     Alarm::OldestWaiting,
     Alarm::HeldByError,
@@ -60,7 +61,8 @@ impl Stalls {
         cx.report_alarms(queue, changes.into_iter().flatten(), now);
     }
 
-    /// Checks the stalled queues that the sweep skips because they are idle or deleted.
+    /// Updates the progress alarms of stalled queues that are now idle or deleted. The scheduler's
+    /// regular periodic check skips such queues.
     pub(super) fn check_idle(
         &mut self,
         cx: &mut Context,

@@ -10,8 +10,8 @@ use oncue_store::StoreError;
 use super::context::Context;
 use crate::contract::task_record::TaskRecord;
 
-/// The maximum interval between checks for old task records, in milliseconds. A short retention age
-/// shortens it.
+/// The maximum interval between checks for old task records, in milliseconds. Checks are more
+/// frequent if records are configured to be kept only briefly.
 const LOOK_PERIOD: Millis = 60_000;
 
 /// The delay before the next deletion while old task records remain, in milliseconds.
@@ -45,8 +45,8 @@ impl Retention {
         usize::try_from(self.bytes.min(MEMORY_MAX)).unwrap_or(usize::MAX)
     }
 
-    /// Returns the store's retention rule, which keeps records with ids from `from` upward within
-    /// the size limit.
+    /// Returns the rule by which the store deletes task records. It keeps the records whose task id
+    /// is at least `from`, as far as the size limit allows.
     pub(crate) fn keep(&self, from: u64) -> Option<KeepTasks> {
         Some(KeepTasks {
             bytes: self.bytes,
@@ -92,7 +92,8 @@ impl RecordRetention {
     }
 }
 
-/// Returns the lowest id that is young enough to keep, or `None` if no record is too old.
+/// Returns the task id below which all stored records are older than `limit`, or `None` if no
+/// record is that old.
 fn oldest_kept(cx: &Context, limit: Timestamp) -> Result<Option<u64>, StoreError> {
     let store = &cx.shared.store;
     let newest_below = |id: u64| store.tasks(Some(id), 1).map(|mut rows| rows.pop());

@@ -18,8 +18,8 @@ use crate::contract::task::ComponentVersion;
 use crate::tasks::TaskSession;
 use crate::tasks::rollout::{Rollout, RolloutState};
 
-/// The interval between routine rollout reports, in milliseconds. A restart loses the counts of at
-/// most this period.
+/// How often the statistics of a gradual rollout are saved, in milliseconds. A restart loses the
+/// statistics collected since the last save.
 const REPORT_PERIOD: Millis = 10_000;
 
 /// The rollouts in progress, at most one per plugin.
@@ -31,13 +31,14 @@ pub(crate) struct Rollouts {
 struct Entry {
     rollout: Arc<Rollout>,
     current: String,
-    /// The reason why the next version cannot receive messages, if any.
+    /// The reason why the plugin's new version cannot receive messages, if any.
     obstacle: Option<String>,
-    /// The time at which the rollout was last evaluated. Like `report_due`, it is a reading of
-    /// [`crate::Clock::ran`].
+    /// The time at which the rollout was last evaluated, on the monotonic clock
+    /// [`crate::Clock::ran`]. `report_due` uses the same clock.
     judged: Millis,
     report_due: Millis,
-    /// The number of regressions in the last report, and whether that report had a final verdict.
+    /// What the last report of this rollout said: how often the new version did worse than the old
+    /// one, and whether the rollout was decided. A change in either causes a new report.
     reported: (u64, bool),
 }
 
@@ -119,8 +120,9 @@ impl Rollouts {
         self.of(session).map(Arc::as_ptr) != session.rollout.get().map(Arc::as_ptr)
     }
 
-    /// Evaluates all rollouts and sends the reports that are due. A final verdict is resent until
-    /// it is applied.
+    /// Evaluates each gradual rollout and reports its statistics to the plugin loader when they are
+    /// due. A decision to promote or withdraw the new version is repeated in each report until it
+    /// has been carried out.
     pub(crate) fn judge(&mut self, ran: Millis) {
         for (plugin, entry) in &mut self.all {
             let mut status = entry.rollout.status.lock();

@@ -33,7 +33,7 @@ pub(super) mod runs;
 
 const RUN_ROW_PREFIX: &str = "schedule-run/";
 
-/// The `put-by` value of scheduled messages.
+/// The producer name in the `put-by` header of messages that a schedule puts.
 pub const PUT_BY: &str = "oncue.schedule";
 
 /// The message property that holds the scheduled time, in the schedule's time zone.
@@ -108,8 +108,9 @@ impl Schedules {
         }
     }
 
-    /// Updates a queue's schedule after the queue was defined or deleted. Returns true if the
-    /// schedule's times are unchanged, so that it continues from its position.
+    /// Updates a queue's schedule after the queue was defined or deleted. Returns true if the cron
+    /// expression and time zone are unchanged. The schedule then continues from its last run
+    /// instead of starting afresh.
     pub(crate) fn define(
         &mut self,
         queue: &QueueName,
@@ -129,7 +130,7 @@ impl Schedules {
         goes_on
     }
 
-    /// Registers a schedule that continues from a known position.
+    /// Registers a schedule that continues after the last run recorded in `position`.
     pub(crate) fn restore(
         &mut self,
         queue: &QueueName,
@@ -365,7 +366,8 @@ impl Schedules {
         oncue_core::schedule::on_clocks_of(zone, next)
     }
 
-    /// Resumes a queue's schedule at its stored position, or at the present time without one.
+    /// Resumes a queue's schedule after the last run recorded in `last`. If no run is recorded, the
+    /// schedule starts at the current time.
     pub(super) fn recover(&mut self, catalog: &Catalog, queue: &QueueName, last: Option<Position>) {
         let entry = catalog.queues.get(queue);
         if let Some(schedule) = entry.and_then(|entry| entry.attributes.schedule.as_deref()) {
@@ -406,8 +408,8 @@ enum ScheduleAction {
     Skip(Timestamp),
     /// The put is not possible now, for the given reason.
     Refused(String),
-    /// Commits the put and the schedule's new position. The put is `None` if the queue's home is
-    /// elsewhere or the previous run is unfinished.
+    /// Commits the scheduled put and records the run as done. There is no put if another manager
+    /// stores the queue, or if the previous run's message is still unprocessed.
     Put(Option<Box<Put>>, Position),
 }
 
@@ -470,7 +472,7 @@ pub(super) fn last_run_row(queue: &QueueName, message: Option<MessageId>) -> Rec
     }
 }
 
-/// Returns the stored position of each schedule.
+/// Returns the stored progress of each queue's schedule, which includes the time of its last run.
 pub(crate) fn positions(recovered: &Recovered) -> BTreeMap<QueueName, Position> {
     read_rows(recovered, ROW_PREFIX)
 }

@@ -18,10 +18,12 @@ pub(crate) type Finish<T> =
 
 #[must_use]
 pub(crate) struct Staged<T> {
-    /// The rows and message operations to commit. The commit is skipped if there are no rows.
+    /// The metadata records and message operations that the command commits. Nothing is committed
+    /// if there are no metadata records.
     pub(super) unit: Unit,
-    /// The queues that are frozen until the write completes. They start no task, make no scheduled
-    /// put and write no row, because such a row would overwrite the command's row.
+    /// The queues that are suspended until the command's write completes. They start no tasks and
+    /// make no scheduled puts. Their stored records are not updated either, because that would
+    /// overwrite the command's change.
     pub(super) frozen: BTreeSet<QueueName>,
     pub(super) finish: Finish<T>,
 }

@@ -19,15 +19,15 @@ use crate::queues::ManagerState;
 pub(crate) struct StoreState {
     /// The state that the store last reported.
     pub(super) told: Option<StopReason>,
-    /// The reason why writes are stopped, if any. Unlike `told`, it includes a lease expiry that
-    /// the store has not noticed yet.
+    /// The reason why the store accepts no writes, if any. Unlike `told`, this also covers the case
+    /// that the host's ownership lease has expired and the store has not noticed yet.
     pub(super) stopped: Option<StopReason>,
     pub(super) host_alarms: HostAlarms,
 }
 
 impl StoreState {
-    /// Returns whether the effective state differs from the store's last report. In that case no
-    /// store event will announce the recovery.
+    /// Returns whether the scheduler's view of the store's health differs from what the store last
+    /// reported. If so, the store will send no event when writes become possible again.
     pub(super) fn is_unreported(&self) -> bool {
         self.stopped != self.told
     }
@@ -92,7 +92,8 @@ impl StoreState {
         }
     }
 
-    /// Returns the line of `explain` that names the owner of a shared store.
+    /// Returns the line of the `explain` command's output that names the host which owns the shared
+    /// store.
     pub(super) fn owner_condition(&self, shared: &ManagerState) -> Option<ConditionView> {
         let name = &shared.member()?.identity().name;
         let holds = !self.is_lapse();

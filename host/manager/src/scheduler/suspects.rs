@@ -22,22 +22,26 @@ use crate::queues::ManagerState;
 use crate::queues::in_flight::Mark;
 use crate::queues::pending::settlement;
 
-/// The polling interval while a queue waits for a suspect message to be settled, in milliseconds.
-/// Settling a suspect does not wake the scheduler.
+/// How often a blocked queue checks whether it may retry a message that was in flight during a
+/// crash, in milliseconds. Polling is needed because the scheduler is not woken when the preceding
+/// such message is settled.
 pub(crate) const LOOK_PERIOD: Millis = 20;
 
-/// How long one suspect message may delay the other suspects after a single crash, in milliseconds.
+/// How long a message that was in flight during a crash is retried on its own, in milliseconds.
+/// After this time, the next such message may start too. The limit does not apply after a repeated
+/// crash.
 const TURN: Millis = 3_000;
 
-/// How much longer the suspect message in flight may run before another suspect is started.
+/// The time limit for retrying one message on its own after it was in flight during a crash. When
+/// the limit expires, the next such message may start too.
 #[derive(Clone, Copy, Debug, Default)]
 enum SuspectTurn {
-    /// No suspect was in flight at the last sweep.
+    /// No message that is suspected of causing a crash was being retried at the last check.
     #[default]
     Free,
     Until(Timestamp),
-    /// No time limit applies, because the host crashed with a suspect in flight. A crash can be
-    /// attributed only to a suspect that runs alone.
+    /// There is no time limit, because the host crashed again while retrying a suspected message. A
+    /// crash can be blamed on a message only if no other suspected message was running.
     Unlimited,
 }
 
@@ -45,14 +49,15 @@ enum SuspectTurn {
 /// time.
 #[derive(Default)]
 pub(crate) struct Suspects {
-    /// The queues whose next message is a suspect while another suspect is in flight.
+    /// The queues that must wait because their next message is suspected of causing a crash, and
+    /// another suspected message is being retried.
     pub(super) blocked: BTreeSet<QueueName>,
     turn: SuspectTurn,
 }
 
 impl Suspects {
-    /// Enforces the time limit on the suspect message in flight, after which the next suspect may
-    /// start alongside it.
+    /// Enforces the time limit for retrying a message that is suspected of causing a crash. Once
+    /// the limit has expired, the next suspected message may be retried concurrently.
     pub(super) fn limit_turn(&mut self, shared: &ManagerState, now: Timestamp) {
         self.turn = match self.turn {
             SuspectTurn::Unlimited => return,
@@ -66,14 +71,17 @@ impl Suspects {
         };
     }
 
-    /// Makes a queue wait if its task got no message because a suspect is in flight.
+    /// Adds a queue to the waiting list if a message that is suspected of causing a crash is being
+    /// retried. Call this when the queue's task got no message, because suspected messages are
+    /// delivered only one at a time.
     pub(super) fn wait_if_blocked(&mut self, shared: &ManagerState, queue: &QueueName) {
         if shared.store.has_suspect_in_flight() {
             self.blocked.insert(queue.clone());
         }
     }
 
-    /// Starts the next waiting queue once no suspect is in flight.
+    /// Lets the next waiting queue start a task, once no message that is suspected of causing a
+    /// crash is being retried.
     pub(super) fn admit_next(&mut self, cx: &mut Context, machines: &Machines) {
         if self.blocked.is_empty() {
             return;
@@ -94,8 +102,9 @@ impl Suspects {
         }
     }
 
-    /// Marks the messages that were in flight at a crash as suspects. A failed attempt is counted
-    /// only against a message that was the only suspect in flight.
+    /// Marks the messages that were in flight during a crash as suspected of causing it. If a
+    /// message was already suspected and was the only such message in flight, it also gets a failed
+    /// attempt.
     pub(super) async fn recover(
         &mut self,
         catalog: &Catalog,
@@ -165,9 +174,9 @@ impl Suspects {
     }
 }
 
-/// Returns whether a message listed in the in-flight file was still unsettled at the crash. An
-/// entry is removed shortly after its attempt commits, so a message that is gone, waiting or leased
-/// is not a suspect.
+/// Returns whether a message that the crash recovery file lists was really still being handled at
+/// the crash. The file's entry is removed shortly after the outcome is committed. A message that is
+/// now gone, delayed or leased had therefore already been handled.
 pub(super) fn is_free(
     shared: &ManagerState,
     queue: &QueueName,
@@ -177,8 +186,8 @@ pub(super) fn is_free(
     Ok(state.is_some_and(|it| matches!(it, MessageState::Ready | MessageState::GroupHeld)))
 }
 
-/// Returns whether another owner of the store has already counted the crash that left this
-/// in-flight entry.
+/// Returns whether this entry for an in-flight message is obsolete. It is if the message is gone,
+/// or if another host has already recorded the crash on the message.
 pub(super) fn is_used_up(shared: &ManagerState, mark: &Mark) -> Result<bool, ApiError> {
     let found = shared.store.find(&mark.queue, mark.id)?;
     Ok(found.is_none_or(|it| it.message.attempts.interrupted_count as u8 != mark.interrupted))

@@ -19,21 +19,24 @@ use super::context::Context;
 use super::notes::Notes;
 use crate::queues::{ManagerState, QueueState};
 
-/// The maximum number of messages per queue that one sweep searches for parked messages.
+/// The maximum number of messages per queue that one periodic check examines when looking for
+/// parked messages. A failed message is parked if no backout or dead-letter queue can accept it.
 const PARKED_LOOK: usize = 1000;
 
-/// The target number of queues per slice of the sweep. Slices grow if they would be less than
-/// [`SLICE_GAP`] apart.
+/// The number of queues that the scheduler's periodic check examines per batch. Batches become
+/// larger if they would otherwise be less than [`SLICE_GAP`] apart.
 const SLICE_QUEUES: usize = 1000;
 
-/// The minimum time between two slices of the sweep, in milliseconds.
+/// The minimum time between two batches of the scheduler's periodic check of all queues, in
+/// milliseconds.
 const SLICE_GAP: Millis = 10;
 
-/// The sweep's progress through the queues.
+/// The state of the sweep, which is the scheduler's periodic check of every queue. The sweep is
+/// spread over its period in batches of queues.
 pub(crate) struct Sweep {
     /// The time in which every queue is checked once, in milliseconds.
     pub(crate) period: Millis,
-    /// When the next slice is due.
+    /// The time at which the next batch of queues is to be checked.
     pub(crate) next: Timestamp,
     /// All queues. Those before index `at` have been checked in the current period.
     queue_states: Vec<Arc<QueueState>>,
@@ -56,7 +59,8 @@ impl Sweep {
         self.queue_states.push(queue_state);
     }
 
-    /// Returns the number of slices per period and the time between two slices.
+    /// Returns the number of batches in which the queues are checked per period, and the time
+    /// between two batches.
     fn slices(&self) -> (usize, Millis) {
         let most = usize::try_from(self.period / SLICE_GAP).unwrap_or(usize::MAX);
         let wanted = self.queue_states.len().div_ceil(SLICE_QUEUES);
@@ -64,8 +68,8 @@ impl Sweep {
         (slices, self.period / slices as u64)
     }
 
-    /// Returns the number of queues to check now, or `None` if the next slice is not due. A late
-    /// slice also covers the slices that it delayed.
+    /// Returns the number of queues to check now, or `None` if no check is due yet. If the
+    /// scheduler is behind, the number includes the batches that it missed.
     pub(super) fn due(&mut self, now: Timestamp) -> Option<usize> {
         if now < self.next {
             return None;
@@ -78,7 +82,8 @@ impl Sweep {
         Some(due.min(all))
     }
 
-    /// Starts the next round if every queue has been swept, and returns whether it did.
+    /// Starts the next round of the periodic check if every queue has been checked, and returns
+    /// whether it did.
     pub(super) fn finish_round(&mut self) -> bool {
         let is_complete = self.at >= self.queue_states.len();
         if is_complete {

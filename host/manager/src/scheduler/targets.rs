@@ -26,14 +26,15 @@ use crate::tasks::target::SharedTarget;
 
 mod stored;
 
-/// The state of all targets, indexed by name, queue and task. Queues and tasks without a target
-/// have no entry.
+/// The state of all targets, which are the external services that handlers call. It is indexed by
+/// name, queue and task. Queues and tasks without a target have no entry.
 #[derive(Default)]
 pub(crate) struct Targets {
     by_name: BTreeMap<TargetName, SharedTarget>,
     by_queue: BTreeMap<QueueName, SharedTarget>,
     by_task: BTreeMap<TaskId, SharedTarget>,
-    /// The open circuit breakers that are saved in the store, each with its saved `confirmed` flag.
+    /// The open circuit breakers that are saved in the store. The value is the saved flag that says
+    /// whether the outage has been confirmed.
     stored: BTreeMap<TargetName, bool>,
 }
 
@@ -51,8 +52,9 @@ impl Targets {
         }
     }
 
-    /// Calls [`trigger::run`] if the queue's target allows another task, and schedules the next
-    /// queue that waits for the target.
+    /// Evaluates a queue's trigger with [`trigger::run`], provided that the external service which
+    /// its handler calls (its target) allows another task. Then schedules the next queue that is
+    /// waiting for the same service.
     pub(crate) fn run(
         &mut self,
         entry: &mut QueueEntry,
@@ -82,7 +84,8 @@ impl Targets {
         report
     }
 
-    /// Adds a queue to its target or removes it, after the queue was defined, altered or deleted.
+    /// Updates which external service (target) a queue is associated with, after the queue was
+    /// defined, altered or deleted.
     pub(super) fn update_queue(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         let says = cx.catalog.queues.get(queue).map(|it| &it.attributes.target);
         let name = says.and_then(|says| says.name_for(queue));
@@ -105,7 +108,8 @@ impl Targets {
         }
     }
 
-    /// Schedules the first queue that waits for the target, and updates the target's alarm and row.
+    /// Reacts to a change in the state of an external service (a target). Saves its circuit
+    /// breaker's state, updates its alarm, and schedules the first queue that is waiting for it.
     pub(super) fn refresh(&mut self, cx: &mut Context, name: &TargetName, now: Timestamp) {
         self.store_circuit(cx, name);
         let raised = self.by_name.get(name).and_then(|target| {
@@ -123,8 +127,8 @@ impl Targets {
         cx.set_alarm(subject, Alarm::CircuitOpen, raised, now);
     }
 
-    /// Removes an ended task from its target. Returns whether the target's limits kept the task
-    /// from getting messages.
+    /// Stops counting an ended task against the limits of the external service that it called.
+    /// Returns whether those limits kept the task from getting messages.
     pub(super) fn task_ended(
         &mut self,
         cx: &mut Context,
@@ -144,8 +148,8 @@ impl Targets {
         was_refused
     }
 
-    /// Updates the alarms of open circuits, and wakes waiting tasks so that they can check whether
-    /// to yield to another queue.
+    /// Updates the alarms of open circuit breakers. Also wakes the tasks that are waiting for an
+    /// external service, so that they can end if another queue needs a turn.
     pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
         let all = self.by_name.iter();
         let open = all.filter(|(_, target)| target.lock().circuit.outage().is_some());

@@ -85,7 +85,7 @@ impl Manager {
         self.keep_record(record, &recordings, outcome, now);
     }
 
-    /// Counts and keeps a task's record, then reports its end.
+    /// Adds a finished task to the metrics, saves its record and publishes that it has ended.
     fn keep_record(
         &mut self,
         record: TaskRecord,
@@ -164,7 +164,8 @@ fn emit_trigger_span(
     });
 }
 
-/// Converts a task's outcome into the input of the trigger rule.
+/// Converts a task's outcome to the summary from which its queue's trigger decides whether to fire
+/// again or back off.
 fn for_the_gate(record: &TaskRecord, outcome: Outcome, progressed: bool) -> trigger::TaskEnd {
     trigger::TaskEnd {
         // A task that was cancelled to make room for another queue must not restart before that

@@ -28,11 +28,12 @@ pub(crate) enum Place {
 pub(crate) struct ActiveTask {
     pub(crate) queue: QueueName,
     pub(crate) process: ProcessName,
-    /// The machine that runs the task and whose ledger issued `grant`.
+    /// The machine that runs the task. `grant` is reserved from this machine's capacity.
     pub(crate) place: Place,
     pub(crate) grant: Grant,
-    /// The task's session. The reference is weak, so that the session is dropped and reports its
-    /// end if the sandbox loses it.
+    /// A weak reference to the task's session. If the sandbox drops the session without finishing
+    /// it, the session's destructor reports the task as lost. A strong reference would prevent
+    /// that.
     pub(crate) session: Weak<TaskSession>,
     /// The trigger steps that led to the task's start.
     pub(crate) trace: Trace,
@@ -42,7 +43,7 @@ pub(crate) struct ActiveTask {
     pub(crate) removals: u64,
     /// The trigger's type.
     pub(crate) kind: &'static str,
-    /// The hold reasons that delayed the task's start, with their times.
+    /// The reasons why the task could not start earlier, each with a timestamp.
     pub(crate) held: Vec<(&'static str, u64)>,
 }
 
@@ -109,7 +110,7 @@ impl TaskTable {
         news.then(|| running.queue.clone())
     }
 
-    /// Asks the matching tasks to end at their next unit boundary.
+    /// Asks the matching tasks to end after their current unit of work.
     pub(super) fn stop_where(&self, which: impl Fn(&ActiveTask) -> bool) {
         let tasks = self.running.values().filter(|task| which(task));
         for session in tasks.filter_map(|task| task.session.upgrade()) {

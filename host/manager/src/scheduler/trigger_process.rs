@@ -22,15 +22,15 @@ use crate::contract::task::TaskSpec;
 use crate::queues::QueueState;
 use crate::tasks::TaskSession;
 
-/// The maximum number of hold reasons that are recorded for tracing between two triggers of a
-/// queue.
+/// The maximum number of reasons for a delayed task start that are recorded in one trace span.
 const MAX_HELD: usize = 16;
 
-/// The machine and session of a task that the trigger process has tried to start.
+/// The machine and the session of a task that the scheduler has tried to start, or `None` if it has
+/// not tried.
 type Begun = Option<(Place, Arc<TaskSession>)>;
 
 impl Manager {
-    /// Evaluates the trigger rule for one queue, and runs the trigger process if it fires.
+    /// Evaluates one queue's trigger, and starts a task if the trigger fires.
     pub(super) fn evaluate(&mut self, queue: &QueueName, now: Timestamp) {
         if self.shared.homes.is_used() && self.hold_for_home(queue, now) {
             return;
@@ -72,8 +72,9 @@ impl Manager {
         self.record_outcome(queue, report.end, trace, begun, now);
     }
 
-    /// Runs the trigger process on the chosen machine, or on the host. Returns no report for a
-    /// transmission queue.
+    /// Evaluates a queue's trigger and, if it fires, starts a task on the chosen machine (by
+    /// default the host). Returns `None` for a transmission queue, whose trigger starts a channel
+    /// instead.
     #[inline]
     fn run_steps(
         &mut self,
@@ -264,8 +265,8 @@ impl Manager {
         self.channels.check_alarms(&mut self.cx, queue, now);
     }
 
-    /// Keeps a queue from starting tasks if its home is elsewhere or a move requires it. Returns
-    /// whether the queue is held.
+    /// Keeps a queue from starting tasks if another manager stores the queue, or if a move between
+    /// managers requires a pause. Returns whether the queue was blocked.
     #[cold]
     fn hold_for_home(&mut self, queue: &QueueName, now: Timestamp) -> bool {
         let entry = self.cx.catalog.queues.get(queue);

@@ -9,7 +9,8 @@ use oncue_core::trigger::HoldReason;
 use super::catalog::Catalog;
 use crate::contract::status::ConditionView;
 
-/// Returns whether the hold reason may disappear once the plugins have been read and compiled.
+/// Returns whether the reason why a queue starts no task may resolve itself once the plugins have
+/// been read and compiled.
 pub(super) fn may_pass(catalog: &Catalog, reason: &HoldReason) -> bool {
     catalog.plugins_awaited || matches!(reason, HoldReason::ComponentCompiling(_))
 }
@@ -33,8 +34,8 @@ pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<
         .then(|| format!("queue \"{queue}\" has {what} but no handler can run for it: {reason}"))
 }
 
-/// Returns the `process-serves` line of `explain`. The line is informational and does not affect
-/// the verdict.
+/// Returns the line of the `explain` command's output that says whether the queue has a runnable
+/// handler. The line is only informational.
 pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<ConditionView> {
     let home = entry.attributes.home_elsewhere(&catalog.shared.name);
     if entry.attributes.trigger == TriggerType::None || home.is_some() {

@@ -29,8 +29,8 @@ pub(super) fn notice_upgrade(catalog: &mut Catalog, recovered: &Recovered) {
     }
 }
 
-/// Warns, when a plugin first becomes active after an upgrade, if version 0.1.0 shared its state
-/// with other plugins.
+/// Warns after an upgrade from version 0.1.0 if several plugins have identical component files.
+/// That version let such plugins share their key-value state, and now only one of them keeps it.
 pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     let known = catalog.plugins.get(&update.name);
     if !catalog.is_upgraded || digest(update).is_none() || known.and_then(digest).is_some() {

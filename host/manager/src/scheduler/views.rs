@@ -207,7 +207,8 @@ impl Manager {
         })
     }
 
-    /// Returns a description of the trigger's verdict, and the value for [`Explanation::cause`].
+    /// Returns a sentence that explains why a queue does or does not start a task. Also returns the
+    /// cause of the last failure, for [`Explanation::cause`].
     fn sentence(
         &self,
         name: &QueueName,
@@ -333,7 +334,9 @@ impl Manager {
         view
     }
 
-    /// Returns every condition of a queue's trigger, including those of its target and home.
+    /// Returns every condition that decides whether a queue's trigger fires. This includes
+    /// conditions about the external service that its handler calls, and about which manager stores
+    /// the queue.
     fn explanation(&self, entry: &QueueEntry, now: Timestamp) -> trigger::Explanation {
         let (catalog, stopped) = (&self.cx.catalog, self.store_state.stopped);
         if let Some(explanation) = self.channels.explain(catalog, stopped, entry, now) {
@@ -350,8 +353,8 @@ impl Manager {
     }
 }
 
-/// Returns a queue's sort key. It does not change with time alone, so that a page can continue
-/// where the previous one ended.
+/// Returns the key by which a queue is sorted in a list. The key does not change merely because
+/// time passes, so pagination cursors stay valid.
 fn sort_key(shared: &ManagerState, entry: &QueueEntry, sort: QueueSort) -> u64 {
     match sort {
         QueueSort::Name => 0,
@@ -451,8 +454,8 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
     }
 }
 
-/// Returns a warning if the `style` attribute differs from the running style. The style is fixed
-/// when a plugin is loaded.
+/// Returns a warning if a process's `style` attribute differs from the way its handler is actually
+/// invoked. A change of that attribute takes effect only when the plugin is reloaded.
 fn style_warning(entry: &ProcessEntry) -> Option<String> {
     let ComponentState::Ready(version, _) = &entry.component else {
         return None;

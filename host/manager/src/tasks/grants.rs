@@ -13,7 +13,8 @@ use crate::queues::QueueState;
 use crate::queues::homes::elsewhere;
 
 impl Task {
-    /// Records a missing grant, and returns the error for the handler.
+    /// Records that the handler lacks permission for an operation on a queue, and returns the error
+    /// for the handler.
     #[cold]
     pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
         self.refused(&format!("{verb} {queue}"));
@@ -24,8 +25,8 @@ impl Task {
         ))
     }
 
-    /// Returns the state of a local queue if the operation is `granted`, and records a refusal if
-    /// not.
+    /// Returns the state of a local queue if the handler has permission for the operation
+    /// (`granted`). Otherwise records the denial and returns an error.
     fn granted(
         &self,
         verb: &str,
@@ -55,7 +56,7 @@ impl Task {
         self.granted("get", granted, queue)
     }
 
-    /// Checks access to a queue's depth, for which any grant on the queue is enough.
+    /// Checks that the handler may read a queue's depth. Any permission on the queue is sufficient.
     pub(super) fn may_count(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
         let grants = &self.spec.attributes.grants;
         let named = *queue == self.spec.queue

@@ -14,8 +14,9 @@ pub trait Handler: Send {
     /// instance is reused only if the outcome is `CallEnd::Ok`.
     fn call(&mut self, message: &Arc<Delivered>) -> impl Future<Output = CallReport> + Send;
 
-    /// Selects the version for the next call during a rollout, and restarts the deadline. Returns
-    /// false if the handler does not have [`Task::next_version`](super::Task::next_version).
+    /// Selects whether the next call uses the old or the new version during a gradual rollout, and
+    /// resets the call's deadline. Returns false if the new version
+    /// ([`Task::next_version`](super::Task::next_version)) is requested but unavailable.
     fn choose(&mut self, side: Side) -> bool {
         side == Side::Current
     }
@@ -26,14 +27,14 @@ pub trait Handler: Send {
         std::future::ready(())
     }
 
-    /// Notifies the handler that messages are about to be fetched. A handler on a worker returns
-    /// how many it wants at once.
+    /// Notifies the handler that messages are about to be fetched. A handler on a remote worker
+    /// returns the number of messages to fetch at once. A local handler returns `None`.
     fn before_fetch(&mut self) -> Option<usize> {
         None
     }
 
-    /// Returns the duration of the last handler call, if it differs from the time that the caller
-    /// spent waiting for the call.
+    /// Returns the duration of the last handler call if it was measured elsewhere, such as on a
+    /// remote worker. On `None`, the caller uses its own measurement.
     fn last_call_time(&self) -> Option<Duration> {
         None
     }

@@ -15,8 +15,9 @@ pub trait TaskHost: Send + Sync + 'static {
         usize::MAX
     }
 
-    /// Returns how many tasks can exist at a time, if there is a limit. Trigger step 50 enforces
-    /// it, so a task must release its instance before it finishes its session.
+    /// Returns the maximum number of WebAssembly instances, and thus of tasks, or `None` for no
+    /// limit. The scheduler may reuse a task's place as soon as its session finishes, so a task
+    /// must drop its instance before that.
     fn instances(&self) -> Option<u32> {
         None
     }
@@ -27,8 +28,8 @@ pub trait TaskHost: Send + Sync + 'static {
         BTreeSet::new()
     }
 
-    /// Estimates the time from a message's arrival to the handler's call in a new task. A message
-    /// is left to a running task that would reach it sooner.
+    /// Estimates how long it takes to start a new task and call its handler. No new task is started
+    /// for a message if a running task would get to it sooner.
     fn begins_in(&self) -> Duration {
         Duration::from_micros(200)
     }
@@ -38,11 +39,12 @@ pub trait TaskHost: Send + Sync + 'static {
     /// never called for the host's own sandbox.
     fn cut_off(&self, _task: TaskId) {}
 
-    /// Starts the task that `session` describes (trigger step 64). The task lives until the session
-    /// is finished. A session that is dropped unfinished is reported as a lost task.
+    /// Starts the task that `session` describes. The task lives until the session is finished. If
+    /// the session is dropped without being finished, the task is reported as lost.
     ///
     /// # Errors
-    /// [`StartError`] if the task cannot start. The queue is then held with that reason.
+    /// Returns [`StartError`] if the task cannot start. The error is then shown as the reason why
+    /// the queue is not being processed.
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError>;
 }
 

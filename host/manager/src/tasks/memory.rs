@@ -14,16 +14,18 @@ use super::open_unit::OpenUnit;
 use crate::contract::port::PortError;
 use crate::queues::ManagerState;
 
-/// The size of the shared reserve that tasks may borrow from beyond their memory grants, in bytes.
+/// The size of the host-wide memory reserve, in bytes. A task borrows from the reserve when it
+/// needs more than its own memory limit.
 const RESERVE_BYTES: u64 = 256 << 20;
 
-/// The maximum size of the puts and state writes in one unit of work, in bytes, unless the task's
-/// `memory` is larger. The same limit applies separately to the unit's input messages and to the
-/// handler's resource handles.
+/// The maximum total size of the puts and key-value writes in one unit of work, in bytes. If the
+/// task's `memory` attribute is larger, that value applies instead. The unit's input messages and
+/// the handler's resource handles each have a separate limit of the same size.
 const UNIT_BYTES: u64 = 256 << 20;
 
-/// The fraction (one eighth) by which a task may exceed its memory grant without borrowing from the
-/// reserve. This lets a handler whose memory is full make small puts, regardless of other tasks.
+/// A task may exceed its memory limit by the limit divided by this number before it must borrow
+/// from the shared reserve. This lets a handler whose memory is full make small puts, regardless of
+/// other tasks.
 const SPARE_PART: u64 = 8;
 
 /// A task's use of memory. Only the task itself changes it.
@@ -70,8 +72,8 @@ impl MemoryAccount {
         self.cover(shared, unit.bytes() + more)
     }
 
-    /// Adjusts the memory borrowed from the shared reserve so that it covers an open unit of work
-    /// of `unit_bytes` bytes.
+    /// Borrows from or returns memory to the host-wide reserve, so that the task can hold an open
+    /// unit of work of `unit_bytes` bytes. Fails if the reserve is exhausted.
     pub(super) fn cover(&self, shared: &ManagerState, unit_bytes: u64) -> Result<(), PortError> {
         let grant = self.grant;
         let held = self.sandbox.load(Ordering::Relaxed) + unit_bytes;

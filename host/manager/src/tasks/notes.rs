@@ -41,7 +41,7 @@ pub(super) struct Noticed {
 #[derive(Default)]
 pub(super) struct Notes {
     secrets: OnceLock<Vec<(String, String)>>,
-    /// How often each operation was refused for lack of a grant.
+    /// How often each operation was denied because the handler lacked permission.
     pub(super) refusals: Mutex<BTreeMap<String, u64>>,
     pub(super) noticed: Mutex<Noticed>,
 }
@@ -138,9 +138,9 @@ impl Notes {
     }
 }
 
-/// Returns whether the text contains an error from Go's `net` package. Under WASI, that package
-/// simulates a network with no servers. Its system errors begin with a capital letter only in that
-/// simulation.
+/// Returns whether the text shows that a Go handler tried to open a socket, which the sandbox does
+/// not support. Under WASI, Go's `net` package simulates an empty network. Errors from that
+/// simulation start with a capital letter, unlike real network errors.
 fn misses_sockets(text: &str) -> bool {
     const ERRORS: [&str; 2] = [": Connection refused", ": Connection reset by peer"];
     text.contains("dial ") && ERRORS.iter().any(|error| text.contains(error))

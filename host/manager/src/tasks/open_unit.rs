@@ -25,7 +25,8 @@ pub(crate) struct TakenMessage {
     pub(crate) delivered: Arc<Delivered>,
     /// What the commit does with the message. `None` releases it.
     pub(crate) disposition: Option<Disposition>,
-    /// The message's slot in the in-flight file.
+    /// The index of the message's entry in the file that tracks in-flight messages for crash
+    /// recovery.
     pub(crate) in_flight: Option<u32>,
     /// Whether the message is the reply to a request of this unit of work.
     pub(crate) is_reply: bool,
@@ -49,7 +50,7 @@ impl TakenMessage {
 
 #[derive(Debug)]
 pub(crate) struct OpenUnit {
-    /// The owner that holds the messages in the store.
+    /// The id under which this unit of work has claimed its messages in the store.
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
@@ -62,8 +63,8 @@ pub(crate) struct OpenUnit {
     pub(crate) reads: BTreeMap<String, Option<Revision>>,
     /// The value that was written to each state key. `None` deletes the key.
     pub(crate) writes: BTreeMap<String, Option<Bytes>>,
-    /// The highest hop count among the messages of the current call. Each put gets this count plus
-    /// one.
+    /// The highest hop count among the current call's input messages. Each message that the handler
+    /// puts gets this count plus one, which lets the host detect loops between handlers.
     pub(crate) hop: u8,
     /// The message that the handler is working on. For a trigger-style handler, this is the message
     /// that it got most recently.
@@ -126,8 +127,9 @@ impl OpenUnit {
         }
     }
 
-    /// Undoes the puts, writes and gets since `savepoint`, and returns the messages to release.
-    /// Reads are kept, because the commit may still depend on them.
+    /// Undoes the puts, writes and gets since `savepoint`, and returns the messages to release. The
+    /// revisions of keys that were read are kept, so that the commit still detects conflicts on
+    /// them.
     #[must_use]
     pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
         if !canary("failed-call-keeps-puts") {
@@ -207,7 +209,8 @@ impl OpenUnit {
         }
     }
 
-    /// Marks all messages as done, and gives `disposition` to those that have none.
+    /// Marks all messages as successfully handled, and applies `disposition` to those whose outcome
+    /// is still undecided.
     pub(crate) fn settle_rest(&mut self, disposition: &Disposition) {
         for taken in &mut self.taken {
             taken.disposition.get_or_insert_with(|| disposition.clone());
@@ -216,12 +219,11 @@ impl OpenUnit {
     }
 
     /// Returns whether the next unit of work may begin before this one is durable. This requires
-    /// that the unit's `count` handler calls did nothing but handle their messages and put new
-    /// messages.
+    /// that the unit's `count` handler calls only handled their messages and put new messages.
     ///
-    /// A unit with a suspect message does not qualify, so that only one suspect is in flight during
-    /// a crash. A unit with an idempotent put does not qualify either, because the next unit must
-    /// see the key.
+    /// A unit does not qualify if a crash has interrupted one of its messages before, because such
+    /// messages must be retried one at a time. It also does not qualify if a put has an idempotency
+    /// key, because the next unit must see that key.
     pub(crate) fn can_be_pipelined(&self, count: usize) -> bool {
         let is_suspect =
             |taken: &TakenMessage| taken.delivered.message.attempts.interrupted_count > 0;

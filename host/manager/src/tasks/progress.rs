@@ -106,8 +106,8 @@ impl Progress {
         }
     }
 
-    /// Records a failure. The latest one is the task's outcome, except that a deferral does not
-    /// replace a failure.
+    /// Records a failure or a deferral, which becomes the task's outcome. As an exception, a
+    /// deferral does not replace an earlier failure.
     pub(crate) fn fail(
         &mut self,
         id: Option<MessageId>,

@@ -54,8 +54,9 @@ impl SharedFiles {
         self.plugins.shared()
     }
 
-    /// Loads the current tokens and console sessions when this host becomes the owner. Call it
-    /// before starting the queue manager, so that an owner never uses stale tokens.
+    /// Loads the current access tokens and web console sessions when this host becomes the owner of
+    /// the shared store. Call this before starting the queue manager, so that no request is checked
+    /// against outdated tokens.
     pub(super) fn begin_term(&self, access: &Access) -> Result<(), Failure> {
         while let Err(error) = self.tokens.refresh() {
             if error.kind() == io::ErrorKind::Unsupported
@@ -78,8 +79,8 @@ impl SharedFiles {
         super::store_name::record(&mut self.tokens.connection(), name);
     }
 
-    /// Saves the console sessions for the next owner. Call it after the last request and before
-    /// releasing the lease.
+    /// Saves the web console's login sessions for the host that will own the shared store next.
+    /// Call this after serving the last request and before giving up ownership.
     pub(super) fn end_term(&self, access: &Access) {
         if let Some(all) = sessions::take(&self.member, access) {
             warn_of_sessions(

@@ -22,8 +22,8 @@ use crate::shared::joining::with_retries;
 
 const NAME: &str = "tokens";
 
-/// The key under which a host publishes to the other hosts which revision of the tokens it is
-/// using.
+/// The key in a host's published status that tells the other hosts which revision of the access
+/// tokens the host is using.
 const IN_EFFECT: &str = "tokens-revision";
 
 /// A handle to the token synchronizer. Its thread exits when the last clone is dropped.
@@ -35,10 +35,11 @@ struct Exchange {
     files: Files,
     revision: String,
     set: TokenSet,
-    /// The state of the local tokens file when it was last merged with `revision`.
+    /// The state of the local tokens file at its last merge with the current revision of the tokens
+    /// in the database.
     merged: Option<Local>,
-    /// This host's membership in the shared store, and its access control. `None` until startup is
-    /// complete.
+    /// The handles to the shared store's host list and to this host's access control. `None` until
+    /// startup is complete.
     host: Option<(Arc<Member>, Access)>,
     /// The token revision that this host last reported to the other hosts.
     reported: String,

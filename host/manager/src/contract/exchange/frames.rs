@@ -21,8 +21,8 @@ use crate::contract::worker::{Offer, Orders};
 /// The bytes that each frame is assumed to use in addition to its content.
 pub(crate) const FRAME_OVERHEAD: u64 = 512;
 
-/// The maximum size in bytes of the messages prefetched to a worker. The same limit applies to a
-/// worker's speculative operations between two replies from the host.
+/// The maximum number of message bytes that the host sends to a worker in advance. It also limits
+/// the total size of the operations that a worker may send without waiting for the host's replies.
 pub(crate) const WINDOW_BYTES: u64 = 4 << 20;
 
 /// A frame from the host to a worker.
@@ -62,23 +62,27 @@ pub enum Order {
     End,
 }
 
-/// A batch of messages for which the worker must call the handler, in order. A new window cancels
-/// all earlier calls, including a running call.
+/// A batch of messages that the host sends to a worker, which calls the handler for each message in
+/// order. A new batch cancels all handler calls of earlier batches, including a running call.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Window {
-    /// The call number of the first message. The other messages are numbered consecutively.
+    /// The sequence number of the handler call for the first message. The calls for the following
+    /// messages are numbered consecutively.
     pub first: u64,
     pub messages: VecDeque<Parcel>,
-    /// The component version to call during a rollout.
+    /// Which version of the component to call, old or new, while a new version is being rolled out
+    /// gradually.
     pub side: Option<Side>,
-    /// Whether the worker must create a new instance, because the current instance may have run a
-    /// discarded call.
+    /// Whether the worker must create a fresh WebAssembly instance. This is needed after the host
+    /// has discarded a handler call, which may have changed the old instance's memory.
     pub needs_new_instance: bool,
-    /// The message ids reserved for puts. If this is `None`, the worker does not speculate.
+    /// Message ids that the host has reserved, so that the worker can complete a handler's put
+    /// without waiting for the host. If this is `None`, the worker waits for the reply to every
+    /// operation.
     pub ids: Option<Ids>,
 }
 
-/// The ids that the next puts will have, in order.
+/// Message ids that the host has reserved for a worker's next puts, in the order of use.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Ids {
     pub origin: u32,
@@ -158,7 +162,8 @@ pub enum Step {
     Ask {
         question: u64,
         operation: Box<Operation>,
-        /// The number of HTTP requests that were recorded before this operation.
+        /// The number of outgoing HTTP requests that the handler made before this operation. It
+        /// lets the host keep the calls in a recording in order.
         requests: usize,
     },
     /// The worker predicted this result for the operation, and the handler continued without
@@ -177,7 +182,8 @@ pub type StateKey = (String, String);
 /// A queue or state operation that a handler on a worker requests from the host.
 #[derive(Serialize, Deserialize)]
 pub enum Operation {
-    /// Announces that the handler is about to be called for a message suspected of causing a crash.
+    /// Tells the host that the worker is about to call the handler. It is sent for a message that
+    /// is suspected of having caused a crash.
     Begin,
     Get(GetOptions),
     Browse(QueueName, Option<String>, u32),
@@ -194,8 +200,9 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns whether the operation releases the prefetched messages. If so, the host and the
-    /// worker both discard the remaining messages of the window.
+    /// Returns whether the host releases the messages that it sent to the worker in advance when it
+    /// executes this operation. If so, both sides discard the unprocessed messages of the current
+    /// batch.
     pub(crate) fn ends_window(&self) -> bool {
         matches!(self, Self::Get(_) | Self::Browse(..) | Self::Depth(_)) || self.is_final()
     }
@@ -241,7 +248,8 @@ impl Operation {
     }
 }
 
-/// Data that the worker's sandbox collected for the task record and for a recording.
+/// What a worker's sandbox observed about a task, such as denied operations and the exit status.
+/// The host uses it for the task record and for the recording of a failure.
 #[derive(Serialize, Deserialize)]
 pub struct Observed {
     pub refusals: BTreeMap<String, u64>,

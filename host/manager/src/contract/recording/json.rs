@@ -153,8 +153,8 @@ enum TriggerTypeJson {
     None,
 }
 
-/// Serializes a process definition without its worker attributes. A replay does not need them, and
-/// older versions of oncue would reject them.
+/// Serializes a process definition without the attributes `runs-on` and `prefetch`. A replay does
+/// not need them, and older versions of oncue would reject them.
 pub(super) fn without_placement<S: serde::Serializer>(
     process: &ProcessAttributes,
     serializer: S,

@@ -48,7 +48,8 @@ pub struct Recording {
     pub failed_on: Vec<MessageId>,
     /// Notes that explain why a replay may differ from the original call.
     pub notes: Vec<String>,
-    /// Limits, grants and configuration.
+    /// The process definition under which the handler ran, with its limits, permissions and
+    /// configuration.
     #[serde(serialize_with = "json::without_placement")]
     pub process: ProcessAttributes,
     #[serde(with = "json::TriggerJson")]

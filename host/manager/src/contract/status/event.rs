@@ -23,7 +23,8 @@ pub enum HostEvent {
         queue: QueueName,
         /// The process definition that the task runs.
         process: ProcessName,
-        /// The numbers of the trigger steps that were completed.
+        /// The steps of the trigger process that were completed to start the task, each identified
+        /// by its step number.
         steps: Vec<u8>,
         time: Timestamp,
     },
@@ -42,7 +43,7 @@ pub enum HostEvent {
     /// The reason why a queue starts no task has changed or no longer applies.
     Held {
         queue: QueueName,
-        /// The code of the hold reason, or `None` if the trigger fired.
+        /// The code for the reason why the queue starts no task, or `None` if a task was started.
         reason: Option<&'static str>,
         time: Timestamp,
     },

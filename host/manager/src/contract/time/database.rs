@@ -34,8 +34,8 @@ impl Clock for DatabaseClock {
         self.machine.sleep(time)
     }
 
-    /// Returns an uptime that is comparable only within this process, because machines cloned from
-    /// one snapshot share a boot id.
+    /// Returns the machine's uptime, tagged with this process's id instead of the boot id. Machines
+    /// cloned from one snapshot share a boot id, so their uptimes would wrongly appear comparable.
     fn uptime(&self) -> Option<Uptime> {
         Some(Uptime {
             boot: self.member.nonce().to_string(),

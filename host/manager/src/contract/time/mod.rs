@@ -25,8 +25,8 @@ use super::clock::{Clock, Uptime};
 pub(crate) use database::DatabaseClock;
 pub(crate) use wall::ToWall;
 
-/// The drift between the wall clock and steady time that is tolerated before the skew is updated,
-/// in milliseconds.
+/// How far the wall clock may drift from the host's monotonic time before the recorded offset
+/// between them is updated, in milliseconds.
 const TOLERANCE: Millis = 100;
 
 /// The smallest clock step that is reported, in milliseconds. It is larger than a leap second.
@@ -38,12 +38,12 @@ const SIMULTANEOUS: Millis = 2;
 /// The maximum number of attempts to read all clocks without the thread being preempted in between.
 const READ_ATTEMPTS: usize = 8;
 
-/// The smallest backward clock step that is remembered, in milliseconds, so that its correction can
-/// be recognized after a reboot.
+/// The smallest backward jump of the wall clock that is remembered, in milliseconds. Remembering a
+/// jump lets the host recognize after a reboot that the clock was set forward again.
 const MIN_BACKWARD_STEP: i64 = 60_000;
 
-/// The maximum number of backward clock steps that are remembered. The earliest are kept, because
-/// they have the largest skew.
+/// The maximum number of backward jumps of the wall clock that are remembered. When the limit is
+/// reached, the earliest jumps are kept, because the clock was furthest ahead before them.
 const MAX_SETBACKS: usize = 16;
 
 /// A jump of the wall clock.
@@ -64,13 +64,13 @@ pub(crate) struct TimeNote {
     skew: Skew,
     uptime: Option<Uptime>,
     last_step: Option<ClockStep>,
-    /// The wall clock's offset before each backward jump that has not been corrected yet, largest
-    /// first.
+    /// The offsets between the wall clock and monotonic time that applied before the wall clock
+    /// jumped backward, largest first. An offset is dropped once the jump has been corrected.
     earlier_skews: Vec<Skew>,
 }
 
 impl TimeNote {
-    /// Creates a record that holds only a lower bound for steady time.
+    /// Creates a clock snapshot that says only that the host's monotonic time is at least `steady`.
     pub(crate) fn not_before(steady: Timestamp) -> Self {
         Self {
             steady,
@@ -78,12 +78,12 @@ impl TimeNote {
         }
     }
 
-    /// Returns the steady time at which the note was taken.
+    /// Returns the host's monotonic time at which this clock snapshot was taken.
     pub(crate) fn taken_at(&self) -> Timestamp {
         self.steady
     }
 
-    /// Returns the more recent of two records.
+    /// Returns the more recent of two clock snapshots.
     pub(crate) fn or_later(self, other: Self) -> Self {
         if other.steady > self.steady {
             other
@@ -92,16 +92,18 @@ impl TimeNote {
         }
     }
 
-    /// Computes the steady time of a later reading from the uptime. Returns `None` if the machine
-    /// has rebooted since.
+    /// Returns the host's monotonic time at a later `reading`, by adding the uptime that has
+    /// elapsed since this snapshot. Returns `None` if the machine has rebooted in between.
     fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
         let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;
         Some(self.steady.after(passed))
     }
 
-    /// Estimates the monotonic (steady) time after a reboot from the wall clock. A clock correction
-    /// cannot be told apart from downtime, so the estimate uses the shortest downtime that any
-    /// known clock offset implies. At worst, messages expire late.
+    /// Estimates the host's monotonic time after a reboot, using the wall clock.
+    ///
+    /// The wall clock may have advanced because of downtime or because it was corrected, and the
+    /// two look the same. The estimate assumes the shortest plausible downtime, so messages may
+    /// expire late but not early.
     fn steady_by_wall(&self, wall: Timestamp) -> Timestamp {
         let is_restored = |earlier: &&Skew| {
             // A clock that is set by hand, or has drifted, may fall short by a tenth of the step.
@@ -154,20 +156,22 @@ impl Reading {
 /// the scheduler updates it.
 #[derive(Debug, Default)]
 pub(crate) struct SteadyTime {
-    /// Steady time minus [`Clock::ran`], with wrapping arithmetic.
+    /// The value to add to a reading of [`Clock::ran`] to get the host's monotonic time. The
+    /// addition wraps.
     offset: AtomicU64,
     skew: AtomicI64,
-    /// The result of the last comparison of the clocks.
+    /// The clock snapshot from the last comparison of the wall clock with monotonic time.
     note: Mutex<TimeNote>,
 }
 
 impl SteadyTime {
-    /// Converts a reading of [`Clock::ran`] to steady time.
+    /// Converts a reading of [`Clock::ran`] to the host's monotonic time, which continues across
+    /// restarts.
     pub(crate) fn at(&self, ran: Millis) -> Timestamp {
         Timestamp(self.offset.load(Ordering::Relaxed).wrapping_add(ran))
     }
 
-    /// Returns how far the wall clock is ahead of steady time.
+    /// Returns how far the wall clock is ahead of the host's monotonic time.
     pub(crate) fn skew(&self) -> Skew {
         Skew(self.skew.load(Ordering::Relaxed))
     }
@@ -177,8 +181,9 @@ impl SteadyTime {
         self.note.lock().last_step
     }
 
-    /// Resumes steady time from the record of the previous run. The next call to [`Self::follow`]
-    /// detects any clock jump during the downtime.
+    /// Continues the host's monotonic time from the clock snapshot that the previous run saved. If
+    /// the wall clock jumped while the host was down, the next call to [`Self::follow`] detects the
+    /// jump.
     pub(crate) fn resume(&self, note: TimeNote, clock: &dyn Clock) {
         let reading = Reading::of(clock);
         let by_wall = note.skew.to_steady(reading.wall);
@@ -199,7 +204,7 @@ impl SteadyTime {
         };
     }
 
-    /// Returns the record from which the next run resumes steady time.
+    /// Returns a clock snapshot to save, so that monotonic time can continue after a restart.
     pub(crate) fn note(&self, clock: &dyn Clock) -> TimeNote {
         let reading = Reading::of(clock);
         TimeNote {
@@ -209,14 +214,14 @@ impl SteadyTime {
         }
     }
 
-    /// Returns whether `wall` is within tolerance of the time expected at this reading of
-    /// [`Clock::ran`].
+    /// Returns whether the wall-clock time `wall` is within [`TOLERANCE`] of the value predicted
+    /// from the monotonic reading `ran`.
     pub(crate) fn agrees(&self, ran: Millis, wall: Timestamp) -> bool {
         self.skew().to_wall(self.at(ran)).0.abs_diff(wall.0) <= TOLERANCE
     }
 
-    /// Compares the clocks and updates the skew. Returns the clock jump if it is large enough to
-    /// report.
+    /// Compares the wall clock with monotonic time and updates the offset between them. If the wall
+    /// clock has jumped far enough to be reported, returns the jump.
     pub(crate) fn follow(&self, clock: &dyn Clock) -> Option<ClockStep> {
         let reading = Reading::of(clock);
         let mut note = self.note.lock();

@@ -13,7 +13,8 @@ use crate::contract::task_record::TaskRecord;
 /// A value with timestamps that must be converted to wall-clock time before users or handlers see
 /// them.
 pub(crate) trait ToWall {
-    /// Adds the skew to each timestamp in the value.
+    /// Converts each timestamp in the value from monotonic to wall-clock time by adding the offset
+    /// `skew`.
     fn shift(&mut self, skew: Skew);
 }
 

@@ -23,8 +23,8 @@ const MAX_SENDS: usize = 128;
 pub struct CallTrace {
     /// The trace context of the input message.
     input: TraceContext,
-    /// The trace context for outgoing messages. This is the call's own span if the call is sampled,
-    /// and otherwise the input's context.
+    /// The trace context to attach to messages that the handler puts. If the handler call is
+    /// sampled, this is the call's span. Otherwise it is the input message's context.
     context: TraceContext,
     state: Option<Arc<str>>,
     recorded: Option<Box<Recorded>>,
@@ -63,13 +63,14 @@ struct Sent {
     time: u64,
 }
 
-/// The span data of the trigger that started a task. The span is added to the trace of the task's
-/// first sampled message.
+/// The data for the trace span of the trigger that started a task. A trigger has no trace of its
+/// own, so the span joins the trace of the first sampled message that the task handles.
 #[derive(Clone, Debug)]
 pub struct TriggerTrace {
     /// The context of the trigger's span.
     pub(crate) context: TraceContext,
-    /// The span id that the first sampled message carried.
+    /// The parent of the trigger's span, taken from the trace context of the task's first sampled
+    /// message.
     pub(crate) parent: SpanId,
     pub(crate) state: Option<Arc<str>>,
     /// The time of the change that caused the trigger, in microseconds since the Unix epoch.

@@ -118,10 +118,11 @@ pub struct Fired {
     pub task: TaskId,
     /// The trigger type: `first`, `every` or `depth`.
     pub kind: &'static str,
-    /// The numbers of the trigger steps that were completed by the end of the task.
+    /// The steps of the trigger process that were completed by the end of the task, each identified
+    /// by its step number.
     pub steps: Vec<u8>,
-    /// The hold reasons that delayed the trigger, each with its time in microseconds since the Unix
-    /// epoch.
+    /// The reasons why the trigger could not start the task earlier. Each has a timestamp in
+    /// microseconds since the Unix epoch.
     pub held: Vec<(&'static str, u64)>,
 }
 

@@ -19,12 +19,12 @@ use crate::queues::ManagerState;
 /// name.
 const NAMESPACE: &str = "oncue/blocked-groups";
 
-/// The maximum number of dead letters listed for one blocked group. Beyond this limit, the oldest
-/// dead letters and the newest one are kept.
+/// The maximum number of dead letters that are recorded as blocking one message group. If there are
+/// more, the record keeps the oldest dead letters and the single newest one.
 const MAX_LISTED: usize = 32;
 
-/// The number of blocked-group records that each channel batch checks. Records that no longer block
-/// a group are deleted.
+/// The number of records of blocked message groups that are checked with each channel batch. A
+/// record is deleted if its dead letters no longer block the group.
 const CLEANED_PER_BATCH: usize = 32;
 
 /// The number of rows that a search reads at a time.
@@ -45,8 +45,9 @@ impl Group<'_> {
         format!("{}/{sender}/{}", self.queue, self.name)
     }
 
-    /// Returns the key of the record for a group that is blocked on the sending manager. The key
-    /// cannot collide with the receiving side's keys, because a queue name is never empty.
+    /// Returns the store key for a message group that is blocked on the sending side of a channel.
+    /// The key starts with a slash, whereas keys for the receiving side start with a queue name, so
+    /// the two cannot collide.
     fn outgoing_key(self) -> String {
         format!("/{}/{}", self.queue, self.name)
     }
@@ -61,7 +62,8 @@ pub(crate) struct Blocker {
 
 struct Row {
     revision: Option<Revision>,
-    /// The ids of the group's dead letters, oldest first, beginning with `blocker`.
+    /// The ids of the dead letters that block the message group, oldest first. The first id is that
+    /// of `blocker`.
     listed: Vec<MessageId>,
     blocker: Option<Blocker>,
     has_grown: bool,
@@ -105,8 +107,8 @@ impl Row {
     }
 }
 
-/// Returns the message as a [`Blocker`] of its group, if it is a dead letter from a channel that a
-/// redrive would deliver.
+/// Returns a [`Blocker`] if the message with this id still blocks its message group. It does so
+/// while it is a dead letter that a channel could not deliver, unless it has expired or was resent.
 fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, StoreError> {
     use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
 
@@ -122,7 +124,8 @@ fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, S
         }))
 }
 
-/// Returns a dead letter that blocks some group of `queue` at the receiving end.
+/// Returns a dead letter that blocks a message group on `queue`, considering only messages that
+/// this manager received over a channel.
 pub(crate) fn any_blocker(
     shared: &ManagerState,
     queue: &QueueName,
@@ -130,7 +133,8 @@ pub(crate) fn any_blocker(
     first_blocker(shared, &format!("{queue}/"))
 }
 
-/// Returns a dead letter that blocks some group of `queue` at the sending end.
+/// Returns a dead letter that blocks a message group on `queue`, considering only messages that
+/// this manager failed to send over a channel.
 pub(crate) fn any_outgoing_blocker(
     shared: &ManagerState,
     queue: &QueueName,
@@ -139,7 +143,8 @@ pub(crate) fn any_outgoing_blocker(
     first_blocker(shared, &format!("/{queue}@"))
 }
 
-/// Searches the rows whose keys start with `prefix` for a blocker.
+/// Returns the first dead letter that blocks a message group, among the records whose keys start
+/// with `prefix`. Dead letters with the reason `not-permitted` are ignored.
 fn first_blocker(shared: &ManagerState, prefix: &str) -> Result<Option<Blocker>, StoreError> {
     let mut after = prefix.to_owned();
     loop {
@@ -193,8 +198,9 @@ impl<'a> BlockedGroups<'a> {
 
     /// Blocks a message group because one of its messages in this batch became a dead letter.
     ///
-    /// The group is blocked for all senders, because its producer may move to another manager. If
-    /// the sender may not put to the queue, the group is blocked only for that sender.
+    /// The group is normally blocked for all sending managers, because the producer may switch to
+    /// another manager. If the sender was not permitted to put to the queue, only that sender is
+    /// blocked.
     pub(crate) fn block(&mut self, group: Group<'_>, letter: Blocker) -> Result<(), StoreError> {
         let only = (letter.reason == DeadLetterReason::NotPermitted).then_some(self.sender);
         self.row(group.key(only))?.add(letter);

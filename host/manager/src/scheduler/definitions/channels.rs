@@ -123,8 +123,9 @@ pub(crate) fn channel_definition(
     Some(channel.status.lock().definition.clone())
 }
 
-/// Adds the missing transmission queues to the plan. Their `usage` is set as a base attribute, so
-/// that a definition set need not repeat it.
+/// Adds a definition to `queues` for each channel's transmission queue that does not exist yet. The
+/// definition defaults to `usage = "transmission"`, so the operator's definitions file need not say
+/// so.
 pub(crate) fn add_transmission_queues(
     catalog: &Catalog,
     channels: &[PlannedChannel],

@@ -127,8 +127,9 @@ pub(super) fn pause(
     Ok(Staged::write(vec![change]).after(move |manager, _| manager.set_paused(&target, paused)))
 }
 
-/// Stages turning a queue's trigger on or off. The in-memory state changes at once because it
-/// produces the row to store. The queue starts no task until the row is durable.
+/// Prepares the write that turns a queue's trigger on or off. The in-memory state changes
+/// immediately and is restored if the write fails. The queue starts no task until the write is
+/// durable.
 pub(super) fn set_trigger(
     catalog: &mut Catalog,
     name: QueueName,

@@ -71,8 +71,8 @@ impl Manager {
         self.cx.clear_holds_of(name);
     }
 
-    /// Looks up every process's component again, and reschedules the queues of those that changed.
-    /// Other queues keep their holds, back-offs and alarms.
+    /// Looks up every process's WebAssembly component again. If a process's component has changed,
+    /// its queues are reevaluated. All other queues keep their current back-off and alarms.
     pub(crate) fn refresh_components(&mut self) {
         let changed = self.cx.catalog.resolve_components(self.cx.ran);
         self.machines.processes_changed(&self.cx.catalog);

@@ -78,8 +78,8 @@ impl Manager {
         })
     }
 
-    /// Takes the next waiting command if it creates a queue that cannot depend on the queues in
-    /// `gathered`.
+    /// Takes the next waiting command if it can share one write with the queue creations in
+    /// `gathered`. The command must create a different new queue that has no backout queue.
     fn next_new_queue(&mut self, gathered: &BTreeMap<QueueName, DefineAnswer>) -> Option<Command> {
         let Command::DefineQueue(name, patch, _) = self.commands.waiting.front()? else {
             return None;

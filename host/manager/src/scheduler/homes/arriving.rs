@@ -18,8 +18,8 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
-/// Returns the error text for a sender that continues a move although the queue has already moved,
-/// as happens after a restore from backup.
+/// Returns the error text for a manager that tries to continue moving a queue which has already
+/// moved. This happens if that manager was restored from a backup.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
         "its home is already \"{home}\", which may have handled the messages that \"{from}\" \
@@ -170,9 +170,9 @@ impl Manager {
         staged.then(|_, _| Ok(answer))
     }
 
-    /// Blocks new puts to the arriving queue, and reports completion once all earlier puts have
-    /// reached the queue's old home. Those messages then arrive here with the rest of the queue,
-    /// ahead of any later put.
+    /// Blocks this manager's puts to a queue that is moving here, and reports when all its earlier
+    /// puts have reached the old manager. The earlier messages then come back with the rest of the
+    /// queue, so that later puts cannot overtake them.
     fn flush(
         &mut self,
         queue: &QueueName,
@@ -204,8 +204,8 @@ impl Manager {
     }
 }
 
-/// Returns this manager's record of the queue move that the sender describes. The move may not have
-/// begun here yet.
+/// Returns this manager's record of the incoming queue move `theirs`. Creates a new record if the
+/// move is just beginning. Returns `None` if the move does not match this manager's state.
 fn side_of(shared: &ManagerState, queue: &QueueName, row: &MoveRow, theirs: &Move) -> Option<Move> {
     if let Some(mine) = &row.current {
         let is_same = (mine.id, &mine.other) == (theirs.id, &theirs.other);

@@ -23,9 +23,9 @@ use crate::scheduler::context::Context;
 
 const PERIOD: Millis = 300_000;
 
-/// The delay before the queues' homes are compared with other managers after a change or a
-/// conflict, in milliseconds. It leaves time to apply the same definitions file to several
-/// managers.
+/// How long to wait after a change or a conflict before checking that other managers agree on who
+/// stores each queue, in milliseconds. The delay leaves an operator time to apply the same
+/// definitions to every manager.
 const SOON: Millis = 10_000;
 
 /// The maximum number of queue names per request, chosen so that all of them fit in the response.
@@ -34,7 +34,8 @@ const PAGE: usize = 400;
 #[derive(Default)]
 pub(super) struct Claims {
     next: Option<Timestamp>,
-    /// A reference that stays alive while a comparison with another manager is in progress.
+    /// Tracks the running check of whether another manager agrees on who stores each queue. The
+    /// weak reference expires when the check ends.
     asking: Weak<Vec<QueueName>>,
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
 }
@@ -71,8 +72,8 @@ async fn compare(
 }
 
 impl HomeTable {
-    /// Returns the manager that became the queue's home through a queue move or an operator's
-    /// change.
+    /// Returns the manager to which this manager has handed a queue, by a completed move or an
+    /// operator's change.
     fn given_to(&self, shared: &ManagerState, queue: &QueueName) -> Option<ManagerName> {
         let has_ended = self.rows.get(queue)?.current.is_none();
         shared.home_elsewhere(queue).filter(|_| has_ended)

@@ -46,7 +46,8 @@ impl Manager {
         }
     }
 
-    /// Stages a queue's move row, together with its new home if one is given.
+    /// Prepares the write that stores the progress of a queue's move between managers. If `home` is
+    /// given, the same write makes that manager the one that stores the queue.
     pub(super) fn stage_move(
         &mut self,
         queue: &QueueName,

@@ -15,8 +15,8 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::ActiveTask;
 
-/// The maximum number of messages that are searched on a transmission queue. Any further message is
-/// assumed to be addressed to the queue in question.
+/// The maximum number of messages to examine on a transmission queue when checking whether any of
+/// them concerns a moving queue. If there are more messages, the check assumes that one does.
 pub(super) const LOOKED_THROUGH: usize = 100;
 
 /// Returns whether a move of `queue` must wait for the task to end.
@@ -67,7 +67,8 @@ pub(crate) fn explain_home(catalog: &Catalog, entry: &QueueEntry, explanation: &
     explanation.conditions.insert(0, condition);
 }
 
-/// Describes the tasks or leases that the queue's move waits for.
+/// Describes the running tasks or consumers' leases that must end before the queue can move to
+/// another manager.
 pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     let phase = cx.shared.homes.move_of(queue)?.phase;
     let (mut running, own) = (cx.tasks.running.iter(), &cx.shared.name);

@@ -23,8 +23,8 @@ use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
 impl Manager {
-    /// Stages an operator's command to move a queue. If the new home has not agreed yet, returns
-    /// the requirements that must be checked with the new home.
+    /// Prepares the write for an operator's command to move a queue to another manager. If the
+    /// destination has not agreed yet, returns the requirements that it must confirm first.
     pub(super) fn order_move(
         &mut self,
         queue: &QueueName,
@@ -147,7 +147,8 @@ fn needs_of(
     })
 }
 
-/// Claims the messages of a transferred batch, except those that expired or were lost in a restart.
+/// Claims the local copies of messages that the destination manager has stored, so that they can be
+/// removed. Messages that have expired or were lost in a restart are skipped.
 fn take_part(
     shared: &ManagerState,
     owner: OwnerId,

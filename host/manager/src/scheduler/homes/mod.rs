@@ -40,21 +40,23 @@ struct MoveRow {
     current: Option<Move>,
     /// The number of finished moves of this queue to this manager.
     turn: u64,
-    /// The ids of the last batch of messages received in a queue move. They are kept while the
-    /// sender may still store those messages.
+    /// The ids of the last batch of messages that arrived while the queue was moving here. They
+    /// identify duplicates until the sender has removed its own copies.
     last: Vec<Shipped>,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
-    /// The pauses and limits that the queue had when its last outgoing move began.
+    /// The pauses and limits that applied to the queue when it last began moving to another
+    /// manager.
     safeguards: Safeguards,
 }
 
-/// Tracks queue moves to and from this manager, and conflicts over which manager is a queue's home.
+/// Tracks queues that are moving to or from this manager. Also tracks disagreements with other
+/// managers about who stores a queue.
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,
-    /// For each queue move that waits for a channel to send earlier messages, a sequence number
-    /// above all those messages.
+    /// A cutoff for each moving queue that waits for a channel to send earlier messages. The move
+    /// can continue once the relevant messages below this sequence number have been sent.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
     /// Whether the write that stores this manager's name has been submitted.
@@ -88,8 +90,9 @@ impl HomeTable {
         }
     }
 
-    /// Persists this manager's name. If the manager restarted under another name, it would treat
-    /// the messages of its own queues as misplaced and forward them.
+    /// Saves this manager's name in the store. Queue definitions refer to their storing manager by
+    /// name. After a restart under another name, this manager would forward the messages of its own
+    /// queues.
     fn keep_name(&mut self, cx: &mut Context) {
         if !std::mem::replace(&mut self.is_name_kept, true)
             && let Some(write) = own_name::keep(&cx.shared)

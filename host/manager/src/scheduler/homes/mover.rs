@@ -29,8 +29,8 @@ use crate::tasks::channel::Sender;
 /// failure.
 const PAUSES: (Millis, Millis) = (5, 1_000);
 
-/// How long a queue move may keep failing in its final switch to the new home, in milliseconds.
-/// After this time, the switch is abandoned so that the queue accepts puts again.
+/// How long the final switchover of a queue to another manager may keep failing, in milliseconds.
+/// Puts are blocked during the switchover, so it is abandoned after this time.
 const SWITCH_PATIENCE: Millis = 5_000;
 
 /// Sends a request about queue homes to another manager and returns its response.
@@ -100,8 +100,9 @@ struct Mover {
     shared: Arc<ManagerState>,
     queue: QueueName,
     rounds: Rounds,
-    /// The last idempotency key that was transferred. It is `None` until a batch has been committed
-    /// during this switch, which makes every earlier put visible.
+    /// The cursor for transferring the queue's idempotency keys: the last key that was sent. It is
+    /// `None` until a batch has been committed during the final switchover, because only then are
+    /// the keys of all earlier puts visible.
     keys_after: Option<String>,
 }
 

@@ -27,12 +27,12 @@ use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
 
 impl HomeTable {
-    /// Returns a description of what the old home must wait for before the next step of a queue
-    /// move.
+    /// Describes what this manager must wait for before it takes the next step in moving a queue
+    /// away. Returns `None` if the move can continue.
     ///
     /// # Errors
-    /// The move has become unsafe. The switch to the new home is then abandoned, so that the queue
-    /// accepts puts again.
+    /// The move has become unsafe. The switchover is then abandoned, so that the queue accepts puts
+    /// again.
     pub(super) fn wait_before_step(
         &mut self,
         cx: &Context,
@@ -114,8 +114,9 @@ pub(super) fn plugin_with_state<'a>(
     Ok((!keys.is_empty()).then_some(plugin))
 }
 
-/// Returns the digest of the queue's active handler version, if a rollback, rollout or quarantine
-/// keeps a newer version from replacing it.
+/// Returns the digest of the queue's active handler version if that version is not simply the
+/// newest plugin file. This is the case after a rollback, during a rollout, or if the newest file
+/// was rejected.
 fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     let serving = catalog.handler_of(entry)?;
     let plugin = catalog.plugins.get(&serving.plugin)?;
@@ -124,8 +125,8 @@ fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     is_held.then(|| serving.digest.clone())
 }
 
-/// Returns the conditions that the new home must confirm before a queue is moved. Fails if the move
-/// would be unsafe even with that confirmation.
+/// Returns the safety conditions that the destination manager must confirm before a queue is moved
+/// there. Fails if the move would be unsafe regardless.
 pub(super) fn precautions_of(
     catalog: &Catalog,
     targets: &Targets,
@@ -163,8 +164,8 @@ pub(super) fn precautions_of(
     })
 }
 
-/// Fails if a dead letter blocks one of the queue's message groups. Dead letters are not moved, so
-/// the new home would deliver the group out of order.
+/// Fails if a dead letter blocks one of the queue's message groups. Dead letters stay behind when a
+/// queue moves, so the destination manager would deliver the group out of order.
 fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<(), ApiError> {
     let Some(blocker) = any_blocker(shared, queue)? else {
         return Ok(());
@@ -176,8 +177,8 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
     Err(refused(queue, why))
 }
 
-/// Returns the steps that an operator must take on this manager, the queue's new home, before the
-/// queue can be moved here safely.
+/// Returns the steps that an operator must take on this manager before a queue can safely be moved
+/// here.
 pub(super) fn unmet_precautions(
     catalog: &Catalog,
     targets: &Targets,
@@ -219,8 +220,9 @@ pub(super) fn unmet_precautions(
     unmet
 }
 
-/// Returns the channels that may still have to send messages that the queue's handler put, with a
-/// sequence number below `end`. A channel whose backlog is too long to search is included.
+/// Returns the channels that may have unsent messages which the queue's handler put. Only messages
+/// with a sequence number below `end` count. If a channel's backlog is too long to search, the
+/// channel is assumed to have such messages.
 fn channels_with_outputs(
     catalog: &Catalog,
     entry: &QueueEntry,

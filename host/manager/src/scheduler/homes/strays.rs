@@ -15,8 +15,9 @@ use crate::contract::error::ApiError;
 use crate::queues::pending::settlement;
 use crate::scheduler::context::Context;
 
-/// Forwards one batch of messages that are stored here although their queue's home is another
-/// manager. It runs once per sweep. The messages stay here if no channel has room for them.
+/// Forwards one batch of messages that are stored here although their queue is now stored on
+/// another manager. The scheduler calls this periodically. The messages stay here if no channel has
+/// room for them.
 pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
     let shared = &cx.shared;
     let home = shared

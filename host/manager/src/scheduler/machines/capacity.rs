@@ -20,7 +20,8 @@ use crate::scheduler::task_table::{Place, TaskTable};
 const ASKED_ON_RETURN: usize = 64;
 
 impl Machines {
-    /// Frees the slot of a task while it waits for a reply from `target`.
+    /// Stops counting a task towards the limit on concurrent tasks while it waits for a reply from
+    /// the queue `target`.
     pub(crate) fn task_waits(&mut self, cx: &mut Context, task: TaskId, target: QueueName) {
         let Some(running) = cx.tasks.running.get(&task) else {
             return;
@@ -33,7 +34,8 @@ impl Machines {
         self.capacity_freed(cx, place);
     }
 
-    /// Resumes a waiting task as soon as it has a slot again.
+    /// Resumes a task that was waiting for a reply, as soon as the limit on concurrent tasks
+    /// allows.
     pub(crate) fn task_resumes(
         &mut self,
         cx: &mut Context,
@@ -49,8 +51,9 @@ impl Machines {
         self.capacity_freed(cx, place);
     }
 
-    /// Lets other tasks use the fuel reserved by waiting tasks while fuel is scarce. Waiting tasks
-    /// are detected once per sweep, so that waiting adds no overhead to a task.
+    /// Lends the fuel (CPU budget) that waiting tasks have reserved to other tasks, if fuel is
+    /// scarce. The scheduler looks for waiting tasks periodically, so that tasks do not have to
+    /// report each wait.
     pub(crate) fn lend_fuel_of_waiting(&mut self, cx: &mut Context) {
         self.lend_fuel_at(cx, Place::Host);
         for place in self.workers.keys().copied().collect::<Vec<_>>() {
@@ -103,9 +106,9 @@ impl Machines {
         }
     }
 
-    /// Frees capacity for the queue `target` by cancelling the youngest task that waits for a reply
-    /// from it. This happens only if `target` has no running task and cannot start one on the
-    /// waiting task's machine.
+    /// Breaks a deadlock in which tasks wait for a reply from the queue `target` while occupying
+    /// the capacity that `target` needs. Cancels the request of the youngest such task. Does
+    /// nothing if `target` already has a running task.
     pub(crate) fn make_way(&self, cx: &Context, target: &QueueName) {
         if cx.catalog.running(target) > Some(0) {
             return;
@@ -137,8 +140,8 @@ impl Machines {
         }
     }
 
-    /// Tells running tasks whether they must end once their time slice is used up, and wakes tasks
-    /// that are waiting in a get.
+    /// Tells running tasks whether other work is waiting for capacity. If so, each task must end
+    /// once its time slice is used up, and tasks that are blocked in a get are woken to check this.
     pub(crate) fn end_quanta(&self, tasks: &TaskTable, swept: bool) {
         let tell = |flag: &AtomicBool, ledger: &Ledger, resuming: &Resuming| {
             let starved = ledger.anyone_waits() || !resuming.is_empty();

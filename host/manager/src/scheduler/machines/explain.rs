@@ -40,8 +40,8 @@ impl Machines {
         })
     }
 
-    /// Returns the explanation for the `no-worker` hold reason. It lists the connected machines,
-    /// and recently disconnected workers that could have run the task.
+    /// Explains why no machine can run a queue's task (the reason `no-worker`). The text lists the
+    /// connected machines, and recently disconnected workers that could have run the task.
     pub(super) fn why_nowhere(
         &self,
         catalog: &Catalog,
@@ -97,8 +97,8 @@ impl Machines {
         matters.then(|| format!("; {}", self.candidates(catalog, process, &need, now)))
     }
 
-    /// Returns the `machine-fits` line of `explain`, even for an empty queue. The line is
-    /// informational and does not affect the verdict.
+    /// Returns the line of the `explain` command's output that says whether any machine can run the
+    /// queue's tasks. The line is only informational, and appears even if the queue is empty.
     pub(crate) fn condition(
         &self,
         catalog: &Catalog,

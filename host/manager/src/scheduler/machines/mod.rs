@@ -34,11 +34,12 @@ pub(super) mod placing;
 mod supply;
 mod views;
 
-/// The tasks on one machine that have received their reply and are waiting for a slot, in order.
+/// The tasks on one machine that have received the reply they were waiting for and need capacity to
+/// continue, oldest first.
 pub(crate) type Resuming = VecDeque<(TaskId, Option<Answer<()>>)>;
 
-/// With more queues than this, workers are notified of definition changes once per sweep instead of
-/// after each change.
+/// The largest number of queues for which workers are notified after every definition change. With
+/// more queues, the notifications are batched and sent periodically.
 const PROMPT_QUEUES: usize = 1_000;
 
 /// The scheduler's state for one worker. A disconnected worker is kept until its tasks have ended.
@@ -47,7 +48,8 @@ pub(super) struct Worker {
     pub(super) task_host: Arc<dyn TaskHost>,
     pub(super) ledger: Ledger,
     pub(super) resuming: Resuming,
-    /// The worker's offer and rights, as last read by the scheduler.
+    /// The capabilities that the worker advertises and the rights of its token, as last read by the
+    /// scheduler.
     terms: Arc<Terms>,
     is_gone: bool,
 }
@@ -81,13 +83,15 @@ pub(crate) struct Machines {
     /// The tasks that were asked to end so that their work can move, each with the intended new
     /// machine.
     sent_away: BTreeMap<TaskId, Option<Place>>,
-    /// The counts of refused starts from workers that have disconnected.
+    /// How often workers that have since disconnected lacked the capacity to start a task. The
+    /// counts are kept so that the totals in the metrics never decrease.
     past_refusals: RefusalCounts,
-    /// Whether tasks need placement at all. False if there is no worker, no `runs-on` attribute and
-    /// no drained machine.
+    /// Whether the scheduler has to choose a machine for each task. False if there is no worker, no
+    /// `runs-on` attribute and no drained machine.
     pub(super) is_in_use: bool,
-    /// Whether the workers' instructions must be recomputed in this iteration. `orders_due_later`
-    /// defers that to the next sweep.
+    /// Whether the lists of components that workers must load have to be recomputed in this
+    /// iteration of the scheduler loop. `orders_due_later` requests the same at the next periodic
+    /// check.
     pub(super) orders_due_now: bool,
     orders_due_later: bool,
 }
@@ -120,7 +124,7 @@ impl Machines {
         }
     }
 
-    /// Returns the ledger of a machine.
+    /// Returns the record of a machine's free and reserved capacity.
     #[inline]
     pub(super) fn ledger_mut(&mut self, place: Place) -> &mut Ledger {
         let worker = self.workers.get_mut(&place);

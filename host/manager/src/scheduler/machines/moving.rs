@@ -55,9 +55,10 @@ impl Machines {
         self.send_away(&cx.tasks, misplaced);
     }
 
-    /// Rebalances load by stopping tasks whose replacements would start on less loaded machines.
-    /// Under a backlog, tasks run until their deadline and use up `max-tasks`, so a machine that
-    /// joined later would otherwise stay idle.
+    /// Rebalances load by stopping tasks that would be restarted on a less loaded machine.
+    ///
+    /// While a queue has a backlog, its tasks keep running and its `max-tasks` limit prevents new
+    /// ones. Without rebalancing, a newly joined machine would get no work.
     pub(super) fn rebalance(&mut self, cx: &Context, now: Timestamp) {
         let places = self.places();
         let mut loads: Loads = places.map(|it| (it, self.machine(it).load())).collect();
@@ -85,7 +86,8 @@ impl Machines {
         self.send_away(&cx.tasks, moves);
     }
 
-    /// Returns whether a task loads its machine and will not end soon by itself.
+    /// Returns whether a task is worth moving to another machine. It is if its queue has a backlog,
+    /// and the task is neither waiting for a reply nor already being moved.
     fn is_movable(&self, cx: &Context, task: TaskId, running: &ActiveTask) -> bool {
         let has_backlog = cx.catalog.queues.get(&running.queue).is_some_and(|entry| {
             let left =

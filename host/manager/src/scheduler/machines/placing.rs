@@ -24,8 +24,8 @@ use crate::tasks::{StartError, TaskHost, TaskSession};
 
 /// The result of choosing a machine for a task, which determines whose capacity is checked.
 pub(crate) enum Choice {
-    /// The task is to run on `place`. If that machine has no capacity, neither do the others in
-    /// `fitting`.
+    /// The task is to run on the machine `place`, chosen from the suitable machines in `fitting`. A
+    /// machine without free capacity is chosen only if none of them has any.
     At {
         place: Place,
         fitting: Vec<Place>,
@@ -33,12 +33,13 @@ pub(crate) enum Choice {
     },
     /// No machine is suitable for the task.
     Nowhere(HoldReason),
-    /// The component is not ready. The placeholder ledger has just enough capacity, so that the
-    /// reported reason is the component and not a shortage.
+    /// No machine was chosen, because the WebAssembly component is not ready. The value is a dummy
+    /// capacity record that passes the capacity check, so that the component is reported as the
+    /// problem.
     Unready(Box<Ledger>),
 }
 
-/// The machine on which a task is to be started, with its ledger and sandbox.
+/// The machine on which a task is to be started, with its capacity record and its sandbox.
 pub(crate) struct Site<'a> {
     pub(crate) place: Place,
     pub(crate) ledger: &'a mut Ledger,
@@ -75,7 +76,8 @@ impl Starter<'_> {
 }
 
 impl Machines {
-    /// Returns the ledger and the sandbox of the chosen machine, or of the host.
+    /// Returns the capacity record and the sandbox of the chosen machine. Defaults to the host if
+    /// no worker was chosen.
     #[inline]
     pub(crate) fn site<'a>(&'a mut self, choice: Option<&'a mut Choice>) -> Site<'a> {
         let mut site = Site {
@@ -133,8 +135,9 @@ impl Machines {
         Some((name, need))
     }
 
-    /// Returns the suitable machines that have no penalty for a failed task start. If all have a
-    /// penalty, returns the machine whose penalty ends first.
+    /// Returns the machines that can run the task, excluding those that are backing off after
+    /// failing to start this process. If all are backing off, returns the machine whose back-off
+    /// ends first.
     fn fitting(&self, process: &ProcessName, need: &Need<'_>, now: Timestamp) -> Vec<Place> {
         let penalty_end = |place: &Place| Some(self.penalty(*place, process, now)?.until);
         let (mut sound, failing): (Vec<_>, Vec<_>) = self
@@ -190,9 +193,11 @@ impl Machines {
         })
     }
 
-    /// Updates the waiting lists after an attempt to start a task. A queue that lacks capacity
-    /// waits on exactly the machines that could run its task. If the task failed to start and
-    /// another machine can run it, the queue is reevaluated immediately.
+    /// Updates each machine's list of queues that wait for capacity, after an attempt to start a
+    /// task.
+    ///
+    /// If capacity was lacking, the queue waits on every machine that could run its task. If the
+    /// task failed to start and another machine can run it, the queue is reevaluated immediately.
     pub(crate) fn after_placing(
         &mut self,
         cx: &mut Context,
@@ -232,8 +237,8 @@ impl Machines {
         }
     }
 
-    /// Penalizes a machine for a failed task start. Returns whether another machine without a
-    /// penalty can run the task.
+    /// Makes the scheduler avoid a machine for a while after it failed to start a task. Returns
+    /// whether another machine, which is not being avoided, can run the task.
     fn penalise(
         &mut self,
         catalog: &Catalog,
@@ -254,8 +259,8 @@ impl Machines {
         has_other
     }
 
-    /// Adjusts the report of a task's end, so that its queue does not back off because of a
-    /// machine's failure.
+    /// Records a task's end on its machine. If the machine was at fault or the task was moved,
+    /// clears the failure in `end`, so that the queue starts another task without a back-off.
     pub(crate) fn task_ended(
         &mut self,
         cx: &mut Context,

@@ -16,8 +16,9 @@ use crate::tasks::worker_session::WorkerSession;
 /// The maximum number of problems listed for one machine.
 const MAX_TROUBLES: usize = 20;
 
-/// How long a warning about a second worker with the same name is shown, in milliseconds. That
-/// worker retries much sooner.
+/// How long a warning is shown after a second worker tried to join under a name that is in use, in
+/// milliseconds. The second worker retries more often than this, so the warning lasts as long as
+/// the conflict.
 const CONTESTED: Millis = 10_000;
 
 impl Machines {

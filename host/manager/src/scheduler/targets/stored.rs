@@ -12,7 +12,7 @@ use crate::scheduler::rows::{delete_row, host_rows, row};
 const ROW_PREFIX: &str = "circuit/";
 
 impl Targets {
-    /// Reopens the circuits that were open when the previous run ended.
+    /// Restores the circuit breakers that were open when the previous run ended.
     pub(crate) fn recover(&mut self, cx: &mut Context, recovered: &Recovered) {
         let now = cx.shared.now();
         for (name, _, bytes) in host_rows::<TargetName>(recovered, ROW_PREFIX) {
@@ -27,8 +27,8 @@ impl Targets {
         }
     }
 
-    /// Writes or deletes the target's row if it is out of date. While the store cannot write, the
-    /// sweep tries again.
+    /// Saves or deletes the stored state of a circuit breaker if it is out of date. If the store
+    /// cannot write, the next periodic check tries again.
     pub(super) fn store_circuit(&mut self, cx: &mut Context, name: &TargetName) {
         let target = self.by_name.get(name);
         let outage = target.and_then(|target| target.lock().circuit.outage().copied());

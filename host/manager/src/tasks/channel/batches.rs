@@ -24,8 +24,8 @@ impl Sender<'_> {
         self.channel.status.lock().size.limit(most)
     }
 
-    /// Builds the request for the unconfirmed batch, truncated to the number of messages that the
-    /// connection can carry.
+    /// Builds the batch to send from the messages that the receiver has not confirmed yet. The
+    /// batch is shortened if the connection cannot carry all of them.
     pub(super) fn batch(&self, held: &[Message]) -> Result<Option<Batch>, ApiError> {
         let progress = self.channel.progress();
         let Some((batch, origins)) = progress.in_doubt.zip(progress.origins) else {
@@ -117,9 +117,11 @@ impl Sender<'_> {
         Ok(true)
     }
 
-    /// Commits `unit` together with the removal of the `done` messages and the record of a new
-    /// batch. Returns the messages of the new batch. Any `taken` message that cannot be sent
-    /// becomes a dead letter. On error, all `taken` messages are released.
+    /// Advances the channel to its next batch in one commit, which also includes `unit`. Removes
+    /// the delivered messages (`done`), and records the `taken` messages as the new batch.
+    ///
+    /// Returns the messages of the new batch. A message that cannot be sent becomes a dead letter
+    /// instead. On error, all `taken` messages are released.
     async fn commit_batch(
         &self,
         mut progress: Progress,

@@ -229,7 +229,8 @@ impl<'a> Sender<'a> {
         Ok(self.stop(&held, stop).await?)
     }
 
-    /// Compares the receiver's position with the sender's, then continues or stops the channel.
+    /// Checks that the receiver and the sender agree on the last delivered batch. Continues the
+    /// channel if they do, and stops it otherwise.
     async fn compare(
         &self,
         held: &mut Vec<Message>,

@@ -63,8 +63,9 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Resumes the channel from `progress`. If `progress` has no unconfirmed batch, the messages
-    /// claimed for the previous batch are released.
+    /// Saves `progress` as the channel's state and lets the channel send again. If `progress` has
+    /// no unconfirmed batch, the messages of the previous batch are released to the transmission
+    /// queue.
     pub(super) async fn resume(
         &self,
         held: &mut Vec<Message>,
@@ -80,9 +81,9 @@ impl Sender<'_> {
     /// Moves the messages that may already have been delivered to the dead-letter queue, and
     /// returns their number.
     ///
-    /// The messages are committed in small units of work while the channel is still stopped, so an
-    /// interrupted reset can be repeated. The unconfirmed batch keeps its position and is resent
-    /// without messages, so that a late copy of the batch does not cause a mismatch.
+    /// The messages are moved in small commits while the channel is still stopped, so an
+    /// interrupted reset can be repeated. The unconfirmed batch keeps its number and is resent
+    /// empty. The two ends then agree even if a delayed copy of the original batch still arrives.
     async fn set_doubtful_aside(
         &self,
         held: &mut Vec<Message>,

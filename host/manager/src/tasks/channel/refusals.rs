@@ -21,8 +21,8 @@ use crate::contract::transfer::Batch;
 use crate::queues::channel::RefusedMessage;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 
-/// The only message in a channel request. If the receiver refuses the request, this message is
-/// taken to be the cause.
+/// A message that was sent in a channel request of its own. If the receiver refuses that request,
+/// the message is assumed to be the cause.
 pub(super) struct LoneMessage {
     id: MessageId,
     is_invalid: bool,

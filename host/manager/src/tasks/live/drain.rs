@@ -35,9 +35,9 @@ const FETCH_MAX: usize = 16;
 /// get these messages during that time.
 const FETCH_MILLIS: Millis = 1;
 
-/// The maximum number of consecutive retries of a unit of work whose commit found a queue full. On
-/// a retry the handler's put sees the full queue, so the commit can fail again only in a race with
-/// other tasks.
+/// The maximum number of consecutive retries of a unit of work whose commit failed because a queue
+/// was full. One retry is normally enough, because the handler's put then fails directly. More are
+/// needed only in a race with other tasks.
 const MAX_FULL_RETRIES: u32 = 8;
 
 /// The next step of a task's message-handling loop.
@@ -119,9 +119,9 @@ struct Drain<'a, H> {
     handler: &'a mut H,
     /// Whether the task ends after one unit of work.
     single: bool,
-    /// Whether the next unit of work has only one message and is not pipelined. It is set when a
-    /// pipelined commit was refused, because the task's own earlier units may have filled the
-    /// queue.
+    /// Whether the next unit of work must handle a single message and wait for its own commit. This
+    /// is set after an overlapping commit was refused, because the task's own pending puts may have
+    /// filled the destination queue.
     serial: bool,
     /// The number of consecutive commits that were refused because a queue was full.
     full: u32,
@@ -223,8 +223,9 @@ impl<H: Handler> Drain<'_, H> {
         self.idle.wait_for_message(self.session, idle_timeout).await
     }
 
-    /// Handles a fetch that returned no messages. Messages may be blocked because an earlier
-    /// message of their group is in a pending commit, so this waits for the oldest pending commit.
+    /// Handles a fetch that returned no messages, by waiting for the task's oldest pending commit.
+    /// The queue may only appear empty, because a message stays blocked until the previous message
+    /// of its group is committed.
     async fn handle_empty_fetch(&mut self) -> Next {
         let session = self.session;
         let answered = if self.single || !session.pipeline.may_take_uncommitted(session) {
@@ -437,7 +438,8 @@ enum Settled {
     NotTried,
 }
 
-/// Marks a message of the open unit of work as in flight, and sets the savepoint for its call.
+/// Records that a message of the open unit of work is being handled, for crash recovery. Returns
+/// the message and a savepoint to which a failed handler call can be rolled back.
 fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
     let mut unit = session.unit.lock();
     let taken = unit.taken.get_mut(index)?;

@@ -35,8 +35,8 @@ const MAX_PARTS: usize = 256;
 const UNIT_OVERHEAD: usize = 1024;
 const PART_OVERHEAD: usize = 256;
 
-/// Copies parts of a unit of work until the limits are reached. Sharing a slice instead would keep
-/// its whole buffer alive.
+/// Copies the bodies and values of a failed unit of work, up to a size limit. The bytes are copied
+/// because a shared slice would keep its entire buffer in memory.
 struct Copier {
     left: usize,
     not_kept: usize,
@@ -90,9 +90,9 @@ impl Copier {
     }
 }
 
-/// Saves a copy of a failed handler's work before it is rolled back. If `call` is given, the copy
-/// covers that call's message and all operations since its savepoint. For a trigger-style handler,
-/// `call` is `None` and the copy covers the whole unit of work.
+/// Saves a copy of a failed handler's work for debugging, before the work is rolled back. If `call`
+/// is given, the copy covers only that handler call. `call` is `None` for a handler that gets its
+/// own messages, and the copy then covers the whole unit of work.
 pub(super) fn keep_failure(
     task: &Task,
     version: &ComponentVersion,

@@ -126,8 +126,8 @@ impl LiveSession {
         Ok(Got::Message(delivered))
     }
 
-    /// Takes up to `most` messages for a message-style unit of work, as far as the queue's target
-    /// allows.
+    /// Takes up to `most` messages for a handler that is called once per message. Takes fewer if
+    /// the limits of the external service that the handler calls require it.
     pub(crate) fn take_next(&self, most: usize) -> Result<Vec<Message>, PortError> {
         let owner = self.pipeline.owner();
         let Some(target) = TargetGate::of(self) else {
@@ -176,7 +176,8 @@ impl LiveSession {
         })
     }
 
-    /// Marks a message as in flight, and returns its slot in the in-flight file.
+    /// Records that a message is being handled, for crash recovery. Returns the index of its entry
+    /// in the in-flight file.
     #[inline]
     pub(super) fn mark(&self, delivered: &Delivered) -> Option<u32> {
         let Delivered { queue, message, .. } = delivered;

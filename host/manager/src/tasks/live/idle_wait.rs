@@ -79,10 +79,11 @@ impl IdleWait {
         has_arrived && commands == session.shared.inbox.commands_heard() && may_idle_wait(session)
     }
 
-    /// Returns whether the task should fetch again instead of waiting, because a ready message may
-    /// have been left for it. The task rechecks only once after each message that it received. If
-    /// ready messages remain after that, it cannot take them, so it waits and the scheduler is
-    /// woken to handle them.
+    /// Returns whether an idle task should fetch again instead of waiting, because the queue has a
+    /// ready message.
+    ///
+    /// The task retries only once per idle period. If messages are still ready after that, the task
+    /// evidently cannot take them, and the scheduler is woken to deal with them.
     fn should_recheck(&mut self, session: &LiveSession) -> bool {
         if session.queue_state.wakeups().ready() <= 0 {
             return false;
@@ -95,17 +96,22 @@ impl IdleWait {
     }
 }
 
-/// Registers the task to be woken by uncommitted puts, if it may take those.
+/// Registers the task to be woken as soon as a message is put, before the put is durable. Returns
+/// `None` if the task may take only durable messages.
 fn uncommitted_wait(session: &LiveSession) -> Option<CountedWait<'_>> {
     let wakeups = session.queue_state.wakeups();
     let may_take = session.pipeline.may_take_uncommitted(session);
     may_take.then(|| wakeups.begin_uncommitted_wait())
 }
 
-/// Returns whether the task may wait for the next message instead of ending. It may if that message
-/// would start a new task immediately. This requires a `first` trigger at any priority, no external
-/// consumer on the queue, and no other queue waiting for this task's slot. A task that has not
-/// settled a message yet does not wait.
+/// Returns whether a task that has emptied its queue may wait for the next message instead of
+/// ending. Waiting is allowed only if that message would start a new task anyway, which requires
+/// all of the following:
+///
+/// - The trigger type is `first`, with no minimum priority.
+/// - No external consumer has used the queue.
+/// - No other queue is waiting for capacity.
+/// - The task has already settled a message.
 fn may_idle_wait(session: &LiveSession) -> bool {
     let attributes = session.queue_state.attributes.load();
     attributes.trigger == TriggerType::First

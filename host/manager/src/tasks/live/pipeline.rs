@@ -32,16 +32,18 @@ use crate::tasks::open_unit::{OpenUnit, TakenMessage};
 use crate::tasks::progress::count_puts;
 use crate::tasks::task::Task;
 
-/// The maximum number of units of work per task that may be waiting to become durable. It must
-/// exceed the number that a fast handler completes during one disk sync. It also bounds the work
-/// that is repeated after a refused commit, and the number of suspect messages after a crash.
+/// The maximum number of commits that one task may have pending at once.
+///
+/// To keep a fast handler busy, this must exceed the number of units of work that it completes
+/// during one disk sync. A higher value means that more work is repeated after a refused commit or
+/// a crash.
 pub const PIPELINE_UNITS: usize = 256;
 
 /// The maximum total size of the puts in a task's pending commits, in bytes.
 const PIPELINE_BYTES: u64 = 4 << 20;
 
-/// The number of consecutive state conflicts after which a unit of work gets exclusive use of its
-/// state namespace.
+/// The number of consecutive write conflicts after which a unit of work locks its handler's
+/// key-value state exclusively.
 const CONFLICTS_BEFORE_LOCK: u32 = 3;
 
 /// A unit of work that was submitted to the store and whose commit is pending.
@@ -49,18 +51,20 @@ const CONFLICTS_BEFORE_LOCK: u32 = 3;
 struct Submitted {
     commit: Commit,
     owner: OwnerId,
-    /// The unit's messages. Those without a disposition are released once it is durable.
+    /// The messages that the unit of work took. A message for which no outcome was decided returns
+    /// to its queue once the commit is durable.
     taken: Vec<TakenMessage>,
     puts: Vec<PutCount>,
-    /// The total number of puts, including puts to queues beyond the capacity of the `puts` list.
+    /// The total number of puts. It can exceed the sum over `puts`, which lists a limited number of
+    /// queues.
     put: u64,
     /// The number of puts that became dead letters because of the hop limit.
     dead: u64,
     bytes: u64,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     trace: Option<Box<CallTrace>>,
-    /// Held until the commit completes, so that no other unit of work locks the namespace
-    /// meanwhile.
+    /// A shared lock on the handler's key-value state. It keeps other units of work from locking
+    /// the state exclusively until this commit completes.
     _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
 }
 
@@ -92,8 +96,8 @@ impl ChainState {
         }
     }
 
-    /// Begins a new chain of pipelined commits. The messages in `oversized` are kept, because they
-    /// still have to be settled.
+    /// Resets the state for a new sequence of dependent commits. The list `oversized` is kept,
+    /// because its messages still have to be recorded as failed.
     fn restart(&mut self, owner: OwnerId) {
         *self = Self {
             oversized: std::mem::take(&mut self.oversized),
@@ -108,9 +112,11 @@ impl ChainState {
     }
 }
 
-/// Returns whether a task may submit a unit of work before the previous one is durable. This is not
-/// allowed for a task with a network grant or a target, because its external effects cannot be
-/// undone. A task of trigger type `every` does not need it, because it handles only one message.
+/// Returns whether a task may submit a unit of work before the previous one is durable.
+///
+/// A task that can call external services may not, because those calls cannot be undone if the
+/// earlier commit fails. A task of trigger type `every` has no need to, because it handles only one
+/// message.
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
@@ -129,7 +135,8 @@ pub(crate) struct Pipeline {
     /// The state of the pipelined commits. If the open unit of work is also locked, lock that
     /// first.
     state: Mutex<ChainState>,
-    /// Held while the task's unit of work has exclusive use of its state namespace.
+    /// The exclusive lock on the handler's key-value state, if the current unit of work has taken
+    /// it.
     pub(super) exclusive: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
 }
 
@@ -159,17 +166,18 @@ impl Pipeline {
         (state.owner, state.chain.clone())
     }
 
-    /// Returns whether the task may take messages whose put is not yet durable. The task's commits
-    /// then depend on that put's commit. Only trigger type `first` allows this, because the other
-    /// types count messages.
+    /// Returns whether the task may take messages whose put is not yet durable. If that put fails,
+    /// the task's commits fail too. Only the trigger type `first` allows this, because the other
+    /// types depend on exact message counts.
     pub(crate) fn may_take_uncommitted(&self, task: &Task) -> bool {
         self.is_enabled
             && task.spec.queue_attributes.trigger == TriggerType::First
             && !task.queue_state.is_limited()
     }
 
-    /// Locks the state namespace for the next unit of work after repeated conflicts. Until that
-    /// unit has ended, no other unit that uses the namespace can commit.
+    /// Locks the handler's key-value state exclusively if `conflicts` has reached the threshold.
+    /// The lock lasts for the next unit of work. Meanwhile, no other unit that uses the same state
+    /// can commit.
     pub(crate) async fn lock_namespace_after(&self, task: &Task, conflicts: u32) {
         if conflicts >= CONFLICTS_BEFORE_LOCK && self.exclusive.lock().is_none() {
             let guard = task.shared.alone(task.namespace()).write_owned().await;
@@ -177,7 +185,8 @@ impl Pipeline {
         }
     }
 
-    /// Waits while another task has locked the namespace, if the open unit of work uses state.
+    /// Takes a shared lock on the handler's key-value state if the open unit of work has used that
+    /// state. Waits while another task holds the lock exclusively.
     async fn wait_for_namespace(&self, task: &Task) -> Option<OwnedRwLockReadGuard<()>> {
         let uses_state = {
             let unit = task.unit.lock();
@@ -288,8 +297,9 @@ impl Pipeline {
     /// Waits for the results of all submitted units of work.
     ///
     /// # Errors
-    /// The first refusal. The messages of that unit, of later units and of the open unit have then
-    /// been released with the prefetched ones, and no failed attempt is counted.
+    /// Returns the error of the first commit that the store refused. That unit and all later work
+    /// are rolled back. Their messages and any prefetched messages return to their queues without a
+    /// failed attempt.
     pub(crate) async fn flush(&self, task: &Task) -> Result<(), CommitError> {
         while self.wait_for_oldest(task).await {}
         let refusal = self.state.lock().refusal.take();
@@ -302,13 +312,13 @@ impl Pipeline {
         }
     }
 
-    /// Waits until the submitted units of work and the current call's message are durable, and
-    /// releases prefetched messages. This must happen before a handler reads anything other than
-    /// its own message, and before any operation that takes effect ahead of the commit.
+    /// Waits until all pending commits and the put of the current message are durable, and releases
+    /// prefetched messages. Call this before a handler reads anything other than its own message.
+    /// Also call it before an operation that takes effect immediately, such as a request.
     ///
     /// # Errors
-    /// [`PortError::Cancelled`] if a submitted unit was refused, which rolls back the open unit
-    /// too.
+    /// [`PortError::Cancelled`] if a pending commit was refused, which rolls back the open unit of
+    /// work too.
     pub(crate) async fn flush_for_guest(&self, task: &Task) -> Result<(), PortError> {
         if !self.is_enabled {
             return Ok(());
@@ -428,8 +438,9 @@ impl Pipeline {
         }
     }
 
-    /// Passes the submitted units of work of a lost session to the scheduler. They may still become
-    /// durable, and the scheduler releases their messages if they are refused.
+    /// Passes the task's pending commits to the scheduler when the task is dropped without
+    /// finishing. The commits may still succeed. If they fail, the scheduler releases their
+    /// messages.
     pub(crate) fn hand_over(&self, task: &Task) {
         let mut state = self.state.lock();
         let submitted = std::mem::take(&mut state.submitted);
@@ -473,7 +484,8 @@ impl Pipeline {
             .collect()
     }
 
-    /// Queues messages that were taken for the open unit's owner.
+    /// Adds messages to the task's prefetch buffer. They must have been claimed under the owner id
+    /// of the open unit of work.
     pub(crate) fn add_prefetched(&self, messages: Vec<Message>) {
         self.state.lock().prefetched.extend(messages);
     }
@@ -518,8 +530,8 @@ impl Pipeline {
     }
 }
 
-/// Returns the record of a task that has just failed, so that it is written in the same commit as
-/// the failure. Returns `None` for later commits.
+/// Returns the task's record if the task has a failure that is not stored yet, and `None`
+/// otherwise. The caller writes the record in the same commit as the failed attempt.
 fn failure_row(task: &Task) -> Option<TaskRow> {
     let mut progress = task.progress.lock();
     if !std::mem::take(&mut progress.unrecorded) {
@@ -536,8 +548,8 @@ fn failure_row(task: &Task) -> Option<TaskRow> {
     progress.recordings.row_with_last(&record)
 }
 
-/// Records a success on each queue from which the unit of work completed a message. Under load,
-/// this is called only for the first unit after each sweep.
+/// Marks each queue from which this unit of work handled a message as making progress. The
+/// scheduler clears the marks periodically, so a busy task calls this only once per period.
 #[cold]
 fn note_successes(task: &Task, submitted: &Submitted) {
     for taken in submitted.taken.iter().filter(|taken| taken.is_done) {

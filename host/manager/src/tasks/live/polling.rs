@@ -23,8 +23,8 @@ use crate::tasks::task::Task;
 pub(crate) struct Polling {
     /// Whether the task is counted among the tasks that will soon poll the queue.
     is_polling: AtomicBool,
-    /// Whether the task is suspended only briefly, until it is scheduled again or a message
-    /// arrives.
+    /// Whether the task's current suspension is expected to be brief, because it is only yielding
+    /// its thread or waiting for a message.
     stands_by: AtomicBool,
     /// The stopwatch time at which the last call began, in microseconds.
     call_began: AtomicU64,
@@ -33,16 +33,16 @@ pub(crate) struct Polling {
 }
 
 impl Polling {
-    /// Runs the future `drain`. Whenever it is suspended outside of [`Self::stand_by`], the task
-    /// stops counting as about to poll its queue. The future is passed pinned, so that the task's
-    /// future does not contain it twice.
+    /// Runs the task's message loop `drain`. Whenever the loop blocks outside of
+    /// [`Self::stand_by`], the task is no longer expected to fetch new messages soon. The future is
+    /// passed pinned to avoid storing it twice.
     pub(crate) async fn run<T>(
         &self,
         task: &Task,
         mut drain: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        /// A guard that stops counting the task as about to poll when its message loop ends or is
-        /// dropped.
+        /// A guard that records that the task will fetch no more messages when its message loop
+        /// ends or is dropped.
         struct Over<'a>(&'a Polling, &'a Task);
         impl Drop for Over<'_> {
             fn drop(&mut self) {
@@ -60,8 +60,8 @@ impl Polling {
         .await
     }
 
-    /// Awaits a yield or the arrival of a message. During this wait, the task still counts as about
-    /// to poll its queue.
+    /// Awaits `wait`, which must be a yield or the arrival of a message. During such a wait, the
+    /// task is still expected to fetch new messages soon.
     pub(crate) async fn stand_by<T>(&self, mut wait: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
@@ -77,9 +77,9 @@ impl Polling {
         self.call_began.store(micros, Ordering::Relaxed);
     }
 
-    /// Handles a handler that yields its thread at a timer tick. The task still counts as about to
-    /// poll its queue, because most interrupted calls are short. It stops counting if the call has
-    /// already run longer than it takes to start a new task.
+    /// Records that a running handler was preempted by the timer. Most preempted calls finish
+    /// quickly, so the task is still expected to fetch new messages soon. That no longer holds once
+    /// the call has run for longer than it takes to start a new task.
     pub(crate) fn guest_yields(&self, task: &Task) {
         let began = self.call_began.load(Ordering::Relaxed);
         let lasts = task.shared.micros().saturating_sub(began);
@@ -88,8 +88,9 @@ impl Polling {
         }
     }
 
-    /// Records a handler call's duration as the estimate for the next call. If the call was short
-    /// and the trigger type is `first`, the task counts as about to poll its queue.
+    /// Records a handler call's duration as the estimate for the next call. After a short call, a
+    /// task of trigger type `first` is expected to fetch new messages soon, so they need not start
+    /// another task.
     pub(crate) fn call_took(&self, task: &Task, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         self.call_nanos.store(nanos, Ordering::Relaxed);
@@ -102,8 +103,8 @@ impl Polling {
         }
     }
 
-    /// Stops counting the task as about to poll. Wakes the scheduler if new messages were left for
-    /// this task to take.
+    /// Records that the task is no longer expected to fetch new messages soon. Wakes the scheduler
+    /// if new messages were waiting for this task.
     fn stop(&self, task: &Task) {
         if self.is_polling.swap(false, Ordering::Relaxed) {
             task.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
@@ -113,8 +114,8 @@ impl Polling {
         }
     }
 
-    /// Calls `take`, then wakes the scheduler if the remaining backlog is too large for the polling
-    /// tasks.
+    /// Fetches messages by calling `take`. Then wakes the scheduler if more messages remain than
+    /// the running tasks can handle quickly.
     pub(crate) fn take<E>(
         &self,
         task: &Task,
@@ -132,9 +133,9 @@ impl Polling {
         self.wake_for_backlog(task, self.claim_backlog(task), taken);
     }
 
-    /// Clears and returns the flag that new messages were left for polling tasks. The flag is
-    /// cleared before the fetch, so that later arrivals set it again. A task that is not polling
-    /// does not touch the flag.
+    /// Returns whether new messages arrived without waking the scheduler, and clears that flag.
+    /// Call this before fetching, so that later arrivals set the flag again. A task that is not
+    /// expected to fetch soon leaves the flag alone and gets `false`.
     fn claim_backlog(&self, task: &Task) -> bool {
         self.is_polling.load(Ordering::Relaxed)
             && task.queue_state.wakeups().is_left()
@@ -151,10 +152,12 @@ impl Polling {
         }
     }
 
-    /// Returns whether starting a new task would not help. That is the case if the polling tasks
-    /// will finish the backlog before a new task could begin, or if they already occupy all
-    /// threads. The backlog includes the `taken` messages except the first, which no other task
-    /// could begin sooner.
+    /// Returns whether starting another task would not speed up the queue. That is the case if the
+    /// running tasks will finish the backlog before a new task could start, or if they already
+    /// occupy all threads.
+    ///
+    /// The `taken` messages count as backlog, except for the first, which this task handles
+    /// immediately.
     fn will_drain_soon(&self, task: &Task, about_to_poll: u32, taken: usize) -> bool {
         let ready = u128::try_from(task.queue_state.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;

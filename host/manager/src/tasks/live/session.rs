@@ -22,19 +22,20 @@ const QUANTUM_MESSAGES: u32 = 256;
 /// for resources.
 const QUANTUM_MILLIS: u64 = 100;
 
-/// A task whose gets, puts and state go to the store.
+/// The session of a normal task, whose gets, puts and key-value operations act on the real store.
 pub(crate) struct LiveSession {
     task: Task,
     pub(crate) pipeline: Pipeline,
     pub(crate) polling: Polling,
     /// Whether the scheduler has been notified of the task's first get.
     first_get_reported: AtomicBool,
-    /// The number of requests that the task made while it was handling no message, over all its
-    /// units of work.
+    /// The number of request/reply calls that the task has made while it had no input message. The
+    /// count continues across units of work.
     pub(super) requests: AtomicU32,
     /// The worker that runs the handler, if the host does not. Set before the task starts.
     pub(crate) worker: OnceLock<Arc<WorkerSession>>,
-    /// The message id that the worker has already returned to its handler for the next put.
+    /// The message id that the next put must use, because a remote worker has already reported that
+    /// id to its handler.
     pub(crate) promised_id: OnceLock<Box<Mutex<Option<MessageId>>>>,
 }
 

@@ -79,7 +79,8 @@ impl LiveSession {
         }
     }
 
-    /// Collects the inputs of the backout rule for a failed message.
+    /// Collects the facts that decide whether a failed message is retried or moved to a backout
+    /// queue.
     pub(crate) fn case<'a>(
         &self,
         failed: &'a Delivered,
@@ -110,9 +111,9 @@ impl LiveSession {
         self.shared.metrics.called(outcome, time);
     }
 
-    /// Blames the host instead of the handler for a failed call, if the host's lease on the store
-    /// expired during the call. The task then ends. The handler may only have timed out waiting for
-    /// a commit or a reply.
+    /// Reclassifies a failed handler call as the host's fault if the host's lease on the shared
+    /// store expired during the call. The handler may simply have timed out waiting for the store,
+    /// so no failed attempt is counted. The task is also asked to end.
     pub(super) fn excuse_after_lapse(&self, report: &CallReport) -> Option<CallReport> {
         let lapsed = self.met_lapse.load(Ordering::SeqCst) || self.shared.is_lease_lapsed();
         if !(lapsed && is_guest_fault(&report.end)) {
@@ -138,9 +139,11 @@ impl LiveSession {
             .fail(id, outcome(end), detail(end), backtrace(end));
     }
 
-    /// Backs out the open unit of work after a failure. If the unit has one message, that message
-    /// gets a failed attempt. If it has several, no attempt is counted and the messages are retried
-    /// one at a time. With trigger type `depth`, every message gets a failed attempt.
+    /// Rolls back the open unit of work after a failure.
+    ///
+    /// If the unit has one message, a failed attempt is counted against that message. If it has
+    /// several, the culprit is unknown, so they are retried one at a time without a count. The
+    /// exception is trigger type `depth`, where a failed attempt is counted against every message.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
         let excuse_after_lapse = self.excuse_after_lapse(report);
         let report = excuse_after_lapse.as_ref().unwrap_or(report);

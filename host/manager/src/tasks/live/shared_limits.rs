@@ -10,7 +10,8 @@ use super::session::LiveSession;
 use crate::contract::task::CallReport;
 use crate::tasks::state::MAX_KEYS;
 
-/// A batch is committed early once its puts and state writes have this many bytes.
+/// The total size of puts and key-value writes at which a batch of handler calls is committed
+/// early, in bytes.
 const BATCH_BYTES: u64 = 16 << 20;
 
 /// Returns whether the open unit of work lacks room for the output of another handler call, based
@@ -23,8 +24,8 @@ pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
         || would_pass(unit.reads.len() + unit.writes.len(), MAX_KEYS)
 }
 
-/// Checks whether the handler call at `index` in a batch may have failed only because earlier calls
-/// used up a shared limit, and returns the reason if so. The message is then retried as the first
+/// Returns a reason if the handler call at `index` may have failed only because earlier calls used
+/// up the task's deadline or the batch's size limit. The message is then retried as the first
 /// message of a new task. Call this before the failed call is rolled back.
 #[cold]
 pub(super) fn limit_used_by_earlier_calls(
