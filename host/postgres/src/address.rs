@@ -49,7 +49,7 @@ const UNSUPPORTED: [(&str, &str); 13] = [
     ("oauth_scope", "use a password or a client certificate"),
     (
         "passfile",
-        "name a file with only the password in password_file",
+        "set password_file to a file that contains only the password",
     ),
     (
         "requirepeer",
@@ -57,11 +57,11 @@ const UNSUPPORTED: [(&str, &str); 13] = [
     ),
     ("scram_client_key", "give the password"),
     ("scram_server_key", "give the password"),
-    ("service", "write out the service's parameters"),
+    ("service", "put the service's parameters in the URL"),
     ("sslcrl", "revocation lists are not checked"),
     ("sslcrldir", "revocation lists are not checked"),
-    ("sslkeylogfile", "session keys are never written"),
-    ("sslpassword", "name an unencrypted key in sslkey"),
+    ("sslkeylogfile", "TLS session keys are never logged"),
+    ("sslpassword", "set sslkey to an unencrypted key"),
 ];
 
 /// The libpq parameters that are accepted only with certain values, namely those that match this
@@ -275,7 +275,7 @@ fn take_servers(
     let all_fit = fits(&hosts) && fits(&addresses) && (fits(&ports) || ports.len() == 1);
     if !all_fit {
         return Err(invalid(
-            "has lists host, hostaddr and port of different lengths; give one port, or one for \
+            "has host, hostaddr and port lists of different lengths; give one port, or one for \
              each host",
         ));
     }

@@ -94,7 +94,9 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
 fn commits(loss: Option<String>) -> Found {
     match loss {
         Some(what) => (
-            format!("acknowledged commits are lost, so no host serves: {what}"),
+            format!(
+                "the database has lost acknowledged commits, so no host serves requests: {what}"
+            ),
             Some("bring back the server that has them, or start a host once with --accept-loss"),
         ),
         None => ("no host has reported lost commits".to_owned(), None),
@@ -123,12 +125,12 @@ fn standby(row: &Row) -> Found {
         row.get::<_, i64>("standbys"),
     ) {
         ("", 0) => (
-            "none: losing this server's disk loses the store".to_owned(),
+            "no standby: if this server's disk fails, the store is lost".to_owned(),
             None,
         ),
         ("", _) => (
-            "its standbys are asynchronous: a failover can lose acknowledged messages".to_owned(),
-            Some("name them in synchronous_standby_names, and promote only those"),
+            "all standbys are asynchronous: a failover can lose acknowledged messages".to_owned(),
+            Some("list standbys in synchronous_standby_names, and promote only those"),
         ),
         (names, 0) => (
             format!("commits wait for \"{names}\", and no standby is connected"),
@@ -149,7 +151,7 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
     }
     match (row.get("autovacuum"), row.get::<_, i32>("snapshot_age")) {
         (false, _) => (
-            "autovacuum is off: the space of the pruned log is never reused".to_owned(),
+            "autovacuum is off: the space of deleted log entries is never reused".to_owned(),
             Some("turn it on in postgresql.conf"),
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (

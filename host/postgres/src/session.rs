@@ -38,7 +38,7 @@ const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
 
 const SUPERSEDED: &str =
-    "another listed server has superseded it; stop this old primary, or make it a standby";
+    "another listed server is now the primary; stop this old primary, or make it a standby";
 
 type Driver = tokio_postgres::Connection<Socket, Stream>;
 

@@ -204,8 +204,8 @@ fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Resu
     };
     if let Some(list) = default("root.crl") {
         return Err(invalid(format!(
-            "implies the revocation list \"{}\", and revocation lists are not checked; run the \
-             host as a user without that file",
+            "would make libpq use the revocation list \"{}\", but oncue does not check revocation \
+             lists; run the host as a user without that file",
             list.display()
         )));
     }

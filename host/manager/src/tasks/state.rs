@@ -71,8 +71,8 @@ impl Task {
         let unit = self.unit.lock();
         if unit.reads.len() + unit.writes.len() >= MAX_KEYS {
             return Err(PortError::Other(format!(
-                "the unit of work uses {MAX_KEYS} state keys of {MAX_KEYS}; commit earlier \
-                 [too-many-state-keys]"
+                "the unit of work has reached its limit of state keys ({MAX_KEYS} of {MAX_KEYS}); \
+                 commit earlier [too-many-state-keys]"
             )));
         }
         Ok(format!("{bucket}{SEPARATOR}{key}"))

@@ -58,7 +58,7 @@ impl Stream {
             Self::Plain(stream) => Pin::new(stream),
             Self::Secure(stream) => Pin::new(&mut **stream),
             Self::Handshake(_) | Self::Closed => {
-                unreachable!("the TLS handshake completes before a stream is used")
+                unreachable!("a stream was used during its TLS handshake or after closing")
             }
         }
     }

@@ -126,7 +126,7 @@ impl Guest {
     /// Returns the task's session, or an error that terminates the guest if there is none.
     pub(crate) fn session(&self) -> wasmtime::Result<&Arc<TaskSession>> {
         self.session.as_ref().ok_or_else(|| {
-            let why = "it called the queue manager while it was being instantiated";
+            let why = "the handler called the queue manager during instantiation";
             Stop::trap(why.to_owned()).into()
         })
     }

@@ -41,7 +41,7 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
         (true, true) => return None,
         (true, false) => ("has no standard error", "without --stub-wasi"),
         (false, _) => (
-            "has a componentize-py runtime that this host does not know",
+            "has a componentize-py runtime that this host does not recognise",
             "with componentize-py 0.25",
         ),
     };

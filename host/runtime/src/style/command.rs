@@ -157,8 +157,8 @@ fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) ->
     let Some(error) = error else {
         if rejects.is_some() {
             log.line(
-                "[the last line asks for a rejection, but the program succeeded, so the message is \
-                 committed]",
+                "[the last line of standard error asks to reject the message, but the program \
+                 exited successfully, so the message is committed]",
             );
         }
         return Ok(Ok(()));

@@ -79,7 +79,7 @@ pub(crate) fn refuse_headers(
         {
             faults.add(
                 name.as_str(),
-                format!("is not a header of this request; {hint}"),
+                format!("is not accepted as a header in this request; {hint}"),
             );
         }
     }

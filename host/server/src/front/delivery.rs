@@ -75,7 +75,7 @@ impl Front {
                     if attempts.doubt.is_some() && lacks_lease(&response) =>
                 {
                     return Err(unknown(
-                        "the response was lost, and the lease has since ended",
+                        "the response was lost, and the message's lease has since ended",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {

@@ -111,7 +111,8 @@ impl Front {
                 if drained.contains(&host.identity.name) {
                     let name = &host.identity.name;
                     reasons.push(format!(
-                        "host \"{name}\" is drained, until \"oncue drain {name} --undo\""
+                        "host \"{name}\" is drained; to undo that, run \"oncue drain {name} \
+                         --undo\""
                     ));
                     continue;
                 }

@@ -306,7 +306,9 @@ impl Front {
     fn why_unserved(&self) -> String {
         let role = self.member.role().borrow().clone();
         match role {
-            Role::Waiting(why) => format!("this host knows of no owner: {why}"),
+            Role::Waiting(why) => {
+                format!("this host does not know which host owns the store: {why}")
+            }
             Role::Following { owner, .. } => format!("this host follows \"{}\"", owner.name),
             Role::Owning if self.member.is_confirmed() => "the owner is changing".to_owned(),
             Role::Owning => "the database has not confirmed this host as the owner".to_owned(),

@@ -92,7 +92,7 @@ impl Front {
                 "this host is not the store's confirmed owner; use ?role=any to accept a \
                  follower"
             }
-            (false, _) => "this host cannot reach an owner of the store; see its log",
+            (false, _) => "this host cannot reach an owner of the store; see this host's log",
         };
         Err(Problem::new(Code::StoreMoved, detail))
     }

@@ -50,7 +50,8 @@ impl HomeLink for Relay {
             let id = id
                 .and_then(|id| id.to_str().ok()?.parse().ok())
                 .ok_or_else(|| {
-                    Forward::new(None, &home, &parts).unknown("its response has no message id")
+                    Forward::new(None, &home, &parts)
+                        .unknown("the remote manager's response has no message id")
                 })?;
             Ok(PutAnswer {
                 id,
@@ -167,7 +168,8 @@ impl<'a> Forward<'a> {
             .map_err(|why| self.not_done(why))?;
         if let Some(token) = &reach.token {
             let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
-            let value = value.map_err(|_| self.not_done("the channel's token is not one line"))?;
+            let value = value
+                .map_err(|_| self.not_done("the channel's token must be a single line of text"))?;
             self.headers.insert(header::AUTHORIZATION, value);
         }
         let this = &self;
@@ -186,7 +188,7 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_else(|_late| {
                 Err(this.unknown(format!(
-                    "its response is more than {} overdue",
+                    "the remote manager's response is more than {} overdue",
                     format_millis(channel.timeout)
                 )))
             })
@@ -258,14 +260,16 @@ impl<'a> Forward<'a> {
             faults,
         }) = serde_json::from_slice(&body)
         else {
-            return Err(self.unknown(format!("a proxy or the home returned {status}")));
+            return Err(self.unknown(format!(
+                "a proxy or the queue's home manager returned status {status}"
+            )));
         };
         let (queue, home) = (&self.to.queue, &self.to.manager);
         Err(match code {
             // Unchanged, these errors would seem to be about the client or this host.
-            Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
-                self.not_done(format!("it refuses this manager's channel: {detail}"))
-            }
+            Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => self.not_done(
+                format!("the remote manager refuses this manager's channel: {detail}"),
+            ),
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
             Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
                 code,
@@ -287,7 +291,8 @@ impl<'a> Forward<'a> {
 
     fn not_done(&self, why: impl Display) -> Problem {
         let (queue, home) = (&self.to.queue, &self.to.manager);
-        let detail = format!("queue \"{queue}\": nothing was done at its home \"{home}\": {why}");
+        let detail =
+            format!("queue \"{queue}\": nothing was done at its home manager \"{home}\": {why}");
         Problem::new(Code::HomeUnreachable, detail)
     }
 

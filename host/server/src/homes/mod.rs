@@ -160,7 +160,7 @@ pub(crate) async fn explain(
     let home = &home.manager;
     let silent = |_late| {
         Err(format!(
-            "queue \"{}\": its home \"{home}\" does not answer",
+            "queue \"{}\": its home manager \"{home}\" does not respond",
             own.queue
         ))
     };

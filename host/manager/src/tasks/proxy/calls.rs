@@ -23,7 +23,7 @@ use crate::tasks::task::Task;
 /// Returns the error for a synchronous call, which cannot wait for the host.
 fn not_awaited<T>(call: SessionCall<'_>) -> Result<T, PortError> {
     Err(PortError::Cancelled(format!(
-        "on a worker a {call} must be awaited [internal]"
+        "a {call} on a worker must be asynchronous [internal]"
     )))
 }
 

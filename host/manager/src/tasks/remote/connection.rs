@@ -186,7 +186,9 @@ impl Connection {
                     // The worker gets the reason when it joins again.
                     registration
                         .update(offer, rights.clone())
-                        .or(Err(Violation("the worker's capacity offer is not valid")))?;
+                        .or(Err(Violation(
+                            "the capacity that the worker announced is invalid",
+                        )))?;
                     self.changed.notify_waiters();
                 }
                 Up::Waiting(mut tasks) => {

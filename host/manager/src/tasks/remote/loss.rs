@@ -55,7 +55,7 @@ impl RemoteTask<'_> {
         if let Err(error) = session.pipeline.commit(session).await {
             tracing::warn!(
                 task = %session.spec.id, %error,
-                "the interrupted messages of a lost worker could not be recorded"
+                "a worker was lost, and its messages could not be marked as interrupted"
             );
         }
     }
@@ -100,8 +100,8 @@ impl RemoteTask<'_> {
                 ..
             } => {
                 record.detail = format!(
-                    "worker \"{}\" was lost while it ran this message, which had been \
-                     interrupted before",
+                    "worker \"{}\" was lost while handling this message, and an earlier attempt \
+                     to handle the message was also interrupted",
                     self.connection.name
                 );
             }

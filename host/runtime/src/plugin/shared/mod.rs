@@ -120,7 +120,8 @@ impl SharedPlugins {
         };
         for IgnoredFile { file, reason } in &view.ignored {
             if listing::plugin_file(file).is_some_and(|(stem, _)| is_meant(stem)) {
-                let text = format!("\"{file}\" of this host is not shared: {reason}");
+                let text =
+                    format!("\"{file}\" on this host cannot be shared with other hosts: {reason}");
                 return Err((Code::PluginRefused, text));
             }
         }
