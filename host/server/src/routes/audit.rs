@@ -77,7 +77,7 @@ async fn read_audit(session: Session, query: Query) -> RouteResult<Json<AuditPag
         Ok(())
     })?;
     if after.is_some() && before.is_some() {
-        let detail = "\"cursor\" and \"before\" are both given; give one";
+        let detail = "\"cursor\" and \"before\" cannot be used together";
         return Err(Problem::new(Code::InvalidParameter, detail));
     }
     wanted.cursor = after.as_deref().map(cursor).transpose()?;

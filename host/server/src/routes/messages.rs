@@ -215,7 +215,7 @@ fn read_put(
         let event = serde_json::from_slice(without_bom(&body)).map_err(|error| {
             Problem::new(
                 Code::InvalidEvent,
-                format!("the body is not an event in JSON: {error}"),
+                format!("the body is not a JSON CloudEvent: {error}"),
             )
         })?;
         match cloud_event::from_structured(event, &mut options) {

@@ -420,7 +420,7 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     }
     if unit.not_kept > 0 {
         notes.push(format!(
-            "{} more messages, puts or state keys were not kept",
+            "the test case omits {} more messages, puts or state keys",
             unit.not_kept
         ));
     }

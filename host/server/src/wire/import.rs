@@ -127,7 +127,7 @@ impl<'a, 'f> Reader<'a, 'f> {
     }
 
     fn missing(&mut self, name: &str) {
-        let message = "is missing; use what \"oncue dlq export\" writes";
+        let message = "is missing; import the output of \"oncue dlq export\"";
         self.faults.add(&join(self.path, name), message);
     }
 

@@ -102,12 +102,12 @@ impl OwnerClient {
             if piece.is_empty() {
                 let list = self.fetch(&format!("{path}/signatures")).await?;
                 let list = serde_json::from_slice(&list)
-                    .map_err(|_| self.unusable("sends no list of signatures"))?;
+                    .map_err(|_| self.unusable("sent an invalid signature list"))?;
                 return Ok((file, list));
             }
             file.extend_from_slice(&piece);
         }
-        Err(self.unusable("sends a component that is too large"))
+        Err(self.unusable("sent a plugin file that is too large"))
     }
 
     async fn fetch(&self, path: &str) -> Result<Bytes, LinkError> {

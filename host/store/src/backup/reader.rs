@@ -30,10 +30,10 @@ impl<R: BufRead> Reader<R> {
     pub fn open(input: R) -> Result<Self, FileError> {
         let mut frames = Frames::open(input)?;
         let (Record::Begin(summary), _) = frames.read()? else {
-            return Err(frames.damaged("its first record is missing"));
+            return Err(frames.damaged("the backup's header record is missing"));
         };
         if summary.contents.next_id.sequence.0 > MAX_SEQUENCE {
-            return Err(frames.damaged("its next message id is out of range"));
+            return Err(frames.damaged("the next message id in its header is out of range"));
         }
         Ok(Self {
             frames,
@@ -67,13 +67,13 @@ impl<R: BufRead> Reader<R> {
             .map_err(|what| self.frames.damaged(what))?;
         match record {
             Record::End {} if self.frames.is_at_end()? => Ok(None),
-            Record::End {} => Err(self.frames.damaged("there is data after its last record")),
+            Record::End {} => Err(self.frames.damaged("extra data follows the last record")),
             record => Ok(Some((record, data))),
         }
     }
 
     fn check(&mut self, record: &Record, length: u64) -> Result<(), &'static str> {
-        const WRONG_LENGTH: &str = "a body's length differs from the size of its message";
+        const WRONG_LENGTH: &str = "a message body does not have its recorded size";
         let contents = &self.summary.contents;
         if matches!(record, Record::Body {}) != (self.body_bytes_left > 0) {
             return Err(WRONG_LENGTH);
@@ -85,12 +85,12 @@ impl<R: BufRead> Reader<R> {
                     || message.priority > MAX_PRIORITY
                     || message.id.sequence >= contents.next_id.sequence
                 {
-                    return Err("a message has an impossible size, priority or id");
+                    return Err("a message has an invalid size, priority or id");
                 }
                 self.messages += 1;
                 message.size
             }
-            Record::Begin(_) => return Err("it has a second header record"),
+            Record::Begin(_) => return Err("the backup has two header records"),
             Record::End {} if self.messages != contents.messages => {
                 return Err("the number of messages differs from the count in its header");
             }

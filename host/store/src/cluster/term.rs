@@ -87,7 +87,7 @@ impl Term {
             // The epoch may also have been raised by a delayed statement of this host.
             failed => {
                 if let Err(error) = failed {
-                    tracing::warn!(%error, "could not renew the lease");
+                    tracing::warn!(%error, "could not renew this host's lease on the store");
                 }
                 self.recover(connection, None);
             }
@@ -146,7 +146,7 @@ impl Term {
         self.finish("this host has released the store");
         let successor = self.member.host_state.lock().successor.take();
         if let Err(error) = connection.release(self.epoch, successor.as_deref()) {
-            tracing::warn!(%error, "could not release the lease; it must expire instead");
+            tracing::warn!(%error, "could not release the store's lease; it will expire");
         }
     }
 
@@ -210,7 +210,7 @@ impl Term {
 
     fn give_up(&mut self, why: &str) {
         if !self.is_over {
-            tracing::warn!("this host stops owning the store: {why}");
+            tracing::warn!("this host is giving up the store: {why}");
             self.finish(why);
         }
     }

@@ -141,7 +141,7 @@ impl Tree {
                 && let Err(error) = unless_missing(std::fs::remove_file(&path))
             {
                 // No manifest lists the file, so it is deleted when the tree is next opened.
-                tracing::warn!(%error, file = %path.display(), "unlink of a partial table failed");
+                tracing::warn!(%error, file = %path.display(), "could not delete a partial table");
             }
         }
         Err(error)
@@ -188,7 +188,7 @@ impl Trees {
         tree.change(write).map_err(|error| named(space, error))?;
         // The change is durable either way, and the disk guard tries again.
         if let Err(error) = self.delete_replaced(tree) {
-            tracing::warn!(%error, "a replaced manifest cannot be deleted; retrying");
+            tracing::warn!(%error, "could not delete an obsolete manifest file; retrying");
         }
         Ok(())
     }

@@ -336,7 +336,7 @@ impl Committer {
         let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
             WriteFault::Sync(_) => {
                 self.shared.stop_permanently(fault);
-                CommitError::Unknown(format!("the log failed ({fault}), so restart the host"))
+                CommitError::Unknown(format!("writing the log failed ({fault}); restart the host"))
             }
             WriteFault::Write(error) => {
                 if self.shared.stop_reason().is_none() {

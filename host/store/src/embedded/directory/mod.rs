@@ -273,10 +273,12 @@ impl DataDir {
         }
         match std::fs::remove_file(self.ballast()) {
             Ok(()) => tracing::warn!(
-                "the disk is full; deleted the ballast file so that gets can continue"
+                "the disk is full; released the reserved space so that gets can continue"
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::error!(%error, "could not delete the ballast file"),
+            Err(error) => {
+                tracing::error!(%error, "could not delete the ballast file")
+            }
         }
     }
 }

@@ -140,7 +140,7 @@ pub(crate) fn read_sequences<V>(
     for row in engine.scan(view, space, start, end) {
         let (key, record) = row?;
         let sequence = layout::last_number(&key)
-            .ok_or_else(|| corrupt(space, &key, "has no time in its key"))?;
+            .ok_or_else(|| corrupt(space, &key, "has no sequence number in its key"))?;
         if rows.len() == FILL_ROWS {
             return Ok((rows, Some(sequence)));
         }

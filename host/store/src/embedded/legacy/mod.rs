@@ -189,7 +189,10 @@ impl OldEngine {
     /// file. Returns the metadata rows that replace those records in the new format.
     fn read_marks(&self, known: HighWater, losses: &mut Vec<String>) -> io::Result<Vec<Item>> {
         if self.row::<FormatRow>(Space::Meta, FORMAT_KEY)?.is_none() {
-            losses.push("the format record is missing, so the first journal is lost".to_owned());
+            losses.push(
+                "the format record is missing, which means the first journal file is lost"
+                    .to_owned(),
+            );
         }
         let meta: MetaMarkRow = self.row(Space::Meta, MARK_KEY)?.unwrap_or_default();
         let (mut commit, durable) = (meta.commit, known.number);

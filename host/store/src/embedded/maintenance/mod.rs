@@ -178,7 +178,7 @@ impl StoreState {
         drop(requests);
         let tables = &engine.tables;
         if self.is_short_of_room() {
-            self.attempt(engine, "could not drop empty tables", || {
+            self.attempt(engine, "could not delete unused table files", || {
                 Ok(tables.drop_removed(Space::Body)?)
             });
         }

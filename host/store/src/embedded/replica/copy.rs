@@ -110,9 +110,8 @@ impl LocalCopy {
             matches_mark && versions.all(|(space, version)| tables.version(space) >= *version)
         };
         let flushed = recovery::stored(dir, tables.as_ref(), FLUSH_KEY)?.filter(fits);
-        let flushed = flushed.ok_or_else(|| {
-            dir.damaged("the copy's files are inconsistent with each other".into())
-        })?;
+        let flushed = flushed
+            .ok_or_else(|| dir.damaged("the files of the local copy are inconsistent".into()))?;
         Ok(Some(self.engine_on(tables, &flushed)))
     }
 

@@ -159,8 +159,8 @@ impl Follower {
         let member = &self.log.member;
         match &trouble {
             _ if trouble == self.trouble => {}
-            Some(trouble) => tracing::warn!("this host cannot follow the store: {trouble}"),
-            None => tracing::info!("this host follows the store again"),
+            Some(trouble) => tracing::warn!("this host cannot replicate the store: {trouble}"),
+            None => tracing::info!("this host is replicating the store again"),
         }
         let knows_no_owner = matches!(*member.role().borrow(), Role::Waiting(_));
         if let Some(trouble) = trouble.clone().filter(|_| knows_no_owner) {

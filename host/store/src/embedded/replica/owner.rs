@@ -41,7 +41,7 @@ impl EmbeddedStore {
                 Err(dir.beyond_repair(what))
             }
             Err(error) => {
-                tracing::warn!(%error, "this host could not start as the owner");
+                tracing::warn!(%error, "this host could not start as the store's owner");
                 if matches!(error, StoreError::Corrupt(_)) {
                     distrust_copy(&dir, &log);
                 }
@@ -170,7 +170,7 @@ impl StoreState {
         distrust_copy(&self.dir, log);
         if self.stop_reason() != Some(StopReason::Moved) {
             let why = format!("its copy has failed ({fault})");
-            tracing::error!("this host stops owning the store: {why}; check its disk");
+            tracing::error!("this host is giving up the store: {why}; check its disk");
             self.stop(StopReason::Moved);
             log.member.set_role(Role::Waiting(why));
         }
