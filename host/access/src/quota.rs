@@ -133,7 +133,7 @@ impl Pool {
     fn refusal(&self, full: Full) -> ApiError {
         let Self { total, unit, .. } = self;
         let fact = match full {
-            Full::Pool => format!("the host's {total} {unit} are in use"),
+            Full::Pool => format!("all of the host's {total} {unit} are in use"),
             Full::Token(held) => {
                 format!(
                     "one token holds {held} of the host's {total} {unit}, which is its \
@@ -146,7 +146,7 @@ impl Pool {
             .map(|name| format!(", or raise {name}"))
             .unwrap_or_default();
         if self.warnings.is_due() {
-            tracing::warn!("requests are refused: {fact}; send fewer at once{hint}");
+            tracing::warn!("requests are refused: {fact}; send fewer concurrent requests{hint}");
         }
         ApiError::new(Code::TooManyRequests, format!("{fact}; try again{hint}"))
     }

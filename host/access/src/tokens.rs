@@ -266,7 +266,7 @@ impl Tokens {
             toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         if file.tokens.len() > MAX_TOKENS {
             return Err(format!(
-                "it has {} tokens; the limit is {MAX_TOKENS}",
+                "the file has {} tokens; the limit is {MAX_TOKENS}",
                 file.tokens.len()
             ));
         }
@@ -340,8 +340,9 @@ fn read_hash(text: &str) -> Option<Hash> {
 
 fn read_token(written: TokenEntry) -> Result<Token, String> {
     check_name(&written.name)?;
-    let hash = read_hash(&written.hash)
-        .ok_or_else(|| "\"hash\" is not sha256: and 64 hexadecimal digits".to_owned())?;
+    let hash = read_hash(&written.hash).ok_or_else(|| {
+        "\"hash\" must be \"sha256:\" followed by 64 hexadecimal digits".to_owned()
+    })?;
     let identity = Identity {
         grants: written.grants.read().map_err(|fault| fault.to_string())?,
         name: written.name,

@@ -62,7 +62,10 @@ fn sandbox() -> Result<Sandbox, Failure> {
 /// Prints a component's exports, imports, requested grants and resource costs.
 pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
     if !file.is_file() {
-        let message = format!("\"{}\" is not a file; name a component", file.display());
+        let message = format!(
+            "\"{}\" is not a file; give the path of a WebAssembly component",
+            file.display()
+        );
         return Err(Failure::new(Exit::NotFound, message));
     }
     let sandbox = sandbox()?;

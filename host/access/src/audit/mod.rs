@@ -150,7 +150,8 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
         // On a full disk, dropping the file is what makes room for new entries.
         let oldest = oldest.display();
         tracing::error!(
-            "audit file \"{oldest}\" cannot be merged, so all its entries are dropped: {error}"
+            "old audit file \"{oldest}\" cannot be merged into the next one during rotation, so \
+             all its entries are dropped: {error}"
         );
     }
     for number in (0..FILES - 1).rev() {

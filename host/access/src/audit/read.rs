@@ -103,7 +103,9 @@ impl std::str::FromStr for Cursor {
                     offset: read(offset)?,
                 })
             })
-            .ok_or("the cursor was not issued by the audit log; start again without it")
+            .ok_or(
+                "the cursor was not issued by the audit log; repeat the request without a cursor",
+            )
     }
 }
 

@@ -48,7 +48,7 @@ pub enum AccessError {
     Tokens(#[from] TokensError),
     /// Tokens are required, but the tokens file at this path is missing or empty.
     #[error(
-        "setting \"auth\" is required and there is no token in \"{0}\"; create one with \
+        "setting \"auth\" requires tokens, but there is no token in \"{0}\"; create one with \
          \"oncue token create\" [invalid-configuration]"
     )]
     NoTokens(PathBuf),

@@ -98,7 +98,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     }
     let (size, from) = (format_bytes(size), manifest_path.display());
     screen.headline(&format!(
-        "\"{shown}\" ({size}) is plugin \"{stem}\" with the manifest of \"{from}\""
+        "wrote \"{shown}\" ({size}): plugin \"{stem}\" with the manifest from \"{from}\" embedded"
     ))
 }
 
@@ -149,7 +149,8 @@ fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let shown = path.display();
     if path.exists() && !path.is_file() {
-        let message = format!("\"{shown}\" exists and is not a file; name another with --out");
+        let message =
+            format!("\"{shown}\" exists and is not a file; choose another output path with --out");
         return Err(Failure::new(Exit::Refused, message));
     }
     wit::replace(path, bytes).map_err(|error| {

@@ -158,8 +158,8 @@ fn name_fault(name: &str) -> Option<String> {
     // Most programs would take such a file name for an option, or hide the file.
     if name.starts_with('-') || name.starts_with('.') {
         return Some(format!(
-            "plugin name \"{name}\" begins with {:?}, which would also begin its file names; begin \
-             with a letter or a digit [invalid-name]",
+            "plugin name \"{name}\" begins with {:?}, which is awkward at the start of a file \
+             name; begin with a letter or a digit [invalid-name]",
             &name[..1]
         ));
     }

@@ -87,7 +87,7 @@ impl InputBody {
         let path = folder.join(file);
         let bytes = whole_file(&path, MAX_FILE).map_err(|error| {
             format!(
-                "names \"{}\", which cannot be read ({error})",
+                "refers to the file \"{}\", which cannot be read ({error})",
                 path.display()
             )
         })?;

@@ -36,7 +36,8 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
         .iter()
         .any(|it| it.outcome == Outcome::OutOfFuel.as_str())
     {
-        trial.note = "skipped because the case already expects out-of-fuel".to_owned();
+        trial.note = "skipped because the test case already expects the handler to run out of fuel"
+            .to_owned();
         return Ok(trial);
     }
     let given = rig.bench.plugin.attributes.fuel;
@@ -142,7 +143,7 @@ fn retry_with_enough_fuel(
     let mut lines = Vec::new();
     if failed && (after.puts.len() > known.puts.len() || after.state != known.state) {
         lines.push(format!(
-            "with fuel {} the handler fails, but part of its work is committed",
+            "with a fuel limit of {}, the handler fails but part of its work is committed",
             format_number(low)
         ));
     }

@@ -315,7 +315,8 @@ fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, Strin
         for value in values {
             let Value::String(text) = value else {
                 return Err(format!(
-                    "has a property \"{name}\" that is {value}; use strings"
+                    "has a property \"{name}\" with the value {value}; property values must be \
+                     strings"
                 ));
             };
             properties.push((name.clone(), text.clone()));

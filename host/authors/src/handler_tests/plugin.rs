@@ -38,7 +38,7 @@ pub(super) fn load(
     })
     .context("cannot create the sandbox")?;
     let command = CompileCommand::this_binary()
-        .context("cannot find the oncue executable to compile with")?;
+        .context("cannot find the oncue executable, which is needed to compile the plugin")?;
     let cache = cache_folder();
     let request = SingleRequest {
         plugin,

@@ -36,7 +36,7 @@ pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) ->
     if !lines.is_empty() {
         let calls = serde_json::json!(calls);
         lines.push(format!(
-            "if that is intended, add \"refused\": {calls} to {EXPECTED}"
+            "if the test expects these calls to be refused, add \"refused\": {calls} to {EXPECTED}"
         ));
     }
     lines
@@ -49,7 +49,10 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
         "put" => &grants.put,
         "get" => &grants.get,
         "browse" => &grants.browse,
-        "request" => return "add that origin to grants.http in the manifest".to_owned(),
+        "request" => {
+            return "add the request's origin (scheme, host and port) to grants.http in the manifest"
+                .to_owned();
+        }
         _ => return "see [process.grants] in the manifest".to_owned(),
     };
     let add = format!("add \"{target}\" to grants.{verb} in the manifest");
@@ -67,8 +70,8 @@ pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
     let served: Vec<&str> = served.map(|(name, _)| name.as_str()).collect();
     (!served.contains(&queue)).then(|| {
         format!(
-            "the manifest serves {served:?}, not \"{queue}\"; correct the queue name in the \
-             manifest or the test case"
+            "the manifest binds the plugin to the queues {served:?}, not \"{queue}\"; correct the \
+             queue name in the manifest or the test case"
         )
     })
 }

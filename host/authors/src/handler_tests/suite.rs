@@ -219,7 +219,8 @@ fn bless(
     let changing = differences(&first, &again);
     if !changing.is_empty() {
         let mut wrong = vec![
-            "the result changes from run to run and was not saved; omit times and random numbers:"
+            "the result changes from run to run and was not saved; keep times and random numbers \
+             out of the handler's output:"
                 .to_owned(),
         ];
         wrong.extend(describe_failure(&changing, seen));

@@ -15,7 +15,9 @@ use super::{Client, Request};
 /// Fails if a field does not have the JSON type that the API specifies.
 pub(crate) fn decode<T: DeserializeOwned + Default>(json: &Value) -> Result<T, Failure> {
     let decoded = Option::<T>::deserialize(json).map_err(|error| {
-        let message = format!("the host's response cannot be read ({error}); is it an oncue host?");
+        let message = format!(
+            "the host's response cannot be read ({error}); check that --url points to an oncue host"
+        );
         Failure::new(Exit::Failed, message)
     });
     Ok(decoded?.unwrap_or_default())

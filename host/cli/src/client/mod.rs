@@ -75,8 +75,10 @@ impl HttpResponse {
             return Ok(Value::Null);
         }
         serde_json::from_slice(&self.body).map_err(|error| {
-            let message =
-                format!("the host's response is not JSON ({error}); is it an oncue host?");
+            let message = format!(
+                "the host's response is not JSON ({error}); check that --url points to an oncue \
+                 host"
+            );
             Failure::new(Exit::Failed, message)
         })
     }

@@ -57,8 +57,8 @@ impl Client {
     /// Returns the error for a list whose pagination never ends.
     pub(crate) fn endless(&self, list: &str) -> Failure {
         let message = format!(
-            "host \"{}\" returns an endless list of {list}; request fewer, or check that --url \
-             names an oncue host",
+            "host \"{}\" returns an endless list of {list}; request fewer entries, or check that \
+             --url points to an oncue host",
             self.base
         );
         Failure::new(Exit::Failed, message)

@@ -81,7 +81,10 @@ impl RequestTarget<'_> {
                  with --ca-file, or omit it to use the system's CA certificates"
             ),
             (Why::NotValidForName | Why::NotValidForNameContext { .. }, _) => {
-                format!("has a certificate for another name ({why}); use that name in --url")
+                format!(
+                    "has a certificate for another name ({why}); use the certificate's host name \
+                     in --url"
+                )
             }
             (Why::Expired | Why::ExpiredContext { .. }, _) => {
                 "has a certificate that has expired; renew it on the host".to_owned()

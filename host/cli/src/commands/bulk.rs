@@ -80,8 +80,8 @@ pub(super) fn ask(
 
 fn interruption_note(doing: &str) -> &'static str {
     if doing == REDRIVING {
-        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels the \
-         redrive only until it starts moving messages"
+        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels it \
+         during that wait, but not once messages are moving"
     } else {
         "Ctrl-C does not stop this operation; the host completes it anyway"
     }

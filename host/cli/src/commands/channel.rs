@@ -32,8 +32,8 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
             let patch = patch(&args.definition, &args.reset)?;
             // --url, --ca-file and --timeout look like attributes but are global options.
             if patch.as_object().is_some_and(|patch| patch.is_empty()) {
-                let message = "no attribute is given; write --to URL, ca-file=FILE, timeout=TIME \
-                               or another NAME=VALUE";
+                let message = "no attribute to change was given; pass --to URL, ca-file=FILE, \
+                    timeout=TIME or another NAME=VALUE";
                 return Err(Failure::new(Exit::Usage, message));
             }
             return alter(context, name, &patch);
@@ -263,8 +263,8 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         let choices = [
             "--resend sends the messages that may already have been delivered, at the risk of \
              duplicates",
-            "--set-aside moves the in-doubt messages to the dead-letter queue, to be redriven or \
-             discarded",
+            "--set-aside moves the messages that may already have been delivered to the \
+             dead-letter queue, where you can redrive or discard them",
         ];
         stakes.extend(choices.map(str::to_owned));
         let message = "nothing was done; choose --resend or --set-aside";
@@ -292,7 +292,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is released; its name will be bound to the next token that uses it"
+        "sender \"{name}\" is released from its token; the next token that sends under this name \
+         becomes the only one allowed to use it"
     );
     done(context, &answer, &sentence)
 }

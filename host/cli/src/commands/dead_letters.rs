@@ -123,8 +123,8 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
         screen.say(&format!(
-            "{} more without a dead-letter record, put on the queue directly; see \"oncue \
-             browse {queue}\"",
+            "messages not listed because they were put on the queue directly and have no \
+             dead-letter record: {}; see \"oncue browse {queue}\"",
             format_number(view.without_record)
         ));
     }
@@ -238,8 +238,8 @@ fn body(SelectionArgs { id, filter, .. }: &SelectionArgs) -> FilterRequest {
 /// argument therefore cannot affect every dead letter.
 fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure> {
     if selection.filter.detail.as_deref() == Some("") {
-        let message = "--detail is empty, which every dead letter matches; give a text, or leave \
-                       it out";
+        let message = "--detail is empty and would match every dead letter; give the text to \
+            match, or omit the option";
         return Err(Failure::new(Exit::Usage, message));
     }
     if all || !selection.id.is_empty() || selection.filter.is_some() {
@@ -329,7 +329,7 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     for (mark, skipped) in [("expired", expired), ("resent", resent)] {
         if let Some(skipped) = skipped {
             context.screen.say(&format!(
-                "{} skipped as {mark}; --include-{mark} redrives such messages too",
+                "{} skipped (marked as {mark}); add --include-{mark} to redrive such messages too",
                 messages(skipped)
             ));
         }

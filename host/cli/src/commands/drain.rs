@@ -65,7 +65,10 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
         return Ok(Some(format!("it runs {}", workers::tasks(worker))));
     }
     if !is_host && worker.is_none_or(|it| it.state != "drained") {
-        let fact = format!("the drain of \"{name}\" was undone meanwhile; see \"oncue audit\"");
+        let fact = format!(
+            "the drain of \"{name}\" was cancelled while this command waited; \"oncue audit\" \
+             shows who cancelled it"
+        );
         return Err(Failure::new(Exit::Failed, fact));
     }
     if !is_host || hosts.owner.as_ref().is_some_and(|owner| owner != name) {

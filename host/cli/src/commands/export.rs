@@ -53,7 +53,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     if !others.is_empty() {
         let others: Vec<String> = others.iter().map(plain).collect();
         screen.say(&format!(
-            "the task failed on other messages too: --message {}",
+            "the task failed on other messages too; to export one, pass its id with --message: {}",
             others.join(", ")
         ));
     }

@@ -20,7 +20,7 @@ pub(super) fn run(context: &Context, args: &HandoverArgs) -> Result<(), Failure>
     let sentence = if from == to {
         format!("host \"{to}\" owns the store already")
     } else {
-        format!("host \"{to}\" owns the store, and \"{from}\" follows it")
+        format!("host \"{to}\" now owns the store, and \"{from}\" is a follower")
     };
     done(context, &answer, &sentence)
 }

@@ -41,8 +41,8 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
              managers"
         );
         context.screen.say(&format!(
-            "run this with --force on \"{to}\" first, then on the other queue managers; order, \
-             leases and idempotency keys are not kept"
+            "run this command with --force on \"{to}\" first, then on the other queue managers; a \
+             forced move does not keep message order, leases or idempotency keys"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }

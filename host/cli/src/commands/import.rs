@@ -69,7 +69,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         (present, "the original is still on the host"),
         (
             repeated,
-            "imported before; use a new --label to import them again",
+            "already imported earlier; use a new --label to import them again",
         ),
         (
             expired,
@@ -176,7 +176,9 @@ impl Importer<'_> {
         let label = self.args.label.as_deref().unwrap_or_default();
         let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
             .json(&json!({ "messages": letters, "label": label }))
-            .when_unknown("repeat the command, which creates no duplicates");
+            .when_unknown(
+                "the import may be incomplete; repeat the command, which creates no duplicates",
+            );
         let part = self.context.client.read::<Imported>(request);
         let part = part.map_err(|failure| by_lines(failure, lines))?;
         let totals = &mut self.totals;

@@ -66,7 +66,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
                 *events = context.client.events().or(Err(end))?;
                 context
                     .screen
-                    .say("connected again; some tasks may be missing");
+                    .say("reconnected to the host; the logs of some tasks may be missing");
                 let records = ended(context, args)?;
                 for record in records.iter().rev() {
                     if Some(record.task.id) > newest && is_selected(&record.task, args) {

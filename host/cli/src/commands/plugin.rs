@@ -167,7 +167,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     };
     context
         .screen
-        .progress(|| "waiting for the plugins directory ...".to_owned());
+        .progress(|| "waiting for plugins to load ...".to_owned());
     if let Some(name) = &args.plugin {
         let answer = waited(&["plugins", name])?;
         let plugin: PluginView = decode(&answer)?;

@@ -166,8 +166,8 @@ impl Fields {
         let key = self.0.iter().find(|(name, _)| name == IDEMPOTENCY_KEY);
         let cure = match key {
             Some((_, key)) => format!(
-                "repeat the same command soon: its idempotency key \"{key}\" keeps {them} from \
-                 being put twice (for the queue's idempotency-window)"
+                "repeat the same command soon: within the queue's idempotency-window, the \
+                 idempotency key \"{key}\" keeps {them} from being put twice"
             ),
             None if queue.contains('@') => {
                 "check the other queue manager before you retry; --idempotency-key makes a \
@@ -398,8 +398,8 @@ fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
         .fill_buf()
         .map_err(|error| unreadable("the lines", &error))?;
     let mark = utf8_start(start).ok_or_else(|| {
-        let message = "the lines are in UTF-16, and bodies are put byte for byte; save them as \
-                       UTF-8, or pipe them through \"iconv -f UTF-16 -t UTF-8\"";
+        let message = "the input is in UTF-16, and oncue does not convert message bodies; save the \
+            input as UTF-8, or pipe it through \"iconv -f UTF-16 -t UTF-8\"";
         Failure::new(Exit::Usage, message)
     })?;
     reader.consume(mark);

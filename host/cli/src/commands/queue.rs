@@ -59,7 +59,7 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
         let (shown, matching) = (page.queues.len() as u64, page.matching);
         if shown < matching {
             let (shown, matching) = (format_number(shown), format_number(matching));
-            let said = format!("{shown} of {matching} queues; --max shows more");
+            let said = format!("showing {shown} of {matching} queues; raise --max to see more");
             context.screen.say(&said);
         }
         Ok(())
@@ -223,7 +223,8 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     let Retried { retried } = decode(&answer)?;
     let what = if retried == 0 {
         format!(
-            "no message is waiting for a retry; for dead letters: oncue dlq redrive --from {name}"
+            "no message is waiting for a retry; to retry dead letters, run: oncue dlq redrive \
+             --from {name}"
         )
     } else {
         format!("{} stopped waiting for a retry", messages(retried))

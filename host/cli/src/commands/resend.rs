@@ -39,9 +39,10 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     let body = edit(&file, &original)?;
     send(context, args, Some(body)).map_err(|mut failure| {
         if let Ok(path) = file.keep() {
-            failure
-                .faults
-                .push(format!("your edit is kept: --file {}", path.display()));
+            failure.faults.push(format!(
+                "your edited body was saved; send it with --file {}",
+                path.display()
+            ));
         }
         failure
     })
@@ -113,8 +114,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     let original = match args.remove {
         true => "is removed".to_owned(),
         false => format!(
-            "stays, and can still be handled, but a redrive skips it; to remove it: oncue message \
-             remove {queue} {id}"
+            "stays on its queue and can still be handled, but a redrive skips it; to remove the \
+             original, run: oncue message remove {queue} {id}"
         ),
     };
     context.screen.say(&format!(

@@ -28,7 +28,7 @@ pub(super) fn summary(plugin: &PluginView) -> Option<String> {
     } = plugin.rollout.as_ref()?;
     let (digest, share) = (short_digest(&next.digest), next.share);
     Some(format!(
-        "next version {digest} gets {share} % and waits for {waits_for}"
+        "next version {digest} gets {share} % of the messages; the rollout waits for {waits_for}"
     ))
 }
 
@@ -42,11 +42,11 @@ pub(super) fn show(context: &Context, plugin: &PluginView) -> Result<(), Failure
     if let Some(RegressionView { task, outcome }) = &rollout.last_regression {
         let count = rollout.regressions;
         screen.text(&format!(
-            "  regressions: {count}, the last {outcome} in task {task}"
+            "  regressions: {count}; the latest had outcome {outcome} in task {task}"
         ))?;
     }
     screen.text(&format!(
-        "  to end it: oncue plugin promote {name}, or oncue plugin rollback {name}"
+        "  to end the rollout: oncue plugin promote {name}, or oncue plugin rollback {name}"
     ))?;
     screen.line("")?;
     screen.table(&table(rollout), "")?;

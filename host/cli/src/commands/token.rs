@@ -87,8 +87,8 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     if !Owner::of(data).is_ok_and(|owner| owner.has_served) {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         context.screen.say(&format!(
-            "no host has run on \"{}\" yet; if your host uses another directory, create the \
-             token again with that --data-dir",
+            "no host has run on \"{}\" yet; if your host uses another data directory, create the \
+             token again and pass that directory with --data-dir",
             data.display()
         ));
     }

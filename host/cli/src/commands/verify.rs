@@ -64,9 +64,9 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "if the copy may be damaged, stop the host and remove the copy, and the host \
-         downloads it again. To check every message, run \"oncue backup\" against any host. \
-         If the database is lost, \"oncue backup --data-dir\" saves the copy";
+    let cure = "if the local copy may be damaged, stop the host and remove the copy; the host \
+        downloads a new one when it starts. To check every message, run \"oncue backup\" against \
+        any host. If the database is lost, back up the local copy with \"oncue backup --data-dir\"";
     refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {

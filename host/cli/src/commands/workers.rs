@@ -88,7 +88,10 @@ pub(super) fn await_loading(
             return Ok(());
         };
         if Instant::now() >= end {
-            let fact = format!("worker \"{late}\" is still loading; wait again, or drain it");
+            let fact = format!(
+                "worker \"{late}\" is still loading a plugin; run this command again, or drain the \
+                 worker"
+            );
             return Err(Failure::new(Exit::Failed, fact));
         }
         context

@@ -158,7 +158,10 @@ impl Demo {
         }
         self.step(
             "queues",
-            &format!("defined {} and totals for the results", outputs.join(", ")),
+            &format!(
+                "defined the output queues {} and totals",
+                outputs.join(", ")
+            ),
         )
     }
 
@@ -217,7 +220,10 @@ impl Demo {
         self.put_range(1, first)?;
         self.step(
             "put",
-            &format!("{} orders, each to both queues", format_number(first)),
+            &format!(
+                "{} orders, each sent to both input queues",
+                format_number(first)
+            ),
         )?;
         let old = self.wait_for_plugin("route-orders", |digest| !digest.is_empty())?;
         let begun = Instant::now();
@@ -227,7 +233,7 @@ impl Demo {
         let new = self.wait_for_plugin("route-orders", |digest| digest != old)?;
         let (old, new) = (short(&old), short(&new));
         let text = format!(
-            "route-orders {old} -> {new} in {}, under load",
+            "replaced route-orders {old} with {new} in {}, while orders kept arriving",
             since(begun)
         );
         self.step("swap", &text)?;
@@ -261,7 +267,7 @@ impl Demo {
 
     /// Waits for the demo's first order to be handled, and prints how each queue's trigger fired.
     fn show_first_trigger(&self) -> Result<(), Failure> {
-        self.step("put", "one order; nothing was running:")?;
+        self.step("put", "the first order, while no handler was running:")?;
         self.drain()?;
         for (queue, _) in INPUTS {
             if let Some(task) = counts::tasks(&self.client, queue)?.last() {

@@ -297,7 +297,7 @@ impl DevLoop<'_> {
         match ended {
             Ok(status) if status.success() => self.deploy(Some(took))?,
             Ok(status) => self.failed(&format!("the build failed ({status})"))?,
-            Err(error) => self.failed(&format!("cannot wait for the build: {error}"))?,
+            Err(error) => self.failed(&format!("cannot get the build's exit status: {error}"))?,
         }
         if !self.dirty {
             self.chain = 0;
@@ -360,7 +360,7 @@ impl DevLoop<'_> {
         let line = match ended {
             Ok(_) if passed => "the golden cases pass".to_owned(),
             Ok(status) => format!("the golden cases fail ({status})"),
-            Err(error) => format!("cannot wait for the golden cases: {error}"),
+            Err(error) => format!("cannot get the test run's exit status: {error}"),
         };
         self.reporter
             .say("tested", &line, json!({ "passed": passed }))

@@ -190,7 +190,7 @@ impl<'a> Reporter<'a> {
         if record.outcome.is_some_and(Outcome::is_failure) {
             let id = record.id;
             lines.push(format!(
-                "  more: oncue task show {id}; to run it again: oncue replay {id}"
+                "  for details: oncue task show {id}; to replay the task: oncue replay {id}"
             ));
         }
         lines

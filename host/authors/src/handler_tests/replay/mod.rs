@@ -50,8 +50,8 @@ pub fn parse(text: &str) -> Result<Recording, String> {
     } = serde_json::from_str(text).map_err(wrong)?;
     if format != FORMAT {
         return Err(format!(
-            "is a recording of format {format}, and this oncue reads {FORMAT}; use the version of \
-             the host that made it"
+            "is a recording of format {format}, but this oncue reads only format {FORMAT}; use the \
+             same oncue version as the host that made the recording"
         ));
     }
     serde_json::from_str(text).map_err(wrong)
@@ -88,7 +88,7 @@ pub fn run(
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
-                "its handler has {} style; use a component with {} style",
+                "its handler uses the \"{}\" style; use a component with the recorded \"{}\" style",
                 new.style, old.style
             ),
         };

@@ -221,8 +221,8 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {
         notes.push(
-            "a deadline depends on the machine and its load; a host call that was still waiting at \
-             the deadline never returns in a replay"
+            "whether a handler misses its deadline depends on the machine and its load; in a \
+             replay, a host call that was still waiting at the deadline never returns"
                 .to_owned(),
         );
     }
@@ -233,8 +233,8 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     });
     if is_changed && sent_something {
         notes.push(
-            "servers and queues respond as recorded, even if this version sends them other headers \
-             or bodies"
+            "the replay returns the recorded HTTP and queue responses, even if this plugin version \
+             sends different headers or bodies"
                 .to_owned(),
         );
     }

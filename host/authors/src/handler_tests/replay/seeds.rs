@@ -64,13 +64,13 @@ impl fmt::Display for Doubt {
             Self::RareFailure { seeds, failures } => write!(
                 formatter,
                 "the failure depends on random numbers and is too rare to confirm a fix: the \
-                 failed version failed with only {failures} of {seeds} other seeds"
+                 original version failed in only {failures} of {seeds} replays with other seeds"
             ),
             Self::TooFewSeeds { seeds } => write!(
                 formatter,
                 "the handler may use random numbers, and there was time for only {seeds} of \
-                 {MAX_SEEDS} other seeds; to need fewer seeds, copy the failed version into this \
-                 folder as PLUGIN.wasm"
+                 {MAX_SEEDS} replays with other seeds; fewer replays are needed if you copy the \
+                 failed version into this folder as PLUGIN.wasm"
             ),
         }
     }

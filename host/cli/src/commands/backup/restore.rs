@@ -94,7 +94,8 @@ fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> R
     let built = EmbeddedStore::restore_without_bodies(&place, &store_options(), reader, progress);
     accept(built, &place, file).map_err(|mut failure| {
         if Code::split(&failure.message).1 == Some(Code::StoreFull) {
-            let hint = "the check's temporary directory is full; set TMPDIR to a larger one";
+            let hint = "the temporary directory used to check the backup is full; set TMPDIR to a \
+                directory with more space";
             failure.faults.push(hint.to_owned());
         }
         failure
@@ -154,7 +155,7 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     match folder.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let message = format!(
-                "another restore is writing \"{}\"; wait for it",
+                "another restore is writing to \"{}\"; wait for that restore to finish",
                 data.display()
             );
             return Err(Failure::coded(Code::StoreInUse, message));
@@ -174,8 +175,8 @@ fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     // `remove_dir` succeeds only if the store directory is empty.
     if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {
         let message = format!(
-            "\"{}\" exists, and a restore never overwrites a store; stop its host and move it \
-             aside, or use another --data-dir",
+            "\"{}\" exists, and a restore never overwrites a store; stop the host and move that \
+             directory aside, or use another --data-dir",
             store.display()
         );
         return Err(Failure::new(Exit::Refused, message));

@@ -122,7 +122,7 @@ fn judge_status(status: &StatusView, base: &str) -> Line {
         return Line::fail(NAME, format!("{fact}; the store is {store}"), cure);
     }
     if status.paused {
-        let cure = "No task starts while the host is paused: \"oncue resume\".";
+        let cure = "No task starts while the host is paused. Run \"oncue resume\".";
         return Line::warn(NAME, format!("{fact}, paused"), cure);
     }
     Line::ok(NAME, fact)
@@ -136,7 +136,11 @@ fn judge_alarms(alarms: &[AlarmView]) -> Line {
     };
     match alarms.iter().map(name).collect::<Vec<_>>().as_slice() {
         [] => Line::ok(NAME, "none"),
-        names => Line::warn(NAME, some(names), "\"oncue alarms\" says what to do."),
+        names => Line::warn(
+            NAME,
+            some(names),
+            "Run \"oncue alarms\" to see how to fix each alarm.",
+        ),
     }
 }
 

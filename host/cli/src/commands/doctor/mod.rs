@@ -54,8 +54,8 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
         context.screen.say(
-            "a running host was checked with its own settings, not the ones given here; use \
-             --here to check whether a host could start with these",
+            "the settings that you passed were ignored, because a running host was checked with \
+             its own; use --here to check whether a host could start with yours",
         );
     }
     let worst = lines.iter().map(|line| line.state).max();

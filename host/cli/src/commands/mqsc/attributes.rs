@@ -208,12 +208,12 @@ fn nearest(keyword: &str, text: Option<&str>) -> Option<Translation> {
         ("MAXMSGL", 0) => (
             "max-message-length",
             "1".to_owned(),
-            "the lowest value that oncue allows",
+            "raised to the lowest value that oncue allows",
         ),
         ("BOTHRESH", count @ ..=999_999_999) if count > MAX_BACKOUT_THRESHOLD => (
             "backout-threshold",
             MAX_BACKOUT_THRESHOLD.to_string(),
-            "the highest value that oncue allows",
+            "lowered to the highest value that oncue allows",
         ),
         _ => return None,
     };

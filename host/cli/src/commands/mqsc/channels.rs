@@ -170,7 +170,10 @@ pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Optio
         _ => return None,
     };
     if !is_sender {
-        return Some("only CHLTYPE(SDR) is supported; receivers and clients need only a token");
+        return Some(
+            "only CHLTYPE(SDR) is supported; receivers and clients use an access token instead of \
+             a channel definition",
+        );
     }
     name.starts_with("SYSTEM.")
         .then_some("oncue does not need IBM MQ's SYSTEM channels")

@@ -74,7 +74,10 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
     let sentence = if known || wanted.is_empty() {
         String::new()
     } else {
-        format!("not all of {} are supported attributes", wanted.join(", "))
+        format!(
+            "at least one of these attributes is not supported: {}",
+            wanted.join(", ")
+        )
     };
     Ok(Report {
         sentence,

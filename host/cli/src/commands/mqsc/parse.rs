@@ -139,7 +139,8 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     if text.len() > MAX_COMMAND {
         let length = text.len();
         return Err(format!(
-            "the command has {length} bytes, more than the limit of {MAX_COMMAND}; is it MQSC?"
+            "the command has {length} bytes, more than the limit of {MAX_COMMAND}; check that the \
+             file is an MQSC script"
         ));
     }
     let mut words = parameters(text)?.into_iter();
@@ -289,7 +290,8 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
     while !rest.is_empty() {
         if found.len() == MAX_KEYWORDS {
             return Err(format!(
-                "the command has more than {MAX_KEYWORDS} keywords; is it MQSC?"
+                "the command has more than {MAX_KEYWORDS} keywords; check that the file is an MQSC \
+                 script"
             ));
         }
         let end = rest
