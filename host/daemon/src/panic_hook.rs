@@ -53,8 +53,8 @@ fn write_error(is_json: bool, message: &str) {
 )]
 fn exit(is_json: bool) -> ! {
     let message = format!(
-        "exiting, because essential work on thread \"{}\" has panicked; start the process again, \
-         and report this [{}]",
+        "exiting, because essential work on thread \"{}\" has panicked; restart the process and \
+         report this bug [{}]",
         thread_name(),
         Code::Internal
     );

@@ -160,7 +160,7 @@ impl ExportTask {
             .await
             .is_err()
         {
-            tracing::warn!("the last spans could not be sent in time");
+            tracing::warn!("the remaining trace spans could not be exported before shutdown");
         }
     }
 }
@@ -325,7 +325,7 @@ impl Sender {
                 if std::mem::take(&mut self.is_failing) {
                     tracing::info!(
                         endpoint = self.endpoint,
-                        "the collector is accepting spans again"
+                        "the trace collector is accepting spans again"
                     );
                 }
                 return;

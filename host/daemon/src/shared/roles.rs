@@ -145,7 +145,7 @@ impl SharedHost<'_> {
                 tracing::info!(to, "handing the store over");
                 self.member.name_successor(&to);
             }
-            Err(why) => tracing::warn!("the store is left without an owner: {why}"),
+            Err(why) => tracing::warn!("no other host is taking over the store: {why}"),
         }
     }
 }

@@ -330,8 +330,8 @@ impl<'a> Arrivals<'a> {
             return Ok(());
         };
         let why = format!(
-            "the message must follow message {} of its group, which is a dead letter; redrive or \
-             discard the group's dead letters",
+            "the message is blocked because the earlier message {} of its group is a dead letter; \
+             redrive or discard the group's dead letters",
             blocker.id
         );
         // Use the blocker's reason, so that one redrive selects both messages.

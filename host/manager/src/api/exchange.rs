@@ -163,7 +163,7 @@ impl Workers<'_> {
         let connection = match self.handle.joined.by_seat.lock().get(&poll.seat) {
             Some(member) if member.identity == rights.identity => Arc::clone(&member.connection),
             Some(_) => {
-                let fact = "the worker joined with another identity's token; join again";
+                let fact = "the worker's session belongs to a different token identity; join again";
                 return Err(ApiError::new(Code::NotPermitted, fact));
             }
             None => {

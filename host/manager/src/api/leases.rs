@@ -448,7 +448,10 @@ fn check(request: &GetRequest) -> Result<(), ApiError> {
         return Err(ApiError::new(Code::WaitTooLong, text));
     }
     if request.max == 0 || request.max > MAX_GET {
-        let text = format!("max is {}; 1 to {MAX_GET} are allowed", request.max);
+        let text = format!(
+            "parameter max is {}, but must be from 1 to {MAX_GET}",
+            request.max
+        );
         return Err(ApiError::new(Code::InvalidParameter, text));
     }
     check_lease(request.lease)
@@ -458,6 +461,8 @@ fn check_lease(lease: Millis) -> Result<(), ApiError> {
     if (MIN_LEASE..=MAX_LEASE).contains(&lease) {
         return Ok(());
     }
-    let text = format!("lease is {lease} ms; {MIN_LEASE} ms to {MAX_LEASE} ms are allowed");
+    let text = format!(
+        "the lease duration is {lease} ms, but must be from {MIN_LEASE} ms to {MAX_LEASE} ms"
+    );
     Err(ApiError::new(Code::InvalidParameter, text))
 }

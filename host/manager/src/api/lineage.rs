@@ -176,12 +176,12 @@ impl Messages<'_> {
                 end.kind.as_str()
             ),
             _ if self.handle.homes().in_use() => format!(
-                "message {id} is on no queue that you may browse here; it was settled, or is at \
-                 another queue manager"
+                "message {id} was not found on any local queue that you may browse; it was already \
+                 processed, or is on another queue manager"
             ),
             _ => format!(
-                "message {id} is on no queue that you may browse; it was settled, or was never on \
-                 this host"
+                "message {id} was not found on any queue that you may browse; it was already \
+                 processed, or was never on this host"
             ),
         };
         ApiError::new(Code::UnknownMessage, text)

@@ -109,8 +109,8 @@ impl Channels<'_> {
         drop(request);
         if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
             let text = format!(
-                "the token sends as queue manager \"{manager}\", not as \"{}\"; create one with \
-                 --sends-as {0}",
+                "the token may send only as queue manager \"{manager}\", not as \"{}\"; create a \
+                 token with --sends-as {0}",
                 transfer.from
             );
             return Err(ApiError::new(Code::NotPermitted, text));
@@ -231,8 +231,8 @@ impl Channels<'_> {
         }
         if senders.len() >= MAX_CHANNELS {
             let text = format!(
-                "{MAX_CHANNELS} queue managers have already sent to this one, which is the \
-                 maximum; reuse a name"
+                "{MAX_CHANNELS} queue managers have already sent messages to this queue manager, \
+                 which is the maximum; reuse the name of an earlier sender"
             );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }
@@ -249,7 +249,8 @@ impl Channels<'_> {
         let (mut row, revision) =
             read_row::<Received>(store, RECEIVED, name)?.ok_or_else(|| {
                 let text = format!(
-                    "queue manager \"{name}\" has sent nothing here; see \"oncue channel list\""
+                    "queue manager \"{name}\" has never sent messages to this queue manager; see \
+                     \"oncue channel list\""
                 );
                 ApiError::new(Code::UnknownChannel, text)
             })?;

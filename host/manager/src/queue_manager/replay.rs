@@ -49,5 +49,7 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
     let ended = host.start(session).map(|()| pollster::block_on(result));
     // Closing the store breaks its reference cycle with the manager.
     manager.shared.store.close();
-    ended?.map_err(|_lost| StartError("the sandbox lost the task".to_owned()))
+    ended?.map_err(|_lost| {
+        StartError("the sandbox dropped the task without reporting a result".to_owned())
+    })
 }

@@ -32,7 +32,9 @@ struct NoTasks;
 
 impl TaskHost for NoTasks {
     fn start(&self, _: Arc<TaskSession>) -> Result<(), StartError> {
-        Err(StartError("a trial start runs no tasks".to_owned()))
+        Err(StartError(
+            "tasks cannot run during a trial startup".to_owned(),
+        ))
     }
 }
 

@@ -257,7 +257,8 @@ impl Channel {
         let hold = facts.hold.map(|hold| hold.to_string());
         let is_held = (depth > 0 && !status.may_send).then(|| {
             format!(
-                "the channel's transmission queue is held; see \"oncue explain {}\"",
+                "sending is suspended on the channel's transmission queue; see \"oncue explain \
+                 {}\"",
                 self.queue
             )
         });

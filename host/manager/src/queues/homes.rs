@@ -221,7 +221,7 @@ impl ManagerState {
         let depth = self.depth(&channel.queue);
         let state = channel.status.lock().word();
         format!(
-            "the channel there is {state}, with {} waiting",
+            "the channel to that manager is {state}, with {} waiting",
             number_of(depth, "message")
         )
     }
@@ -243,7 +243,7 @@ fn progress(from: &str, moving: &MoveView) -> String {
     if moving.hindrance.is_some()
         && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening)
     {
-        text.push_str("; if a manager is lost, \"oncue queue move\" with --force ends it");
+        text.push_str("; if a manager is lost, \"oncue queue move\" with --force ends the move");
     }
     text
 }

@@ -226,7 +226,7 @@ impl ChannelTable {
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
                     "queue manager \"{}\" could not deliver messages from this manager to their \
-                     destination queues: {} in all, the latest within the last hour",
+                     destination queues: {} in total, most recently within the last hour",
                     channel.name,
                     number_of(status.progress.dead_letters, "dead letter")
                 )

@@ -239,8 +239,8 @@ fn claimed_queues(
         });
         if let Some(holder) = holder {
             return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is claimed by {} and by {}; {} keeps it; remove the queue \
-                 from one of the manifests",
+                "queue \"{queue}\" is claimed by {} and by {}; {} keeps the queue; remove the \
+                 queue from one of the manifests",
                 holder.file, update.file, holder.file
             )));
         }

@@ -464,7 +464,7 @@ fn style_warning(entry: &ProcessEntry) -> Option<String> {
     (wanted != Style::Auto && wanted != runs).then(|| {
         format!(
             "style \"{wanted}\" has no effect here and the component runs in style \"{runs}\"; set \
-             it in the plugin's manifest"
+             the style in the plugin's manifest"
         )
     })
 }

@@ -92,8 +92,8 @@ impl MemoryAccount {
         if changed.is_err() {
             return Err(PortError::Cancelled(format!(
                 "the task needs {} including its puts and state, but its memory is {} and other \
-                 tasks use the host's reserve; it will be retried without counting a failed \
-                 attempt; raise memory [insufficient-resources]",
+                 tasks are using the host's memory reserve; the task will be retried without \
+                 counting a failed attempt; raise memory [insufficient-resources]",
                 format_bytes(held),
                 format_bytes(grant)
             )));

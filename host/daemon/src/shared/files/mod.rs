@@ -92,6 +92,6 @@ impl SharedFiles {
 
 fn warn_of_sessions(passed: io::Result<()>) {
     if let Err(error) = passed {
-        tracing::warn!("users of the console have to log in again: {error}");
+        tracing::warn!("console sessions were lost, so users must log in again: {error}");
     }
 }

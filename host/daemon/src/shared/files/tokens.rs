@@ -60,9 +60,9 @@ impl From<OutOfSync> for io::Error {
         match behind {
             OutOfSync::File(error) => Self::new(io::ErrorKind::Unsupported, error),
             OutOfSync::Database(error) => error,
-            OutOfSync::Unconfirmed(host) => {
-                Self::other(format!("host \"{host}\" has not confirmed a revocation"))
-            }
+            OutOfSync::Unconfirmed(host) => Self::other(format!(
+                "host \"{host}\" has not confirmed that a token was revoked"
+            )),
         }
     }
 }

@@ -113,7 +113,7 @@ impl Stream {
         };
         let length = u32::from_be_bytes(*length);
         if u64::from(length) > max_bytes {
-            return Err(Violation("it sent a frame that is too large"));
+            return Err(Violation("the peer sent a frame that is too large"));
         }
         let Some(encoded) = rest.get(..length as usize) else {
             return Ok(None);
@@ -123,8 +123,8 @@ impl Stream {
         // The decoder's error is dropped because it may quote a message body.
         let frame = T::deserialize(&mut decoder).map_err(|_quoting| {
             Violation(
-                "it sent a frame that cannot be decoded; run the same version of oncue on both \
-                 machines",
+                "the peer sent a frame that cannot be decoded; run the same version of oncue on \
+                 both machines",
             )
         })?;
         consume(&mut self.incoming, size_of::<u32>() + length as usize);

@@ -38,7 +38,9 @@ impl HomeTable {
         needs: &Needs,
     ) -> HomeAnswer {
         let Some(entry) = catalog.queues.get(queue) else {
-            return HomeAnswer::Refused(format!("define the queue, with its home at \"{from}\""));
+            return HomeAnswer::Refused(format!(
+                "define the queue and set its home attribute to \"{from}\""
+            ));
         };
         let row = self.row(queue);
         let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
@@ -54,7 +56,7 @@ impl HomeTable {
                 catalog.host.store_stopped,
                 "make the store accept writes again",
             ),
-            (is_busy, "wait for other moves to finish"),
+            (is_busy, "wait for other queue moves to finish"),
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
@@ -187,7 +189,7 @@ impl Manager {
                 ..mine
             });
             let waits = HomeAnswer::Waits(
-                "the queue's new home is pausing its puts to the queue".to_owned(),
+                "the destination queue manager is pausing its own puts to the queue".to_owned(),
             );
             let staged = self.stage_move(&queue, row, None, now);
             return staged.then(|_, _| Ok(waits));

@@ -137,13 +137,14 @@ impl HomeTable {
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
                 None => {
                     format!(
-                        "queue \"{queue}\" has its home here, but \"{by}\" also claims to be its \
-                         home"
+                        "queue \"{queue}\" is stored on this queue manager, but \"{by}\" also \
+                         claims to be its home"
                     )
                 }
                 Some(_) => format!(
-                    "queue \"{queue}\" was given to \"{by}\", which names this manager as its \
-                         home; if \"{by}\" was restored, messages that had moved may be lost"
+                    "queue \"{queue}\" was moved to \"{by}\", which reports that the queue is \
+                     still stored here; if \"{by}\" was restored from a backup, the moved messages \
+                     may be lost"
                 ),
             });
             cx.set_queue_alarm(queue, Alarm::HomeDisputed, text, now);

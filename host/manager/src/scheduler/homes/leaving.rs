@@ -132,8 +132,8 @@ fn needs_of(
         && let Some(plugin) = plugin_with_state(catalog, entry)?
     {
         let why = format!(
-            "plugin \"{plugin}\" has state here, which \"{}\" would not get; confirm with \
-             --leave-state",
+            "plugin \"{plugin}\" has key-value state here that would not be moved to \"{}\"; \
+             confirm with --leave-state",
             order.to
         );
         return Err(refused(queue, why));

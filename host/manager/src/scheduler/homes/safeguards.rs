@@ -150,8 +150,9 @@ pub(super) fn precautions_of(
         let state = channel.status.lock().word();
         if matches!(state, "stopped" | "retrying") {
             let why = format!(
-                "its handler's outputs may wait for channel \"{0}\", which is {state}, and \
-                 outputs from the new home would overtake them; see \"oncue channel show {0}\"",
+                "messages that the queue's handler put may be waiting for channel \"{0}\", which \
+                 is {state}, and outputs from the new home would overtake them; see \"oncue \
+                 channel show {0}\"",
                 channel.name
             );
             return Err(refused(queue, why));
@@ -202,8 +203,8 @@ pub(super) fn unmet_precautions(
     }
     match plugin_with_state(catalog, entry) {
         Ok(Some(plugin)) if !wanted.reuses_state => unmet.push(format!(
-            "plugin \"{plugin}\" already has state there, which may be outdated; confirm with \
-             --reuse-state"
+            "plugin \"{plugin}\" already has state on the destination, which may be outdated; \
+             confirm with --reuse-state"
         )),
         Ok(_) => {}
         Err(error) => unmet.push(error.to_string()),

@@ -73,7 +73,7 @@ impl Machines {
         let drained = machines.find(|it| it.unfit(need) == Some(Unfit::Drained));
         let cure = drained.map(|it| {
             let name = it.worker.map_or(HOST, |_| it.name);
-            format!("; \"oncue drain {name} --undo\" returns it to service")
+            format!("; \"oncue drain {name} --undo\" lets the machine run tasks again")
         });
         parts.join(", ") + &cure.unwrap_or_default()
     }

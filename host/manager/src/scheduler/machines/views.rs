@@ -141,8 +141,8 @@ fn view_of(seat: &WorkerSession, now: Timestamp) -> WorkerView {
     let terms = seat.terms.load();
     let contested = Timestamp(seat.contested.load(Ordering::Relaxed));
     let namesake = (contested.0 > 0 && now.since(contested) < CONTESTED).then_some(
-        "a second worker is trying to join with this name; rename it unless it replaces the \
-             first",
+        "a second worker is trying to join with this name; rename the second worker unless it is \
+         meant to replace the first",
     );
     WorkerView {
         troubles: namesake.into_iter().map(str::to_owned).collect(),

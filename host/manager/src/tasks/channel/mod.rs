@@ -169,7 +169,7 @@ impl<'a> Sender<'a> {
 
         let (shared, to) = (self.shared, &self.channel.name);
         let link = shared.channels.link.as_ref();
-        let link = link.ok_or_else(|| NotSent("this host has no network".to_owned()))?;
+        let link = link.ok_or_else(|| NotSent("this host has no network transport".to_owned()))?;
         let transfer = Transfer {
             from: ManagerName::new(&shared.name).map_err(|error| NotSent(error.to_string()))?,
             to: to.clone(),
@@ -183,7 +183,8 @@ impl<'a> Sender<'a> {
         let timed_out = || Unanswered(format!("no answer within {}", format_millis(limit)));
         let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
         let answer = answer.await.ok_or_else(timed_out)??;
-        decode(&answer).map_err(|error| Unanswered(format!("the answer cannot be read: {error}")))
+        decode(&answer)
+            .map_err(|error| Unanswered(format!("the response cannot be decoded: {error}")))
     }
 
     /// Describes the receiver's response for an operator.

@@ -123,8 +123,9 @@ impl Sender<'_> {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
             let to = envelope::open(&mut put.header).map_or(channel.queue.clone(), |it| it.to);
             let detail = format!(
-                "channel \"{}\" was reset ({}), and message {} may have arrived, under another \
-                 id; look for its content or its effect at the receiver before you redrive it",
+                "channel \"{}\" was reset ({}), and message {} may already have been delivered \
+                 under another id; check whether the receiver has the message before you redrive \
+                 it",
                 channel.name,
                 stop.cause.as_str(),
                 message.header.id

@@ -110,8 +110,8 @@ impl Sender<'_> {
             if let Some(oldest) = oldest.filter(|oldest| oldest.id.sequence < sequence) {
                 groups.block_outgoing(group, blocker(message))?;
                 let detail = format!(
-                    "the message must follow message {} of its group, which is a dead letter; \
-                     redrive or discard the group's dead letters",
+                    "the message is blocked because the earlier message {} of its group is a dead \
+                     letter; redrive or discard the group's dead letters",
                     oldest.id
                 );
                 unit.settles.push(self.dead_letter(message, detail));

@@ -14,7 +14,7 @@ use crate::tasks::recorder::{MAX_BODY, MAX_BYTES};
 use crate::tasks::task::Task;
 
 const REUSED: &str = "the instance had handled other messages before (reuse, batch, or a long task \
-    in trigger style); a replay starts with a fresh one and may differ";
+    in trigger style); a replay uses a fresh instance and may behave differently";
 
 /// Returns the placeholder for a body that a recording omits.
 pub(super) fn left_out(message: &Message) -> Body {
