@@ -88,5 +88,5 @@ fn a_scheduled_put_happens_once_over_kills() {
     }
     let refused = host.send_json("PATCH", "/v1/queues/q", &json!({"schedule": "0 0 30 2 *"}));
     let refused = refused.expect(422).json();
-    assert!(refused.to_string().contains("never comes"), "{refused}");
+    assert!(refused.to_string().contains("does not exist"), "{refused}");
 }

@@ -124,9 +124,10 @@ fn a_body_may_be_expected_by_value() {
 fn faults_of_cases_are_told_at_once() {
     let cases = Cases::with("a", &json!({"messages": [{"texd": "a"}]}));
     cases.write("b/input.json", "{");
-    cases
-        .test("echo", &[])
-        .is(2, &["\"messages[0].texd\" is not known", "is not JSON"]);
+    cases.test("echo", &[]).is(
+        2,
+        &["\"messages[0].texd\" is not a known field", "is not JSON"],
+    );
     let wrong = Cases::with("good", &json!({"messages": texts(&["a"])}));
     let fields = json!({"text": "a", "priority": 12, "group": "", "reply-to": "a b"});
     let twice = json!({"text": "a", "base64": "YQ=="});

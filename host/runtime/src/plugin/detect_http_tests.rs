@@ -148,7 +148,7 @@ fn another_type_of_wasi_http_is_told_what_differs() {
         (param "response-out" (own $out)) (result u32) (canon lift (core func $i "answers")))"#;
     check(
         &http(name, "handle", answers),
-        &["its function handle answers u32 instead of nothing"],
+        &["its function handle returns u32 instead of nothing"],
         "wrong-world",
     );
     let other = r#"(func $handle (param "request" (own $out))
