@@ -40,7 +40,7 @@ pub(super) fn boundary_of(content_type: &str) -> Option<String> {
 /// # Errors
 /// Returns a description of the problem, which never quotes the form's contents.
 pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static str> {
-    let malformed = |_| "it is malformed or incomplete";
+    let malformed = |_| "the multipart data is malformed or incomplete";
     let mut form = Multipart::new(Body::from(form.clone()).into_data_stream(), boundary);
     let mut parts = Vec::new();
     // The whole form is in memory, so nothing here waits.

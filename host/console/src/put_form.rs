@@ -274,7 +274,7 @@ fn from_hex(text: &str) -> Result<Vec<u8>, String> {
         digits.push(digit.ok_or_else(|| {
             let shown = c.escape_debug();
             format!(
-                "has '{shown}' at position {}; write each byte as two of 0-9 and a-f",
+                "has '{shown}' at position {}; write each byte as two hex digits (0-9, a-f)",
                 at + 1
             )
         })?);

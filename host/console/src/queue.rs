@@ -91,7 +91,7 @@ fn label(name: &str) -> String {
         "no-consumer-open" => "No consumer has the queue open",
         "starts-owed" => "A message still needs a task",
         "depth-reached" => "The trigger depth is reached",
-        "below-max-tasks" => "Fewer than max-tasks are running",
+        "below-max-tasks" => "The queue is below its max-tasks limit",
         "at-home" => "The queue is hosted here and is not moving",
         "circuit-closed" => "The target's circuit is closed",
         "target-has-room" => "The target is below its task limit",

@@ -40,8 +40,9 @@ const GRANTS: [(Right, &str); 8] = [
     ),
 ];
 
-const ROLES: &str = "An application has only its grants. An observer can see the host but not \
-                     messages. An operator also browses, defines and operates every queue.";
+const ROLES: &str = "An application token has only the permissions listed below. An observer can \
+    view the host's status but not messages. An operator can also browse, define and operate every \
+    queue.";
 
 /// The state of the token form, together with the token's current definition.
 struct Draft {

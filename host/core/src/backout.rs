@@ -179,7 +179,7 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
         }
         Trouble::LeaseExpired => {
             // No retry delay, because the message already waited for the whole lease.
-            let detail = "the consumer's lease ended before it settled the message";
+            let detail = "the lease expired before the consumer acknowledged the message";
             charge(
                 case,
                 attempts,

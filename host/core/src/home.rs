@@ -271,12 +271,12 @@ impl HomeChange<'_> {
                 number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
-                "is \"{own}\", and \"{after}\" would send its messages back here; keep that, or \
-                 use \"oncue queue move {queue} --to {after}\""
+                "is \"{own}\", and \"{after}\" would forward the queue's messages back here; leave \
+                 it unchanged, or use \"oncue queue move {queue} --to {after}\""
             ),
             (Some(before), None) if self.is_connected => format!(
-                "is currently \"{before}\", where messages would be stranded; keep that, or run \
-                 \"oncue queue move {queue} --to {own}\" there"
+                "is currently \"{before}\", where messages would be stranded; leave it unchanged, \
+                 or run \"oncue queue move {queue} --to {own}\" there"
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "is \"{before}\", and puts that wait for that channel would be overtaken; try \

@@ -235,7 +235,7 @@ impl Tally {
             format!(", the last {} in task {task}", outcome.as_str())
         });
         format!(
-            "{} calls failed{}; of the current version's {}",
+            "{} calls failed{}; on the current version, {} failed",
             failed(&self.next),
             last.unwrap_or_default(),
             failed(&self.current)

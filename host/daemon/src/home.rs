@@ -89,8 +89,8 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "{fact}; mount it or move it back, restore a backup, or start once with --accept-loss to \
-         begin with empty queues"
+        "{fact}; mount the store or move it back, restore a backup, or start once with \
+         --accept-loss to begin with empty queues"
     );
     Err(Failure::coded(Code::StoreCorrupt, message))
 }

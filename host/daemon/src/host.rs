@@ -114,7 +114,7 @@ pub(super) fn start_on(
     let (sandbox, capacity) = (&runtime.sandbox, runtime.capacity);
     let components = Components::default();
     let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
-        .context("the workers cannot be started")?
+        .context("cannot start the threads that run tasks")?
         .with_secrets(Secrets::new(
             config.optional("secrets-dir").map(PathBuf::from),
         ));
@@ -183,8 +183,8 @@ pub(super) fn plugin_directory(
     home: &Home,
     runtime: &TaskRuntime,
 ) -> Result<PluginDirectoryConfig, Failure> {
-    let command =
-        CompileCommand::this_binary().context("locate this executable to run the compiler")?;
+    let command = CompileCommand::this_binary()
+        .context("cannot find this executable, which is needed to compile plugins")?;
     let limits = Capacity {
         total: Demand {
             memory: runtime.capacity.memory,

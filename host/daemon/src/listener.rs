@@ -113,7 +113,7 @@ pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
     if let Err(error) = written
         && error.kind() != io::ErrorKind::BrokenPipe
     {
-        tracing::warn!(%error, "the ready line cannot be printed");
+        tracing::warn!(%error, "cannot print the \"ready on\" line to stdout");
     }
 }
 

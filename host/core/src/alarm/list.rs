@@ -32,7 +32,7 @@ macro_rules! alarms {
 alarms! {
     /// The oldest eligible message is older than `alarm-oldest`, and no task or consumer is active.
     OldestWaiting = "oldest-waiting",
-        "run oncue explain {name} to see why; alarm-oldest sets the age limit";
+        "run oncue explain {name} to see why no task starts; alarm-oldest sets the age limit";
     /// Messages are waiting, and none was taken for as long as the queue's `service-interval`
     /// attribute allows.
     ServiceInterval = "service-interval",
@@ -40,8 +40,8 @@ alarms! {
          running";
     /// The queue is nearly full.
     DepthHigh = "depth-high",
-        "drain the queue faster (raise max-tasks), or raise max-depth; alarm-depth-high sets the \
-         level";
+        "drain the queue faster (raise max-tasks), or raise max-depth; alarm-depth-high sets this \
+         alarm's threshold";
     /// The queue has drained after being nearly full. This is only a notification.
     DepthLow = "depth-low",
         "no action is needed; the queue has room again";
@@ -72,7 +72,8 @@ alarms! {
          the time limit";
     /// Alarm notifications cannot be put to a queue that is configured to receive them.
     AlarmsUndelivered = "alarms-undelivered",
-        "enable put, make room or raise max-message-length (oncue queue show {name})";
+        "check the queue that receives alarms (oncue queue show {name}), then enable put, make \
+         room or raise max-message-length";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
         "enable put, or make room in the queue; the put is retried until the next scheduled time";
@@ -82,7 +83,8 @@ alarms! {
     /// A plugin was built with a toolchain version that can silently drop a handler's work. The
     /// host has no check that detects this for that version.
     UnguardedToolchain = "unguarded-toolchain",
-        "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
+        "rebuild the plugin with a supported toolchain (see oncue plugin show {name}), and deploy \
+         it";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
@@ -101,8 +103,8 @@ alarms! {
          after an hour";
     /// A schedule puts messages on a queue, but no handler can be started to process them.
     ScheduleUnserved = "schedule-unserved",
-        "run oncue explain {name}; bind a process, or set trigger to none if applications get \
-         its messages";
+        "run oncue explain {name}; bind a process to the queue, or set its trigger to none if \
+         applications read the queue directly";
     /// Most calls to a target (an external service that handlers call) are failing, so its circuit
     /// breaker has opened. The queues that use the target are not processed meanwhile.
     CircuitOpen = "circuit-open",
@@ -111,8 +113,8 @@ alarms! {
     /// Messages are waiting, but neither the host nor any worker meets the requirements for running
     /// their handler.
     NoWorker = "no-worker",
-        "start a worker that fits, undo a drain, or change runs-on; oncue explain {name} says what \
-         each machine lacks";
+        "start a suitable worker, undo a drain, or change the process's runs-on; oncue explain \
+         {name} says what each machine lacks";
     /// A worker disappeared without a clean shutdown.
     WorkerLost = "worker-lost",
         "restart the worker, or fix its connection to the host; this alarm clears after an hour, \
@@ -131,16 +133,17 @@ alarms! {
          and redrive them; until then, later messages of their groups become dead letters too";
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
-        "run oncue queue home {name} at the old home and fix the cause it reports, or cancel the \
-         move; if it reports no move, end the move here with --force";
+        "run oncue queue home {name} on the source queue manager, then fix the reported cause or \
+         cancel the move; if the source reports no move, end the move here with --force";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
-        "choose one home, then run oncue queue move {name} --force with that home at each queue \
-         manager, starting with the chosen one";
+        "choose which queue manager should store the queue, then run oncue queue move {name} \
+         --force with that destination on every manager, starting with the chosen one";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
-        "check the database and the network; the hosts resume automatically when it responds";
+        "check the database and the network; the hosts resume automatically when the database \
+         responds";
     /// No other host could take over the shared store.
     NoFollower = "no-follower",
         "start another host on this store, or run oncue hosts to see why the followers are not \
@@ -161,7 +164,8 @@ alarms! {
         "restart one of the hosts with a different host-name";
     /// An unplanned failover happened within the last hour.
     UnplannedTakeover = "unplanned-takeover",
-        "find the cause in the logs of the last owner and the database; this clears after an hour";
+        "find the cause in the logs of the database and of the host that owned the store before; \
+         this alarm clears after an hour";
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
         "fix the file or the disk on that host; its log lists the causes";
@@ -179,8 +183,8 @@ alarms! {
         "stop the old primary, or make it a standby";
     /// PostgreSQL's vacuum cannot reclaim the space of deleted rows in a shared store's database.
     DatabaseBloat = "database-bloat",
-        "end the transaction or drop the slot with the oldest xmin in pg_stat_activity or \
-         pg_replication_slots; the hosts' database user must own the tables";
+        "find the oldest xmin in pg_stat_activity or pg_replication_slots, and end that \
+         transaction or drop that slot; also check that the hosts' database user owns the tables";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

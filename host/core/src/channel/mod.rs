@@ -233,7 +233,7 @@ impl Progress {
             }
             StopCause::ReceiverRestored => {
                 "the receiving store's identity has changed: it was restored, recreated or \
-                 repaired, which may have dropped any batch"
+                 repaired, so any earlier batch may have been lost"
             }
             StopCause::OtherSender => {
                 "a different store has sent messages under this name: this store is new, or two \
@@ -250,8 +250,8 @@ impl Progress {
         };
         let lost = match there < here {
             true => format!(
-                "batches {} to {here} may be lost there (all since the time that its \"oncue \
-                 channel list\" shows), and ",
+                "batches {} to {here} may be lost there (everything sent after the time that \
+                 \"oncue channel list\" shows at the receiver), and ",
                 there + 1
             ),
             false => String::new(),

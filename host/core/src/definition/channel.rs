@@ -79,8 +79,8 @@ impl ChannelAttributes {
             .filter(|url| !self.insecure && !is_private(url))
         {
             let message = format!(
-                "is \"{url}\", so token and messages would travel unencrypted; use https, or set \
-                 insecure to \"on\""
+                "is \"{url}\", so the token and messages would travel unencrypted; use https, or \
+                 set insecure to \"on\""
             );
             faults.push(Fault::new("url", message));
         }
@@ -119,7 +119,7 @@ fn url(text: &str) -> Result<String, String> {
     let text = text.trim_end_matches('/');
     if text.contains('*') || WebOrigin::new(text).is_err() {
         // Do not echo the URL, because it may contain a password.
-        return Err(format!("is not the address of a host; use only {URL_FORM}"));
+        return Err(format!("is not a valid host URL; use only {URL_FORM}"));
     }
     Ok(text.to_ascii_lowercase())
 }

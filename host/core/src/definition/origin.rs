@@ -15,8 +15,8 @@ const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 /// The hint in error messages that describes a valid origin.
-const FORM: &str = "name a scheme, a host and, if it is not the usual one, a port, such as \
-                    \"https://api.example.com\" or \"http://127.0.0.1:8080\"";
+const FORM: &str = "name a scheme, a host and, optionally, a port, such as \
+    \"https://api.example.com\" or \"http://127.0.0.1:8080\"";
 
 /// The host or hosts that an origin matches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,7 +71,8 @@ impl WebOrigin {
         }
         if rest.contains('@') {
             return Err(format!(
-                "{}, which names a user; remove it, the handler sends its own headers",
+                "{}, which names a user; remove the user, and send credentials in a request header \
+                 instead",
                 is()
             ));
         }
@@ -167,7 +168,9 @@ fn hosts(text: &str) -> Result<Hosts, String> {
         };
     }
     if !host.is_ascii() {
-        return Err("whose host is not ASCII; write its xn-- form".to_owned());
+        return Err(
+            "whose host is not ASCII; write the host name in Punycode (xn--...)".to_owned(),
+        );
     }
     if !is_name(&host) {
         return Err(format!("whose host is not a valid name or address; {FORM}"));

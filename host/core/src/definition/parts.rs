@@ -137,7 +137,7 @@ pub fn dropped_parts(
         };
         let hint = match *attribute {
             _ if kept.is_empty() => String::new(),
-            SCHEDULE => "; the command line changes one part with schedule.cron=VALUE".to_owned(),
+            SCHEDULE => "; to change one part, pass schedule.cron=VALUE to the command".to_owned(),
             table if TABLES.contains(&table) => {
                 format!("; the command line changes one entry with {table}.KEY=VALUE")
             }

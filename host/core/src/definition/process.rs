@@ -184,8 +184,8 @@ impl ProcessAttributes {
         let mut warnings = Vec::new();
         if self.fuel < LOW_FUEL {
             let message = format!(
-                "is {}, below {}: interpreted languages may not finish one message; raise it if \
-                 tasks end out-of-fuel",
+                "is {}, below {}: interpreted languages may not finish one message; raise the \
+                 limit if tasks fail with out-of-fuel",
                 format_count(self.fuel),
                 format_count(LOW_FUEL)
             );
@@ -194,7 +194,7 @@ impl ProcessAttributes {
         if self.memory < LOW_MEMORY {
             let message = format!(
                 "is {}, below {}: components with a large stack or a garbage collector may not \
-                 start; raise it if they end start-failed or over-memory",
+                 start; raise the limit if tasks fail with start-failed or over-memory",
                 format_bytes(self.memory),
                 format_bytes(LOW_MEMORY)
             );

@@ -95,7 +95,9 @@ impl Offer {
         } else if components > MAX_COMPONENTS {
             format!("holds {components} components; keep at most {MAX_COMPONENTS}")
         } else if !is_word(&self.version) || !self.components.keys().all(is_word) {
-            format!("names a malformed version or digest; use at most {MAX_WORD} ASCII characters")
+            format!(
+                "reports a malformed version or digest; use at most {MAX_WORD} ASCII characters"
+            )
         } else {
             return None;
         })

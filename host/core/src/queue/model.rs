@@ -231,7 +231,7 @@ impl Model {
             .find_map(|contents| contents.get(sequence))?;
         match &entry.message.body {
             Body::Whole(bytes) => Some(bytes),
-            Body::Stored { .. } => unreachable!("the model is given whole bodies only"),
+            Body::Stored { .. } => unreachable!("the in-memory store always holds complete bodies"),
         }
     }
 

@@ -453,7 +453,7 @@ pub(crate) fn doubled(initial: Millis, times: u32, max: Millis) -> Millis {
 /// A guard that exists from the moment a trigger fires until its task has been started or
 /// abandoned. It dereferences to the queue's trigger state ([`Gate`]). Dropping it lets the trigger
 /// fire again.
-#[must_use = "the trigger is settled as soon as this is dropped"]
+#[must_use = "dropping this guard marks the fired trigger as processed"]
 #[derive(Debug)]
 pub struct Pending<'a> {
     gate: &'a mut Gate,

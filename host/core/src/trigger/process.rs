@@ -349,7 +349,7 @@ impl Process<'_> {
                 reason: held.reason,
                 retry_at: held.retry_at,
             },
-            (None, None) => unreachable!("a stop without a refusal is a hold"),
+            (None, None) => unreachable!("an abandoned task start must record its reason"),
         }
     }
 

@@ -80,7 +80,9 @@ pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
             webpki::Error::CaUsedAsEndEntity => {
                 "is a CA certificate (CA:TRUE), not a server certificate"
             }
-            webpki::Error::UnsupportedCertVersion => "is of version 1, without subjectAltName",
+            webpki::Error::UnsupportedCertVersion => {
+                "uses X.509 version 1, which has no subjectAltName"
+            }
             _ => return None,
         },
         _ => return None,
@@ -93,9 +95,9 @@ pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
         "DNS"
     };
     Some(format!(
-        "has a certificate that {fact}; create a new one for the same key and install it on both \
-         sides: openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
-         -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
+        "has a certificate that {fact}; create a new one for the same key and install it on the \
+         server and its clients: openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj \
+         /CN={name} -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
     ))
 }
 

@@ -116,7 +116,7 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
     let metadata = match fs::metadata(there) {
         Ok(metadata) => metadata,
         Err(error) => {
-            let cure = "Name another directory, or make this one readable for the host's user.";
+            let cure = "Choose another directory, or make this one readable for the host's user.";
             return Line::fail(name, format!("\"{shown}\": {error}"), cure);
         }
     };
@@ -159,7 +159,7 @@ fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
         io::ErrorKind::PermissionDenied => {
             "Make the host's user the directory's owner (chown), or use another directory."
         }
-        _ => "Check the disk and the kernel's log, or name another directory.",
+        _ => "Check the disk and the kernel log, or choose another directory.",
     }
 }
 
@@ -295,7 +295,7 @@ fn recorded_syncs(times: &Distribution) -> Syncs {
     Syncs {
         usual,
         fact: format!(
-            "{count} since the host started, {} on average, {longest}",
+            "{count} syncs since the host started, {} on average, {longest}",
             short(usual)
         ),
     }
@@ -362,7 +362,7 @@ fn judge_watching(
     Line::ok(
         NAME,
         format!(
-            "changes are reported (inotify: {} instances, {} watches per user)",
+            "plugin file changes are reported (inotify: {} instances, {} watches per user)",
             shown(instances),
             shown(watches)
         ),

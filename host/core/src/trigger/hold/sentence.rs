@@ -61,7 +61,7 @@ impl HoldReason {
             Self::BelowTriggerPriority { waiting, priority } => {
                 write!(
                     f,
-                    "{} ready, none of trigger-priority {priority}",
+                    "{} ready, but below trigger-priority {priority}",
                     messages(*waiting)
                 )
             }
@@ -108,8 +108,8 @@ impl HoldReason {
             }
             Self::ParkedMessage(count) => write!(
                 f,
-                "{} parked, because no backout or dead-letter queue could take it; make room, \
-                 then release",
+                "{} parked, because no backout or dead-letter queue had room; make room, then \
+                 release the parked messages",
                 messages(*count)
             ),
             _ => f.write_str("no message is on the queue"),
@@ -160,8 +160,8 @@ impl HoldReason {
             Self::ComponentCompiling(name) => {
                 write!(
                     f,
-                    "the component \"{name}\" is being read and compiled; its queues start when it \
-                     is ready"
+                    "the component \"{name}\" is being read and compiled; tasks start when it is \
+                     ready"
                 )
             }
             Self::ComponentQuarantined(why) => {
@@ -169,8 +169,8 @@ impl HoldReason {
             }
             Self::TargetBusy(target) => write!(
                 f,
-                "the queues of target \"{target}\" run as many tasks as target.max-tasks allows, \
-                 and take turns"
+                "target \"{target}\" has reached its target.max-tasks limit, so its queues take \
+                 turns"
             ),
             Self::RateLimited(target) => write!(
                 f,
@@ -179,7 +179,7 @@ impl HoldReason {
             Self::CircuitOpen(target) => write!(
                 f,
                 "target \"{target}\" seems to be down, so its circuit is open until a probe \
-                 succeeds; \"oncue target probe {target}\" tries now"
+                 succeeds; to probe now, run \"oncue target probe {target}\""
             ),
             Self::StartFailed(why) => write!(f, "the last start failed: {why}"),
             _ => f.write_str("enough tasks are already starting for the waiting messages"),
@@ -221,8 +221,8 @@ impl fmt::Display for HoldReason {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }
             Self::TriggerOffByDepth => f.write_str(
-                "the depth trigger fired and turned itself off; it is re-armed after its task or \
-                 by an operator",
+                "the depth trigger fired and turned itself off; it turns on again when its task \
+                 ends or an operator enables it",
             ),
             Self::TriggerTypeNone => f.write_str(
                 "the trigger type is none, so messages wait for an application to get them",
@@ -249,7 +249,7 @@ impl fmt::Display for HoldReason {
             // The rule does not know the cause; `oncue status` reports it.
             Self::StoreStopped => f.write_str(
                 "the store has stopped writing, because its disk is full (free some space) or a \
-                 sync failed (restart the host); oncue status says which",
+                 sync failed (restart the host); run oncue status to see the cause",
             ),
             Self::Draining => f.write_str("the host is stopping and starts no new tasks"),
         }
