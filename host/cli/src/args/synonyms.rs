@@ -78,7 +78,7 @@ const COMMANDS: [(&str, &[&str]); 23] = [
 ];
 
 /// The command groups in which to look for a subcommand that the user typed without its group. For
-/// example, `oncue clear` leads to the suggestion `oncue queue clear`. The first match wins.
+/// example, the bare word `clear` leads to `oncue queue clear`. The first match wins.
 const OWNERS: [&str; 4] = ["queue", "lease", "dlq", "plugin"];
 
 /// Returns the subcommand of `group` that is called `word` or is a synonym of it.

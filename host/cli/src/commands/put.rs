@@ -398,7 +398,7 @@ fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
         .fill_buf()
         .map_err(|error| unreadable("the lines", &error))?;
     let mark = utf8_start(start).ok_or_else(|| {
-        let message = "the input is in UTF-16, and oncue does not convert message bodies; save the \
+        let message = "the input is in UTF-16, and message bodies are never converted; save the \
             input as UTF-8, or pipe it through \"iconv -f UTF-16 -t UTF-8\"";
         Failure::new(Exit::Usage, message)
     })?;

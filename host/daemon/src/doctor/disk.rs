@@ -442,7 +442,8 @@ mod tests {
         measured.classes[3] = 38;
         measured.classes[6] = 2;
         let bound = short(Duration::from_micros(BOUNDS[6]));
-        let wanted = format!("40 since the host started, 1.0ms on average, none above {bound}");
+        let wanted =
+            format!("40 syncs since the host started, 1.0ms on average, none above {bound}");
         assert_eq!(recorded_syncs(&measured).fact, wanted);
         let refused = io::Error::other("too many");
         check(
