@@ -49,7 +49,10 @@ fn other_queues_go_on_while_a_handler_spins() {
         "it still spins: {}",
         records[0]
     );
-    assert_eq!(host.reserved()["fuel"], 900_000_000_000_u64);
+    // The last task of `echo` releases its fuel only after its commit.
+    until("the spinning task's fuel alone to be reserved", || {
+        host.reserved()["fuel"] == 900_000_000_000_u64
+    });
 }
 
 #[test]

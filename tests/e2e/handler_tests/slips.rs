@@ -47,7 +47,7 @@ fn a_refusal_fails_a_case_whose_list_lacks_it_and_warns_where_there_is_no_list()
 fn a_queue_that_the_manifest_does_not_serve_is_warned_of() {
     let cases = Cases::with("one", &json!({"queue": "ecoh", "messages": texts(&["a"])}));
     let said = cases.test("echo", &["--bless", "--faults", "none"]);
-    said.is(0, &["serves [\"echo\"], not \"ecoh\""]);
+    said.is(0, &["queues [\"echo\"], not \"ecoh\""]);
 }
 
 #[test]

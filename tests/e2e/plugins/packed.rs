@@ -35,7 +35,7 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
         folder,
         line,
         0,
-        &["plugin \"p\"", "manifest of \"inside.toml\""],
+        &["plugin \"p\"", "manifest from \"inside.toml\""],
     );
     check(
         folder,

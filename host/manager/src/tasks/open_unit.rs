@@ -240,7 +240,7 @@ impl OpenUnit {
     /// Builds the unit of work to commit, moving the puts, reads and writes out. Messages without a
     /// disposition are left out.
     #[must_use]
-    pub(crate) fn to_commit(&mut self, namespace: &str) -> Unit {
+    pub(crate) fn take_commit(&mut self, namespace: &str) -> Unit {
         let mut settles = Vec::with_capacity(self.taken.len());
         for taken in &self.taken {
             if let Some(disposition) = &taken.disposition {

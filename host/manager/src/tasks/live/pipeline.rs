@@ -220,7 +220,7 @@ impl Pipeline {
         let dead = done.puts.iter().filter(|put| put.dead_letter.is_some());
         let dead = dead.count() as u64;
         let bytes = done.output_bytes;
-        let mut unit = done.to_commit(task.namespace());
+        let mut unit = done.take_commit(task.namespace());
         if canary("puts-apart-from-gets") {
             let puts = std::mem::take(&mut unit.puts);
             drop(task.shared.store.commit(Unit {
