@@ -60,7 +60,15 @@ struct TlsInner {
     certificate: PathBuf,
     key: PathBuf,
     config: ArcSwap<ServerConfig>,
-    stamps: Mutex<[Option<Stamp>; 2]>,
+    last_read: Mutex<LastRead>,
+}
+
+/// The most recent attempt to read the certificate and key.
+struct LastRead {
+    stamps: [Option<Stamp>; 2],
+    /// Whether a file could not be read. The cause may be transient, such as a lack of file
+    /// descriptors, so the read is retried even if the files are unchanged.
+    needs_retry: bool,
 }
 
 impl std::fmt::Debug for Tls {
@@ -83,28 +91,45 @@ impl Tls {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
             config: ArcSwap::from_pointee(config),
-            stamps: Mutex::new(stamps),
+            last_read: Mutex::new(LastRead {
+                stamps,
+                needs_retry: false,
+            }),
         })))
     }
 
-    /// Reloads the certificate and key if a file has changed or `always` is set. Returns whether a
-    /// certificate was loaded.
+    /// Reloads the certificate and key if a file has changed, a file could not be read last time,
+    /// or `always` is set. Returns whether a certificate was loaded.
     pub fn reload(&self, always: bool) -> bool {
+        self.reload_with(always, read)
+    }
+
+    fn reload_with(
+        &self,
+        always: bool,
+        read: impl FnOnce(&Path, &Path) -> Result<ServerConfig, TlsError>,
+    ) -> bool {
         let shared = &*self.0;
-        let now = [Stamp::of(&shared.certificate), Stamp::of(&shared.key)];
-        {
-            let mut stamps = shared.stamps.lock().unwrap_or_else(PoisonError::into_inner);
-            if *stamps == now && !always {
-                return false;
-            }
-            *stamps = now;
+        let locked = shared.last_read.lock();
+        let mut last = locked.unwrap_or_else(PoisonError::into_inner);
+        let stamps = [Stamp::of(&shared.certificate), Stamp::of(&shared.key)];
+        let is_unchanged = last.stamps == stamps && !always;
+        if is_unchanged && !last.needs_retry {
+            return false;
         }
-        match read(&shared.certificate, &shared.key) {
+        let result = read(&shared.certificate, &shared.key);
+        *last = LastRead {
+            stamps,
+            needs_retry: matches!(result, Err(TlsError::Io { .. })),
+        };
+        match result {
             Ok(config) => {
                 shared.config.store(Arc::new(config));
                 tracing::info!("a new certificate is in use for new connections");
                 true
             }
+            // The first attempt has already logged that a file cannot be read.
+            Err(TlsError::Io { .. }) if is_unchanged => false,
             Err(error) => {
                 tracing::warn!("{error}; keeping the current certificate");
                 false
@@ -231,5 +256,27 @@ mod tests {
         std::fs::remove_file(files.path("c.pem")).expect("removed");
         assert!(!tls.reload(true));
         assert!(Arc::ptr_eq(&second, &tls.0.config.load_full()));
+    }
+
+    #[test]
+    fn a_renewed_certificate_is_loaded_after_a_transient_read_error() {
+        let files = Files::new();
+        let tls = files.load("c.pem", "k.pem").expect("a certificate");
+        let first = tls.0.config.load_full();
+        files.write("new-c.pem", "new-k.pem");
+        std::fs::rename(files.path("new-c.pem"), files.path("c.pem")).expect("renamed");
+        std::fs::rename(files.path("new-k.pem"), files.path("k.pem")).expect("renamed");
+        let failing = |certificate: &Path, _: &Path| {
+            Err(TlsError::Io {
+                what: "certificate",
+                path: certificate.to_owned(),
+                source: io::Error::other("too many open files"),
+            })
+        };
+        assert!(!tls.reload_with(false, failing));
+        assert!(!tls.reload_with(false, failing));
+        assert!(tls.reload(false));
+        assert!(!Arc::ptr_eq(&first, &tls.0.config.load_full()));
+        assert!(!tls.reload(false), "nothing has changed since");
     }
 }
