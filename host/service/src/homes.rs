@@ -2,6 +2,7 @@
 //! are checked here; the home sees only the channel's token.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use oncue_access::identity::Right;
 use oncue_core::code::Code;
@@ -15,6 +16,11 @@ use oncue_manager::contract::port::PutRequest;
 use crate::error::Result;
 use crate::operation::{AtHome, Effect, Operation};
 use crate::session::{Session, Subject};
+
+/// How long a forwarded get may continue after this manager has begun to drain. A get that has
+/// already leased a message needs time to return it, because an abandoned lease counts as a failed
+/// attempt. A get that is still waiting must end soon, because it holds up a handover.
+const DRAIN_GRACE: Duration = Duration::from_secs(1);
 
 /// The remote queue manager that stores a queue's messages (its home), to which a request is
 /// forwarded.
@@ -132,7 +138,7 @@ impl Session {
     }
 
     /// Waits for the result of a get request that was forwarded to another queue manager. Returns
-    /// `None` if this host stops first.
+    /// `None` if this host stops or drains first.
     ///
     /// # Errors
     /// Returns `too-many-requests`, or `not-authorized` if the caller's credentials become invalid
@@ -140,10 +146,15 @@ impl Session {
     pub async fn wait_at_home<T>(&self, get: impl Future<Output = T>) -> Result<Option<T>> {
         // Two permits: at the home all callers share the channel's, and one must not use them up.
         let (waiter, _second) = (self.waiter()?, self.waiter()?);
+        let drained = async {
+            self.service.draining().await;
+            tokio::time::sleep(DRAIN_GRACE).await;
+        };
         tokio::select! {
             biased;
             answer = get => Ok(Some(answer)),
             interrupted = waiter.interrupted() => interrupted.map(|()| None),
+            () = drained => Ok(None),
         }
     }
 

@@ -77,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) joins: Arc<IdentityThrottle>,
     /// Ensures that the manager starts serving workers once, when the first worker request arrives.
     pub(crate) serving_workers: Once,
+    draining: watch::Sender<bool>,
     stopping: watch::Sender<bool>,
 }
 
@@ -90,6 +91,7 @@ impl Service {
             failed_changes: IdentityThrottle::new(FAILED_CHANGES_BURST),
             joins: Arc::new(IdentityThrottle::new(JOINS_BURST)),
             serving_workers: Once::new(),
+            draining: watch::Sender::new(false),
             stopping: watch::Sender::new(false),
         }))
     }
@@ -135,6 +137,13 @@ impl Service {
     /// Makes the manager refuse new work.
     pub fn drain(&self) {
         self.0.handle.drain();
+        self.0.draining.send_replace(true);
+    }
+
+    /// Resolves once [`Self::drain`] has been called.
+    pub(crate) async fn draining(&self) {
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = self.0.draining.subscribe().wait_for(|it| *it).await;
     }
 
     /// Interrupts all waiting operations, such as waiting get requests and event streams.

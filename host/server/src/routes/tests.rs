@@ -183,6 +183,26 @@ async fn what_waits_ends_when_the_server_stops() {
     assert!(rest.is_empty(), "{rest:?}");
 }
 
+async fn waits_at_home(session: axum::Extension<oncue_service::Session>) -> String {
+    let ready = session.wait_at_home(async {}).await;
+    let waiting = session.wait_at_home(std::future::pending::<()>()).await;
+    format!("{:?} {:?}", ready.ok(), waiting.ok())
+}
+
+#[tokio::test]
+async fn a_drain_ends_a_get_that_waits_at_a_home_but_not_one_that_has_a_response() {
+    let (app, _manager) = app(ServerOptions::default());
+    let site = Site {
+        router: axum::Router::new().route("/wait", get(waits_at_home)),
+        ..site(&app.options)
+    };
+    let api = Api::new(app.clone(), site);
+    app.service.drain();
+    let response = api.oneshot(request("/wait")).await.expect("infallible");
+    let body = to_bytes(response.into_body(), usize::MAX).await;
+    assert_eq!(body.expect("a body"), "Some(Some(())) Some(None)");
+}
+
 #[tokio::test]
 async fn each_check_of_the_health_answers_for_itself() {
     let (app, manager) = app(ServerOptions::default());
