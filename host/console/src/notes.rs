@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 
 use super::page::PageError;
 
-/// The success message or the error of a form action. The error is not converted to text until a
-/// page displays it, because the text depends on the viewing user's permissions.
+/// The success message or the error of a form action, kept until a page displays it.
 type ActionResult = Result<String, PageError>;
 
 /// The maximum number of stored notices. The oldest is dropped when the limit is reached.

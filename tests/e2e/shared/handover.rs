@@ -207,7 +207,7 @@ fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
     says(&a, "drain a", 0, "can be switched off");
     assert!(is_owner(&b));
-    says(&a, "workers", 0, "host \"a\" is drained");
+    says(&a, "workers", 0, "host a is drained");
     until("the drain in the list of hosts", || {
         oncue(&b, &["hosts"]).1.contains("drained; ")
     });

@@ -46,6 +46,11 @@ pub(crate) fn find(style: Style) -> Option<&'static StyleDef> {
     STYLES.iter().copied().find(|def| def.style == style)
 }
 
+/// Links the imports that the styles offer in addition to the common interfaces.
+pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    STYLES.iter().try_for_each(|def| (def.link)(linker))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,9 +63,4 @@ mod tests {
             assert!(!def.exports.is_empty(), "{}", def.style);
         }
     }
-}
-
-/// Links the imports that the styles offer in addition to the common interfaces.
-pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
-    STYLES.iter().try_for_each(|def| (def.link)(linker))
 }
