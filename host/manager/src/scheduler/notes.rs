@@ -1,10 +1,11 @@
 //! What the loop remembers about each queue between evaluations, including its timer.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::BinaryHeap;
 
 use oncue_core::fairness::Fairness;
 use oncue_core::names::QueueName;
+use oncue_core::quick_hash::QuickMap;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::Trace;
 
@@ -31,7 +32,7 @@ pub(crate) struct Note {
 /// The scheduler's per-queue notes and timers. A queue that has never been active has no entry.
 #[derive(Default)]
 pub(crate) struct Notes {
-    pub(super) by_queue: HashMap<QueueName, Note>,
+    pub(super) by_queue: QuickMap<QueueName, Note>,
     timers: BinaryHeap<Reverse<Timer>>,
 }
 

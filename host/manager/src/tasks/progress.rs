@@ -2,12 +2,11 @@
 //!
 //! The record of a failed task is written by the failure's own commit, so it needs no extra sync.
 
-use std::collections::HashSet;
-
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{QueueName, WorkerName};
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_core::quantity::format_duration;
+use oncue_core::quick_hash::QuickSet;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
 
@@ -53,7 +52,7 @@ pub(crate) struct Progress {
     /// Notes about messages, which appear in the task record if those messages are later committed.
     remarks: Vec<(MessageId, String)>,
     puts: Vec<PutCount>,
-    had: HashSet<Sequence>,
+    had: QuickSet<Sequence>,
 }
 
 impl Progress {
