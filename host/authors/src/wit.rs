@@ -61,6 +61,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
         "deps/keyvalue/world.wit",
         "deps/logging/logging.wit",
         "deps/logging/world.wit",
+        "deps/oncue-sql/sql.wit",
         "deps/random/random.wit",
         "deps/sockets/sockets.wit",
     ],
