@@ -40,7 +40,7 @@ fn a_record_tells_of_time_zones_files_unset_configuration_and_the_exit_status() 
     says(&shown(&desk, "exits", ""), "exited with status 3");
     says(
         &shown(&desk, "request-reply", ""),
-        "\"wait\" was asked for and is not set",
+        "\"wait\" was requested by the handler but is not set",
     );
     desk.alter(
         "ends-badly",

@@ -115,7 +115,7 @@ impl HostsView {
     #[must_use]
     pub fn alone(name: &str) -> Self {
         Self {
-            summary: "one host; its store is not shared".to_owned(),
+            summary: "a single host with a local store".to_owned(),
             owner: Some(name.to_owned()),
             answered_by: name.to_owned(),
             hosts: vec![HostView {

@@ -151,7 +151,7 @@ impl Draft {
         } else if self.is_new && known.is_some() && !self.is_schedule {
             return Err(vec![Fault::new(
                 "name",
-                "is taken; choose another, or alter that queue",
+                "is already in use; choose another name, or alter that queue",
             )]);
         } else {
             for field in changed {

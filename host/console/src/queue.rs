@@ -92,7 +92,7 @@ fn label(name: &str) -> String {
         "starts-owed" => "A message still needs a task",
         "depth-reached" => "The trigger depth is reached",
         "below-max-tasks" => "The queue is below its max-tasks limit",
-        "at-home" => "The queue is hosted here and is not moving",
+        "at-home" => "The queue is stored on this queue manager and is not being moved",
         "circuit-closed" => "The target's circuit is closed",
         "target-has-room" => "The target is below its task limit",
         "within-rate" => "The rate limit allows a message",

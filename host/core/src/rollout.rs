@@ -207,7 +207,7 @@ impl Tally {
         Verdict::Wait(match policy.time {
             _ if policy.share == 0 => "a share: rollout.share is 0".to_owned(),
             _ if self.regressions > 0 && is_worse => format!("an operator: {}", regressions()),
-            None => "an operator: rollout.time is never".to_owned(),
+            None => "an operator to promote it, because rollout.time is never".to_owned(),
             Some(_) if missing > 0 => number_of(missing, "more message"),
             Some(time) if self.time < time => {
                 let left = (time - self.time).next_multiple_of(1000);

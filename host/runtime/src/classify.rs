@@ -65,7 +65,10 @@ impl GuestSnapshot {
 pub(crate) fn sentence(end: &CallEnd) -> String {
     match end {
         CallEnd::Stopped { detail, .. } => detail.clone(),
-        CallEnd::HostFailed(reason) => format!("could not be given an instance slot: {reason}"),
+        CallEnd::HostFailed(reason) => format!(
+            "could not be started in the instance pool: \
+         {reason}"
+        ),
         CallEnd::Ok | CallEnd::Failed(_) => "ended".to_owned(),
     }
 }

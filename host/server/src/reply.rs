@@ -14,7 +14,7 @@ pub(crate) type RouteResult<T> = Result<T, Problem>;
 /// Serialises a view as JSON. A failure is an internal error.
 pub(crate) fn json<T: Serialize>(view: &T) -> RouteResult<Json<Value>> {
     serde_json::to_value(view).map(Json).map_err(|error| {
-        tracing::error!("a view could not be written as JSON: {error}");
+        tracing::error!("a response could not be encoded as JSON: {error}");
         Problem::internal()
     })
 }

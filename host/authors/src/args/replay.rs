@@ -19,8 +19,9 @@ Examples:
 The handler runs on this machine, with the recorded message, configuration, clock, random numbers, \
 state and responses. It has no access to queues, secrets or the network.
 
-Exit codes: 0 the verdict is the expected one, 1 another verdict, 2 the file is not a recording, 3 \
-the task, file or component was not found, 4 no recording was kept or the plugin is refused.";
+Exit codes: 0 the replay had the expected result, 1 it had another result, 2 the file is not a \
+recording, 3 the task, file or component was not found, 4 no recording was kept or the plugin is \
+refused.";
 
 /// Arguments of `replay`.
 #[derive(Args, Debug)]

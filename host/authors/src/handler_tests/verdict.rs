@@ -59,7 +59,8 @@ fn refused_put(
             ));
         }
         let mut lines = vec![
-            "partial commit: a put was refused as full, but the handler returned ok without it"
+            "partial commit: a put failed because its queue was full, but the handler ignored the \
+             error and returned ok"
                 .to_owned(),
         ];
         lines.extend(lost.iter().map(|put| format!("lost: {}", shown(put))));

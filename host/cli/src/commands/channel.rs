@@ -292,7 +292,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is released from its token; the next token that sends under this name \
+        "sender \"{name}\" is no longer bound to its token; the next token that sends under this \
+         name \
          becomes the only one allowed to use it"
     );
     done(context, &answer, &sentence)

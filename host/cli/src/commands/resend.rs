@@ -59,7 +59,7 @@ fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
 
 /// Opens `original` in the user's editor and returns the edited body.
 fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
-    fs::write(file, original).context("write the body for the editor")?;
+    fs::write(file, original).context("save the message body to a temporary file for editing")?;
     let named = |name| std::env::var(name).ok().filter(|editor| !editor.is_empty());
     let editor = named("VISUAL")
         .or_else(|| named("EDITOR"))

@@ -267,7 +267,10 @@ impl Demo {
 
     /// Waits for the demo's first order to be handled, and prints how each queue's trigger fired.
     fn show_first_trigger(&self) -> Result<(), Failure> {
-        self.step("put", "the first order, while no handler was running:")?;
+        self.step(
+            "put",
+            "time to handle the first order, starting with no task running:",
+        )?;
         self.drain()?;
         for (queue, _) in INPUTS {
             if let Some(task) = counts::tasks(&self.client, queue)?.last() {

@@ -7,7 +7,7 @@ use oncue_manager::Handle;
 
 /// The description that `oncue dev` gives to the queues it creates. It lets `oncue dev` recognise
 /// those queues later, even after a restart.
-const MADE_HERE: &str = "Made by oncue dev for the handler's puts";
+const MADE_HERE: &str = "Created by oncue dev for the handler's puts";
 
 fn patch(trigger: Raw, description: Raw) -> QueuePatch {
     let entries = [("trigger", trigger), ("description", description)];

@@ -120,7 +120,7 @@ impl Reader {
     /// Returns `value` if no error was recorded, and otherwise all errors.
     pub(super) fn finish<T>(mut self, value: T) -> Result<T, Vec<Fault>> {
         if self.unlisted > 0 {
-            let message = format!("has {} more faults; correct these first", self.unlisted);
+            let message = format!("has {} more errors; correct these first", self.unlisted);
             self.faults.push(Fault {
                 path: Vec::new(),
                 message,
@@ -202,7 +202,7 @@ mod tests {
         let last = faults.last().map(ToString::to_string).unwrap_or_default();
         assert_eq!(
             last,
-            "the definition has 7 more faults; correct these first"
+            "the definition has 7 more errors; correct these first"
         );
     }
 }

@@ -333,7 +333,8 @@ attributes! {
         "Clear the depth-high alarm, and send a depth-low notice, when the queue falls to this \
          percentage of max-depth.";
     receives_alarms = receives_alarms: bool, "receives-alarms", ON, "off",
-        "Whether the host puts a JSON message here for each alarm that is raised or cleared.";
+        "Whether the host puts a JSON message on this queue for each alarm that is raised or \
+         cleared.";
     target_name = target.name: Option<TargetName>, "target.name", OptionalName, "",
         "A name for the service that the handler calls. Queues with the same name share the \
          limits below, and the strictest value applies. If empty, a queue that sets a limit uses \
@@ -349,15 +350,15 @@ attributes! {
          single messages probe it without using up their attempts.";
     target_failures = target.failures: u32, "target.failures",
         Integer { min: 2, max: MAX_CIRCUIT_FAILURES }, "5",
-        "The circuit opens when this many different messages have failed and are the majority of \
-         recent ones: 5 means 5 of 9. With fewer messages, this many failed attempts in a row open \
-         it.";
+        "The number of failed messages that opens the circuit. For example, 5 opens it when 5 of \
+         the last 9 messages have failed. If there are fewer messages, it opens after this many \
+         consecutive failed attempts.";
     target_pause = target.pause: u64, "target.pause", DELAY, "5s",
         "The time until the first probe. It doubles with each probe that fails.";
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
         "The longest time between probes.";
     target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
-        "With the circuit breaker on, how long a failing message's final attempt goes uncounted \
+        "With the circuit breaker on, how long a failing message is kept from the backout queue \
          while it is unclear whether the target is down.";
     get = get: bool, "get", ENABLED, "enabled",
         "Whether gets are allowed. While they are disabled, no task starts.";

@@ -95,6 +95,11 @@ fn a_promotion_needs_messages_time_and_a_share() {
     };
     check(98, 10, Some(0), "2 more messages");
     check(100, 10, Some(1500), "2s more");
-    check(100, 10, None, "an operator: rollout.time is never");
+    check(
+        100,
+        10,
+        None,
+        "an operator to promote it, because rollout.time is never",
+    );
     check(100, 0, Some(0), "a share: rollout.share is 0");
 }

@@ -197,9 +197,13 @@ fn condition(
 fn decided_by_people(facts: &Facts<'_>) -> Vec<Condition> {
     let attributes = facts.attributes;
     let control = match (facts.control, facts.start_owed) {
-        (Control::OffByDepth, true) => "off by depth, waiting to start a task".to_owned(),
+        (Control::OffByDepth, true) => {
+            "turned off after the depth trigger fired; waiting to start \
+         a task"
+                .to_owned()
+        }
         (Control::OffByDepth, false) if facts.running > 0 => {
-            "off by depth, its task is running".to_owned()
+            "turned off after the depth trigger fired; its task is running".to_owned()
         }
         (control, _) => control.as_str().to_owned(),
     };

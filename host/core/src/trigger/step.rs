@@ -90,7 +90,7 @@ impl Step {
                 "Is a trigger already pending for the queue, and does its rule fire?"
             }
             Self::CheckMaxTasks => "Is the queue already running its maximum number of tasks?",
-            Self::CompleteTrigger => "Complete the trigger: perform the trigger process.",
+            Self::CompleteTrigger => "Accept the trigger and begin to process it.",
             Self::NextQueue => "Go to the next queue.",
             Self::CheckResources => "Are memory, fuel and a task slot available for a new task?",
             Self::NoResources => "Insufficient resources: the queue waits until some are returned.",
@@ -98,7 +98,7 @@ impl Step {
             Self::AlreadyInProcess => {
                 "Already in process: the other trigger process serves the queue."
             }
-            Self::SetIndicator => "Set the indicator: a trigger is in process for the queue.",
+            Self::SetIndicator => "Mark the queue as having a trigger in process.",
             Self::FindProcess => "Find the queue's process entry in the queue table.",
             Self::FindVersion => {
                 "Find the process definition's component version in the process table."
@@ -106,7 +106,8 @@ impl Step {
             Self::StartTask => "Complete the trigger message and start the task.",
             Self::DecrementPending => "Decrement the pending trigger counter.",
             Self::ClearIndicator => {
-                "Clear the indicator, release the resources and evaluate the rule again."
+                "Clear the in-process mark, release the resources and evaluate the trigger rule \
+                 again."
             }
         }
     }

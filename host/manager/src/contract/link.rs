@@ -57,7 +57,9 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
         .filter(|(content, sum)| checksum(content) == u32::from_le_bytes(**sum));
     let Some((content, _)) = whole else {
         return Err(WireError(
-            "the checksum is wrong; check the URL and any proxy on the way".to_owned(),
+            "the checksum does not match the data; check the URL and any proxy in \
+             between"
+                .to_owned(),
         ));
     };
     let mut reader = rmp_serde::Deserializer::from_read_ref(content);

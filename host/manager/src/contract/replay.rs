@@ -36,8 +36,8 @@ impl std::fmt::Display for AlteredInput {
         match self {
             Self::Random { recorded, drawn } => write!(
                 formatter,
-                "the handler drew {drawn} random bytes and the failed call drew {recorded}, so it \
-                 may have worked with other random numbers"
+                "the handler drew {drawn} random bytes and the failed call drew {recorded}, so the \
+                 replay may have used different random numbers"
             ),
             Self::SkippedWait => formatter.write_str(
                 "a get or request returned at once in the replay, because its original wait is \

@@ -203,7 +203,7 @@ impl ManagerState {
             (None, Some(other)) => {
                 format!("its home is \"{home}\"; {}", self.describe_route(other))
             }
-            (None, None) => format!("its home is this queue manager, \"{home}\""),
+            (None, None) => format!("the queue is stored on this queue manager, \"{home}\""),
         };
         HomeView {
             queue: queue.name.clone(),

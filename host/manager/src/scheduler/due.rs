@@ -85,7 +85,8 @@ impl DueMessages {
                 Ok(dues) if dues.is_empty() => return next,
                 Ok(dues) => dues,
                 Err(error) => {
-                    tracing::error!(%error, "cannot read the messages whose timers have expired");
+                    tracing::error!(%error, "cannot read the messages whose delay, lease or expiry \
+                     time has passed");
                     return next;
                 }
             };

@@ -46,7 +46,10 @@ impl HostAlarms {
         let is_away = stopped == Some(StopReason::Unconfirmed);
         let away = (is_away || view.database_error.is_some()).then(|| {
             let (host, why) = (&view.answered_by, view.database_error.as_deref());
-            let why = why.unwrap_or("the database does not confirm the lease");
+            let why = why.unwrap_or(
+                "the database has not confirmed this host's lease on the \
+             store",
+            );
             format!("host \"{host}\" cannot reach the database: {why}")
         });
         let is_stale = away.is_some();

@@ -67,7 +67,7 @@ impl Entry {
             (Some(obstacle), _) => format!("a person: {obstacle}"),
             (None, Verdict::Wait(what)) => what,
             (None, Verdict::Promote) => "nothing: it is being promoted".to_owned(),
-            (None, Verdict::TakeBack(_)) => "nothing: it is being rolled back".to_owned(),
+            (None, Verdict::TakeBack(_)) => "its rollback to finish".to_owned(),
         };
         let (share, tally) = (status.share(), &status.tally);
         RolloutView {

@@ -20,8 +20,9 @@ pub(super) fn notice_upgrade(catalog: &mut Catalog, recovered: &Recovered) {
         let schedule = entry.attributes.schedule.as_deref();
         if let Some(schedule) = schedule.filter(|schedule| schedule.needs_both_days()) {
             tracing::warn!(
-                "queue \"{}\": schedule \"{}\" needs both day and weekday to match, where \
-                 0.1.0 took either; to keep that, write the * as a range, 1-31 or 0-6",
+                "queue \"{}\": schedule \"{}\" now runs only when both the day and the weekday \
+                 match, whereas version 0.1.0 required only one; to keep that, write the * as a \
+                 range, 1-31 or 0-6",
                 entry.name,
                 schedule.cron
             );

@@ -107,7 +107,7 @@ impl Notes {
             let mut name = name.clone();
             Secrets::new(self.secrets()).mask_text(&mut name);
             notes.push(format!(
-                "configuration \"{name}\" was asked for and is not set; add it to \
+                "configuration \"{name}\" was requested by the handler but is not set; add it to \
                  [process.config], or to grants.secrets"
             ));
         }

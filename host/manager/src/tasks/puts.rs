@@ -383,7 +383,8 @@ pub(crate) fn check_accepts(
 #[cold]
 fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
     let fix = if own > 0 && own >= max {
-        "this unit of work alone fills it, so put fewer messages at once or raise max-depth"
+        "this unit of work alone would fill the queue, so put fewer messages at once or raise \
+         max-depth"
     } else {
         "raise max-depth or drain it"
     };

@@ -297,7 +297,7 @@ fn nearest_world(
     let lacks = if exports.is_empty() {
         "it has no exports at all (a library, or stripped); build it for that world"
     } else {
-        "none of its exports is a handler; build it for that world"
+        "none of its exports is a handler; build it against that WIT world"
     };
     let is_http = exports.iter().any(|export| export.name.contains("http"));
     let guess = if is_http {

@@ -142,7 +142,7 @@ impl Caller for HandleQueueMessage {
 async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> CallResult {
     let body = store.data().whole_body(message)?;
     let Ok(body) = String::from_utf8(body.into()) else {
-        let why = "the body is not UTF-8, and a handler of spin-sqs style takes text";
+        let why = "the body is not UTF-8, and a spin-sqs handler accepts only text";
         return Ok(Err(Failure::Reject(why.to_owned())));
     };
     let given = SqsMessage {

@@ -45,7 +45,7 @@ async fn invoke(run: &Run, linked: &Linked, store: &mut Store<Guest>) -> CallRes
     let spec = run.session.spec();
     let Some((_, Bound::Queue(handler))) = linked.bound(spec.component.style) else {
         return Err(wasmtime::format_err!(
-            "the component has no handler of trigger style"
+            "the component has no trigger-style handler"
         ));
     };
     let instance = linked.instantiate(&mut *store).await?;

@@ -93,7 +93,7 @@ impl HostPage {
             let all = self.alarms.iter();
             all.map(move |count| (count.alarm.as_str(), value(count)))
         };
-        let help = "Queues, plugins or hosts for which an alarm is raised now";
+        let help = "Number of queues, plugins or hosts with an active alarm";
         page.gauges(
             "oncue_alarm_active",
             help,
@@ -137,7 +137,7 @@ impl HostPage {
         let name = "oncue_queue_oldest_message_age_seconds";
         let help = "Age of the oldest available message, or 0 if there is none";
         page.gauge(name, help, seconds(age))?;
-        let help = "Waiting get requests that accept any message";
+        let help = "Get requests that are waiting for a message, without a filter";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
         let help = "Messages on the dead-letter queue";
@@ -211,7 +211,7 @@ impl HostPage {
         page.gauge("oncue_triggers_pending", help, state.pending)?;
         let help = "Messages that are eligible to fire their queue's trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
-        let help = "Eligible messages for which no task is starting yet";
+        let help = "Messages that can fire the trigger and have no task starting for them yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 

@@ -157,7 +157,7 @@ impl QueuesPage {
             ),
             (
                 "triggers_owed",
-                "Eligible messages for which no task is starting yet",
+                "Messages that can fire the trigger and have no task starting for them yet",
                 |q| q.owed,
             ),
             ("trigger_pending", "1 while a trigger is in progress", |q| {
@@ -166,7 +166,7 @@ impl QueuesPage {
             ("tasks", "Running tasks", |q| u64::from(q.running)),
             (
                 "open_input_handles",
-                "Waiting get requests that accept any message",
+                "Get requests that are waiting for a message, without a filter",
                 |q| u64::from(q.waiting_inputs),
             ),
         ];

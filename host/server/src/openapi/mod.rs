@@ -48,7 +48,7 @@ use crate::wire::header::REQUEST_ID;
         (name = "queues", description = "Define, show, alter and delete queues"),
         (name = "messages", description = "Put, browse, show and remove messages"),
         (name = "leases", description = "Get messages under a lease, and settle them"),
-        (name = "channels", description = "Carry messages to other queue managers"),
+        (name = "channels", description = "Send messages to other queue managers"),
         (name = "processes",
             description = "Process definitions, which configure the handler that runs for a queue"),
         (name = "plugins", description = "Components in the plugins directory"),

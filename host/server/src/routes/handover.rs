@@ -28,7 +28,7 @@ pub(super) fn routes() -> Routes {
     post, path = "/v1/handover", tag = "host",
     params(("to" = Option<String>, Query,
         description = "The new owner's name; defaults to the follower with the least lag. \
-                       Naming the owner changes nothing")),
+                       Naming the current owner has no effect")),
     responses(
         (status = 200, description = "The new owner is serving requests", body = Handover),
         Common, Conflict, WithBody

@@ -145,7 +145,7 @@ pub(crate) fn write(headers: &HeaderMap, page: impl Collector) -> RouteResult<Re
         Format::Prometheus
     };
     let written = format.write(page).map_err(|_unwritten| {
-        tracing::error!("a page of metrics could not be written");
+        tracing::error!("the metrics could not be encoded");
         Problem::internal()
     })?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], written).into_response())

@@ -35,7 +35,7 @@ pub enum FileError {
     Format(u32),
     #[error("has a record at byte {0} that this version cannot read; use a later version of oncue")]
     Unknown(u64),
-    #[error("is cut short after byte {0}; copy it again, or use another backup")]
+    #[error("is truncated after byte {0}; copy it again, or use another backup")]
     Cut(u64),
     #[error("is damaged at byte {0}: {1}; copy it again, or use another backup")]
     Damaged(u64, &'static str),

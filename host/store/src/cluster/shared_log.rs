@@ -103,9 +103,7 @@ impl SharedLog {
             return Err(not_held());
         }
         self.member.host_state.lock().accepts_loss = false;
-        tracing::warn!(
-            "accepted the loss of acknowledged commits; the store continues without them"
-        );
+        tracing::warn!("continuing without the lost commits, because accept-loss is set");
         self.agree_with(&self.poll()?);
         Ok(())
     }

@@ -130,7 +130,10 @@ impl Term {
 
     pub(super) fn settle(&mut self, connection: &mut dyn Connection) -> Appended {
         let Some(doubt) = self.doubt.take() else {
-            return Appended::Absent(io::Error::other("no batch has an unknown outcome"));
+            return Appended::Absent(io::Error::other(
+                "there is no commit whose outcome is \
+             unknown",
+            ));
         };
         match self.recover(connection, Some(&doubt)) {
             Some(true) => self.advance(doubt.position, doubt.bytes),

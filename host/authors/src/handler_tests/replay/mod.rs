@@ -112,7 +112,10 @@ pub fn run(
         let changes = changes.join(", ");
         report.notes.push(match args.manifest {
             Some(_) => format!("taken from the manifest: {changes}"),
-            None => format!("recorded values override the manifest: {changes}; see --manifest"),
+            None => format!(
+                "the replay uses recorded values instead of the manifest's: {changes}; \
+             see --manifest"
+            ),
         });
     }
     if !args.state.is_empty() {

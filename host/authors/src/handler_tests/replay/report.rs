@@ -136,7 +136,7 @@ impl Report {
             Verdict::OtherEnd => ("other end", "ends differently"),
             Verdict::Diverged => (
                 "diverged",
-                "departs from the recording, so its outcome is unknown",
+                "makes calls that are not in the recording, so its outcome is unknown",
             ),
         };
         screen.headline(&format!("{verdict}: task {task} of \"{queue}\" {meaning}"))?;

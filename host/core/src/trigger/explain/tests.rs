@@ -105,7 +105,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
         TriggerType::Depth,
         |scene| (scene.control, scene.running) = (Control::OffByDepth, 1),
         "trigger-control",
-        "off by depth, its task is running",
+        "turned off after the depth trigger fired; its task is running",
     );
     check(
         TriggerType::Every,

@@ -50,8 +50,11 @@ impl HoldReason {
     fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
-            Self::Moving => f.write_str("the queue is moving to another home"),
-            _ => f.write_str("the queue's process may use a queue that is moving to another home"),
+            Self::Moving => f.write_str("the queue is being moved to another queue manager"),
+            _ => f.write_str(
+                "the queue's handler may use a queue that is being moved to another \
+             queue manager",
+            ),
         }
     }
 

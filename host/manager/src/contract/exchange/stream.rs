@@ -86,7 +86,7 @@ impl Stream {
     pub fn accept(&mut self, segment: &Segment) -> Result<(), Violation> {
         let done = segment.received.saturating_sub(self.acknowledged);
         if done > self.backlog() as u64 || segment.offset > self.received {
-            return Err(Violation("the bytes that it sent are out of sequence"));
+            return Err(Violation("the peer sent data out of sequence"));
         }
         consume(&mut self.outgoing, done as usize);
         self.acknowledged += done;

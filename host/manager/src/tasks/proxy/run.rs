@@ -103,7 +103,10 @@ impl ProxySession {
             && waited > self.task.spec.attributes.task_deadline / 2
         {
             let waited = format_duration(waited);
-            *detail += &format!(", or set runs-on = [\"host\"]: round trips took {waited}");
+            *detail += &format!(
+                ", or set runs-on = [\"host\"], because round trips to the host \
+             took {waited}"
+            );
         }
         self.send_observed(has_failed);
         self.send(Step::Report(report, micros), is_last);

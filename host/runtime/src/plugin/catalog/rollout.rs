@@ -265,7 +265,7 @@ impl PluginEntry {
         let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
         let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
-                "\"{file}\" version {short} was taken back: {reason}; deploy a corrected \
+                "\"{file}\" version {short} was rolled back: {reason}; deploy a corrected \
                 version, or keep the current one with oncue plugin rollback {plugin} [{}]",
                 Code::PluginRefused
             )),
@@ -292,8 +292,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
     let obstacle = if current.version.style.works_the_queue()
         || next.version.style.works_the_queue()
     {
-        "a handler of trigger style gets its messages itself, so the host cannot split them \
-         between two versions"
+        "a trigger-style handler gets its own messages, so the host cannot divide them between two \
+         versions"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
         "the versions embed different process attributes; add a manifest file, which applies to \
         both versions"
