@@ -227,6 +227,11 @@ name_type!(
     "target"
 );
 name_type!(
+    /// The name of a database that handlers use.
+    DatabaseName,
+    "database"
+);
+name_type!(
     /// The name of a machine that runs tasks for a host.
     WorkerName,
     "worker"

@@ -54,6 +54,13 @@ pub const MAX_REUSE: u64 = 1_000_000;
 /// The maximum number of messages that may share one commit.
 pub const MAX_BATCH: u64 = 1_000;
 
+/// The maximum number of connections to one database.
+pub const MAX_POOL_SIZE: u64 = 1_000;
+/// The upper limit for `max-bytes`, the size of the result of one SQL statement.
+pub const MAX_RESULT_BYTES: u64 = 256 << 20;
+/// The shortest `inbox-retention`, in milliseconds.
+pub const MIN_INBOX_RETENTION: u64 = 1_000;
+
 /// A handler's fuel limit causes a warning if it is below this value. Handlers in interpreted
 /// languages need millions of instructions per message.
 pub const LOW_FUEL: u64 = 50_000_000;

@@ -1,4 +1,4 @@
-//! Definitions of queues, processes and channels: their attributes, defaults, ranges and layers.
+//! Definitions of queues, processes, channels and databases: their attributes, defaults and layers.
 //!
 //! All attribute values from manifests, HTTP requests and flags are parsed here, and all problems
 //! in an input are reported at once. Unsupported limits and grants are refused, never ignored. This
@@ -11,6 +11,7 @@
 mod attributes;
 mod channel;
 mod collection;
+mod database;
 mod fault;
 mod kind;
 mod layered;
@@ -23,6 +24,7 @@ mod process;
 mod queue;
 mod raw;
 mod schedule;
+mod socket;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -30,14 +32,18 @@ mod words;
 
 pub use attributes::{AttributeInfo, Change, Patch};
 pub use channel::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, ChannelPatch};
+pub use database::{DATABASE_ATTRIBUTES, DatabaseAttributes, DatabaseDefinition, DatabasePatch};
 pub use fault::{Fault, NEXT_FAULT, list_faults, nearest};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;
 pub use parts::{dropped_parts, dropped_parts_prefix, split_part, with_part};
 pub use pattern::Pattern;
 pub use pool::Pool;
-pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};
+pub use process::{
+    ATTRIBUTES_REVISION, Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch,
+};
 pub use queue::{Backoff, QUEUE_ATTRIBUTES, QueueAttributes, QueuePatch, Retry};
 pub use raw::{Raw, cut_text};
+pub use socket::SocketGrant;
 pub use target::{Rate, TargetAttributes};
 pub use words::{Delivery, Rearm, Recordings, Style, TriggerType, Usage};

@@ -20,7 +20,7 @@ const FORM: &str = "name a scheme, a host and, optionally, a port, such as \
 
 /// The host or hosts that an origin matches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Hosts {
+pub(super) enum Hosts {
     /// One lower-case host name or IP address. An IPv6 address is in brackets.
     One(String),
     /// All subdomains with this suffix, such as `.example.com`, but not the domain itself.
@@ -78,7 +78,7 @@ impl WebOrigin {
         }
         let (host, port) = split_port(rest)
             .ok_or_else(|| format!("{}, whose port is not 1 to 65535; {FORM}", is()))?;
-        let hosts = hosts(host).map_err(|fact| format!("{}, {fact}", is()))?;
+        let hosts = hosts(host, FORM).map_err(|fact| format!("{}, {fact}", is()))?;
         Ok(Self {
             https,
             hosts,
@@ -91,22 +91,28 @@ impl WebOrigin {
     #[must_use]
     pub fn covers(&self, https: bool, host: &str, port: Option<u16>) -> bool {
         let usual = if https { HTTPS_PORT } else { HTTP_PORT };
+        self.hosts.covers(host) && self.https == https && self.port == port.unwrap_or(usual)
+    }
+}
+
+impl Hosts {
+    /// Returns whether `host`, written as in a URI, is one of these hosts.
+    pub(super) fn covers(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
-        let is_named = match &self.hosts {
-            Hosts::One(one) => match (address(one), address(&host)) {
+        match self {
+            Self::One(one) => match (address(one), address(&host)) {
                 // Compare IP addresses by value, because one address can be written in several
                 // ways.
                 (Some(one), Some(other)) => one == other,
                 _ => *one == host,
             },
-            Hosts::Under(domain) => host.strip_suffix(domain.as_str()).is_some_and(is_name),
-        };
-        is_named && self.https == https && self.port == port.unwrap_or(usual)
+            Self::Under(domain) => host.strip_suffix(domain.as_str()).is_some_and(is_name),
+        }
     }
 }
 
 /// Splits `host[:port]`. Returns `None` if the port is invalid.
-fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
+pub(super) fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     let end = text.rfind(']').map_or(0, |bracket| bracket + 1);
     let Some(colon) = text[end..].rfind(':').map(|at| end + at) else {
         return Some((text, None));
@@ -118,7 +124,7 @@ fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
 }
 
 /// Parses an IPv4 address, or an IPv6 address in brackets.
-fn address(host: &str) -> Option<IpAddr> {
+pub(super) fn address(host: &str) -> Option<IpAddr> {
     match host
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
@@ -140,7 +146,7 @@ fn is_name(text: &str) -> bool {
     text.len() <= MAX_HOST && text.split('.').all(is_label)
 }
 
-fn hosts(text: &str) -> Result<Hosts, String> {
+pub(super) fn hosts(text: &str, form: &str) -> Result<Hosts, String> {
     let host = text.to_ascii_lowercase();
     if let Some(domain) = host.strip_prefix("*.") {
         if !is_name(domain) || address(domain).is_some() {
@@ -173,7 +179,7 @@ fn hosts(text: &str) -> Result<Hosts, String> {
         );
     }
     if !is_name(&host) {
-        return Err(format!("whose host is not a valid name or address; {FORM}"));
+        return Err(format!("whose host is not a valid name or address; {form}"));
     }
     // Resolvers treat a name that ends in a number as an IP address, even in obscure notations.
     let last = host.rsplit('.').next().unwrap_or_default();

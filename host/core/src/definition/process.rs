@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::attributes::{AttributeInfo, Change, Patch, attributes, flatten, nest};
 use super::collection::{Labels, Origins, Patterns, SecretNames, TextTable};
+use super::database::DatabaseNames;
 use super::fault::{Fault, Reader, list_faults};
 use super::kind::{
     FileName, Integer, Millis, MillisOrNever, OptionalName, Size, Text, Unit, ValueKind, Word,
@@ -15,8 +16,9 @@ use super::limits::{
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
 use super::raw::Raw;
+use super::socket::{SocketGrant, Sockets};
 use super::words::{Recordings, Style};
-use crate::names::{Label, QueueName};
+use crate::names::{DatabaseName, Label, QueueName};
 use crate::placement::WORKER;
 use crate::quantity::{format_bytes, format_count, format_millis};
 use crate::rollout::Policy;
@@ -36,6 +38,12 @@ pub struct Grants {
     pub environment: BTreeMap<String, String>,
     /// Names of the secrets that the handler may read.
     pub secrets: Vec<String>,
+    /// The database whose transaction commits together with the handler's unit of work.
+    pub database: Option<DatabaseName>,
+    /// Databases that the handler uses in plain transactions, which a retry may repeat.
+    pub databases_at_least_once: Vec<DatabaseName>,
+    /// Hosts and ports that the handler may open TCP connections to.
+    pub sockets: Vec<SocketGrant>,
 }
 
 impl Grants {
@@ -63,6 +71,37 @@ impl Grants {
     pub fn may_request(&self, https: bool, host: &str, port: Option<u16>) -> bool {
         let mut origins = self.http.iter();
         origins.any(|origin| origin.covers(https, host, port))
+    }
+
+    /// Returns whether the handler may connect to this port of a host name or IP address.
+    #[must_use]
+    pub fn may_connect(&self, host: &str, port: u16) -> bool {
+        let mut sockets = self.sockets.iter();
+        sockets.any(|socket| socket.port() == port && socket.covers_host(host))
+    }
+
+    /// Returns whether any socket grant matches the host name, so that the handler may resolve it.
+    #[must_use]
+    pub fn may_resolve(&self, host: &str) -> bool {
+        self.sockets.iter().any(|socket| socket.covers_host(host))
+    }
+
+    /// Returns every granted database, starting with the one that commits with the message.
+    pub fn databases(&self) -> impl Iterator<Item = &DatabaseName> {
+        self.database.iter().chain(&self.databases_at_least_once)
+    }
+
+    /// Returns whether the handler has a grant for any database.
+    #[must_use]
+    pub fn has_database(&self) -> bool {
+        self.database.is_some() || !self.databases_at_least_once.is_empty()
+    }
+
+    /// Returns whether a call can have effects that oncue cannot roll back: HTTP requests, socket
+    /// traffic or SQL. Such a handler must never be called speculatively.
+    #[must_use]
+    pub fn reaches_outside(&self) -> bool {
+        !self.http.is_empty() || !self.sockets.is_empty() || self.has_database()
     }
 }
 
@@ -110,6 +149,9 @@ pub struct ProcessAttributes {
     /// If this is `None`, the output goes to the message's reply queue. If the message has no reply
     /// queue, the output is logged.
     pub output: Option<QueueName>,
+    /// The path and query of the request that a `wasi-http` handler receives. If it is empty, the
+    /// style's default is used.
+    pub path: String,
     /// Free text passed to the handler in the trigger message.
     pub environment_data: String,
     /// A second free-text value, besides `environment_data`, that is passed to the handler in the
@@ -145,6 +187,7 @@ impl Default for ProcessAttributes {
             batch: 1,
             prefetch: 256,
             output: None,
+            path: String::new(),
             environment_data: String::new(),
             user_data: String::new(),
             runs_on: Vec::new(),
@@ -175,6 +218,12 @@ impl ProcessAttributes {
                 on any machine";
             faults.push(Fault::new("runs-on", message));
         }
+        if let Some(database) = &self.grants.database
+            && self.grants.databases_at_least_once.contains(database)
+        {
+            let message = format!("has \"{database}\", which is also grants.database; remove one");
+            faults.push(Fault::new("grants.databases-at-least-once", message));
+        }
         faults
     }
 
@@ -203,6 +252,25 @@ impl ProcessAttributes {
         warnings
     }
 
+    /// Returns the lowest [`ATTRIBUTES_REVISION`] that a machine needs to run this process.
+    #[must_use]
+    pub fn revision(&self) -> u32 {
+        let grants = &self.grants;
+        u32::from(grants.has_database() || !grants.sockets.is_empty() || !self.path.is_empty())
+    }
+
+    /// Returns the values as [`to_raw`](Self::to_raw) does, but omits recently added attributes
+    /// that are not set. Older versions refuse a table with an attribute that they do not know.
+    #[must_use]
+    pub fn to_portable_raw(&self) -> Raw {
+        let is_unset = |value: &Raw| *value == Raw::text("") || *value == Raw::List(Vec::new());
+        let entries = self.entries().into_iter();
+        nest(
+            entries
+                .filter(|(name, value)| !(ADDED_IN_REVISION_1.contains(name) && is_unset(value))),
+        )
+    }
+
     /// Returns the component's file name, by default the process name plus `.wasm`.
     #[must_use]
     pub fn component_for(&self, process: &crate::names::ProcessName) -> String {
@@ -211,6 +279,45 @@ impl ProcessAttributes {
         } else {
             self.component.clone()
         }
+    }
+}
+
+/// The revision of the set of process attributes. A worker reports its revision, and gets no task
+/// of a process that sets a later attribute.
+pub const ATTRIBUTES_REVISION: u32 = 1;
+
+const ADDED_IN_REVISION_1: [&str; 4] = [
+    "path",
+    "grants.database",
+    "grants.databases-at-least-once",
+    "grants.sockets",
+];
+
+/// The path of an HTTP request with an optional query, or empty.
+struct RequestPath;
+
+impl ValueKind<String> for RequestPath {
+    fn accepts(&self) -> String {
+        "a percent-encoded path that starts with /, such as \"/hooks/orders?v=2\"".to_owned()
+    }
+
+    fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<String> {
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte);
+        match raw {
+            Raw::Text(text)
+                if (text.is_empty() || text.starts_with('/'))
+                    && text.len() <= MAX_TEXT
+                    && text.bytes().all(is_allowed) =>
+            {
+                Some(text.clone())
+            }
+            _ => self.refuse(raw, reader),
+        }
+    }
+
+    fn write(&self, value: &String) -> Raw {
+        Raw::text(value.as_str())
     }
 }
 
@@ -267,6 +374,8 @@ attributes! {
     output = output: Option<QueueName>, "output", OptionalName, "",
         "In the command and wasi-http styles, the queue that receives stdout or the response as a \
          message. If empty, the output goes to the message's reply queue, or else to the log.";
+    path = path: String, "path", RequestPath, "",
+        "In the wasi-http style, the path and query of the request that the handler receives.";
     environment_data = environment_data: String, "environment-data", TEXT, "",
         "Free text that is passed to the handler in the trigger message.";
     user_data = user_data: String, "user-data", TEXT, "",
@@ -301,6 +410,14 @@ attributes! {
         "Environment variables the handler sees. It sees no others.";
     grants_secrets = grants.secrets: Vec<String>, "grants.secrets", SecretNames, "[]",
         "Secrets the handler may read, by name, through wasi:config and as environment variables.";
+    grants_database = grants.database: Option<DatabaseName>, "grants.database", OptionalName, "",
+        "The database whose transaction commits together with the message, exactly once.";
+    grants_databases_at_least_once = grants.databases_at_least_once: Vec<DatabaseName>,
+        "grants.databases-at-least-once", DatabaseNames, "[]",
+        "Databases that the handler uses in plain transactions, which a retry may repeat.";
+    grants_sockets = grants.sockets: Vec<SocketGrant>, "grants.sockets", Sockets, "[]",
+        "Hosts and ports that the handler may open TCP connections to. What it sends is not part \
+         of the unit of work.";
     config = config: BTreeMap<String, String>, "config", TextTable { environment: false }, "{}",
         "Values that the handler reads through wasi:config.";
 }

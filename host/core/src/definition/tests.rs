@@ -249,9 +249,10 @@ const PROMISED_PROCESS: &str = r#"{
     "recordings": "stored",
     "max-puts": 10000, "max-handles": 10000, "max-unit": 10000, "reuse": 1, "batch": 1,
     "output": "", "environment-data": "", "user-data": "", "runs-on": [],
-    "prefetch": 256,
+    "prefetch": 256, "path": "",
     "rollout": {"share": 0, "messages": 100, "time": "5m", "failures": 3},
-    "grants": {"put": [], "get": [], "browse": [], "http": [], "environment": {}, "secrets": []},
+    "grants": {"put": [], "get": [], "browse": [], "http": [], "environment": {}, "secrets": [],
+        "database": "", "databases-at-least-once": [], "sockets": []},
     "config": {}}"#;
 
 #[test]
@@ -528,4 +529,30 @@ fn numbers_past_every_range_are_refused_and_not_wrapped() {
             "\"fuel\" is -1; use a count from 1 to 1000 T",
         ],
     );
+}
+
+#[test]
+fn an_older_worker_sees_a_newer_attribute_only_if_it_is_set() {
+    let plain = ProcessAttributes::default();
+    let sent = plain.to_portable_raw().to_string();
+    assert!(
+        !["path", "database", "sockets"]
+            .iter()
+            .any(|it| sent.contains(it)),
+        "{sent}"
+    );
+    assert_eq!(plain.revision(), 0);
+    for json in [
+        r#"{"path": "/a"}"#,
+        r#"{"grants": {"database": "a"}}"#,
+        r#"{"grants": {"databases-at-least-once": ["a"]}}"#,
+        r#"{"grants": {"sockets": ["a:1"]}}"#,
+    ] {
+        let newer = ProcessDefinition::from_manifest(process(json)).resolve();
+        assert_eq!(newer.revision(), 1, "{json}");
+        assert_eq!(
+            ProcessAttributes::parse(&newer.to_portable_raw()),
+            Ok(newer)
+        );
+    }
 }

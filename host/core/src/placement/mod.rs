@@ -41,6 +41,8 @@ pub struct Need<'a> {
     pub secrets: &'a [String],
     pub digest: &'a str,
     pub demand: Demand,
+    /// The [`ProcessAttributes::revision`] of the process.
+    pub attributes_revision: u32,
 }
 
 /// The properties of a machine (the host or a worker) that decide whether a task can run on it.
@@ -63,6 +65,7 @@ pub enum Unfit<'a> {
     LacksLabel(&'a Label),
     QueueWithheld,
     SecretWithheld(&'a str),
+    TooOld,
     TooSmall(Shortage),
     Drained,
     Leaving,
@@ -108,6 +111,10 @@ impl<'a> Machine<'a> {
         self.lacks(need.labels)
             .map(Unfit::LacksLabel)
             .or_else(|| self.forbidden(need.queue, need.secrets))
+            .or_else(|| {
+                let known = self.worker?.0.attributes_revision;
+                (known < need.attributes_revision).then_some(Unfit::TooOld)
+            })
             .or_else(|| {
                 self.ledger
                     .could_ever(need.demand)
@@ -162,6 +169,9 @@ impl fmt::Display for Unfit<'_> {
                 let (wanted, all) = (format_bytes(wanted), format_bytes(free));
                 write!(f, "has only {all} of memory, and a task needs {wanted}")
             }
+            Self::TooOld => f.write_str(
+                "runs a version of oncue without databases, sockets or path; upgrade it",
+            ),
             Self::Drained => f.write_str("is drained"),
             Self::Leaving => f.write_str("is stopping"),
             Self::Refused(why) => write!(f, "could not load the component ({why})"),

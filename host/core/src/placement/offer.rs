@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HOST, MAX_LABELS, WORKER};
 use crate::admission::Resources;
-use crate::definition::Pattern;
+use crate::definition::{ATTRIBUTES_REVISION, Pattern};
 use crate::names::{Label, QueueName, WorkerName};
 
 /// The maximum number of component versions that one worker may hold.
@@ -44,6 +44,9 @@ pub struct Offer {
     /// Whether the worker is shutting down. Its tasks then end after their current unit of work,
     /// and its departure raises no alarm.
     pub is_leaving: bool,
+    /// The worker's [`ATTRIBUTES_REVISION`]. Older workers do not report one.
+    #[serde(default)]
+    pub attributes_revision: u32,
 }
 
 impl Offer {
@@ -60,6 +63,7 @@ impl Offer {
             instances: None,
             components: BTreeMap::new(),
             is_leaving: false,
+            attributes_revision: ATTRIBUTES_REVISION,
         }
     }
 

@@ -171,6 +171,7 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
             reuse: counts.1,
             batch: counts.2,
             prefetch: counts.2.min(256),
+            path: "/orders?v=2".to_owned(),
             output: None,
             environment_data: texts.1,
             user_data: texts.2,
@@ -187,6 +188,11 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
                 http: grants.5,
                 environment: grants.3,
                 secrets: Vec::new(),
+                database: crate::names::DatabaseName::new("ledger").ok(),
+                databases_at_least_once: Vec::new(),
+                sockets: crate::definition::SocketGrant::new("[::1]:25")
+                    .into_iter()
+                    .collect(),
             },
             config: grants.4,
         },

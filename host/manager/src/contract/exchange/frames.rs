@@ -37,6 +37,7 @@ pub enum Down {
 #[derive(Serialize, Deserialize)]
 pub struct Start {
     pub queue: QueueAttributes,
+    #[serde(serialize_with = "portable")]
     pub process: ProcessAttributes,
     pub component: ComponentVersion,
     /// The new component version, if a rollout is in progress.
@@ -45,6 +46,14 @@ pub struct Start {
     pub trigger: TriggerMessage,
     /// The task's secrets, as pairs of name and value.
     pub secrets: Vec<(String, String)>,
+}
+
+/// Serializes a process definition so that an older worker can read it.
+fn portable<S: serde::Serializer>(
+    process: &ProcessAttributes,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    process.to_portable_raw().serialize(serializer)
 }
 
 /// An instruction from the host to a task that is running on a worker.

@@ -159,7 +159,7 @@ pub(super) fn without_placement<S: serde::Serializer>(
     process: &ProcessAttributes,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let mut raw = process.to_raw();
+    let mut raw = process.to_portable_raw();
     if let Raw::Table(entries) = &mut raw {
         entries.retain(|(name, _)| !matches!(name.as_str(), "runs-on" | "prefetch"));
     }

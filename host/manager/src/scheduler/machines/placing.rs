@@ -131,6 +131,7 @@ impl Machines {
             secrets: &process.attributes.grants.secrets,
             digest: &version.digest,
             demand,
+            attributes_revision: process.attributes.revision(),
         };
         Some((name, need))
     }
