@@ -284,6 +284,7 @@ impl Manager {
                 policy: config.retention,
                 next_check: now,
             },
+            expired_state: Default::default(),
             commands: Default::default(),
             stats: Stats {
                 build: config.build,

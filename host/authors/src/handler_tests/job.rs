@@ -289,6 +289,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         delay: fields.delay,
         expiry: fields.expiry,
         idempotency_key: None,
+        restarts_hops: false,
     };
     let found = put::faults(&options);
     faults.extend(

@@ -11,6 +11,7 @@ use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_manager::api::Browsed;
 use oncue_manager::contract::reply::{REPLY_LIFETIME, REQUEST};
+use oncue_manager::contract::state_value;
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::ExpectedBody;
@@ -100,7 +101,7 @@ impl Observed {
                 continue;
             };
             match &write.value {
-                Some(value) => state.insert(key.to_owned(), value.clone()),
+                Some(value) => state.insert(key.to_owned(), state_value::content(value.clone())),
                 None => state.remove(key),
             };
         }

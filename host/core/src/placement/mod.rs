@@ -170,7 +170,7 @@ impl fmt::Display for Unfit<'_> {
                 write!(f, "has only {all} of memory, and a task needs {wanted}")
             }
             Self::TooOld => f.write_str(
-                "runs a version of oncue without databases, sockets or path; upgrade it",
+                "runs a version of oncue that lacks a feature of this process; upgrade it",
             ),
             Self::Drained => f.write_str("is drained"),
             Self::Leaving => f.write_str("is stopping"),

@@ -22,6 +22,7 @@ pub mod recording;
 pub mod replay;
 pub mod reply;
 pub mod rollout;
+pub mod state_value;
 pub mod status;
 pub mod target;
 pub mod task;

@@ -74,6 +74,9 @@ pub struct PutOptions {
     pub expiry: Option<Millis>,
     /// A key that deduplicates retries of this put.
     pub idempotency_key: Option<String>,
+    /// Whether a handler's put starts a new hop count, as an application's put does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_hops: bool,
 }
 
 /// The reason why a handler's operation failed. The first six variants are returned to the handler.

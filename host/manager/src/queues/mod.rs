@@ -7,6 +7,7 @@
 pub(crate) mod backups;
 pub(crate) mod channel;
 pub mod consumer_trace;
+pub(crate) mod database_definitions;
 pub mod dead_letters;
 pub mod event;
 pub(crate) mod failing;
@@ -20,6 +21,7 @@ mod plugin_pins;
 mod recent;
 pub(crate) mod route;
 mod state;
+pub(crate) mod state_expiry;
 mod tenure;
 pub(crate) mod wake;
 
@@ -118,6 +120,8 @@ pub struct ManagerState {
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
     pub(crate) plugin_pins: plugin_pins::PluginPins,
+    pub(crate) expiring_plugins: state_expiry::ExpiringPlugins,
+    pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
     pub(crate) homes: homes::Homes,
     pub(crate) channels: channel::Channels,
     /// A number that distinguishes this manager from others in the same process.
@@ -219,6 +223,8 @@ impl ManagerState {
             stopping: AtomicU8::new(0),
             backups: backups::Backups::default(),
             plugin_pins: plugin_pins::PluginPins::default(),
+            expiring_plugins: Default::default(),
+            database_definitions: Default::default(),
             homes: homes::Homes::default(),
             channels: parts.channels,
             number: recent::number(),

@@ -18,6 +18,7 @@ use super::clock_steps::check_clock_alarm;
 use super::context::Context;
 use super::dead_letter_alarms::DeadLetterAlarms;
 use super::due::DueMessages;
+use super::expired_state::ExpiredState;
 use super::homes::HomeTable;
 use super::homes::strays::relay_strays;
 use super::machines::Machines;
@@ -57,6 +58,7 @@ pub struct Manager {
     pub(crate) store_state: StoreState,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) retention: RecordRetention,
+    pub(crate) expired_state: ExpiredState,
     pub(crate) commands: CommandQueue,
     pub(crate) stats: Stats,
     pub(crate) random: fastrand::Rng,
@@ -118,6 +120,7 @@ impl Manager {
             self.evaluate(&queue, now);
         }
         self.channels.poll_actions(&self.shared);
+        self.expired_state.poll(&self.cx, now);
         self.cx.alarms.receivers.flush(&self.cx.catalog, now);
         self.machines.end_quanta(&self.cx.tasks, swept);
         if self.cx.catalog.host.draining {
@@ -137,6 +140,7 @@ impl Manager {
         let (cx, started) = (&mut self.cx, self.stats.started);
         self.shared.backups.release_idle(now);
         self.retention.prune(cx, now);
+        self.expired_state.sweep(cx, now);
         cx.catalog.rollouts.judge(cx.ran);
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);

@@ -18,6 +18,7 @@ pub(crate) mod dead_letter_alarms;
 pub mod definition_set;
 pub mod definitions;
 pub mod due;
+pub(crate) mod expired_state;
 mod failure_views;
 pub(crate) mod homes;
 pub(crate) mod host_alarms;

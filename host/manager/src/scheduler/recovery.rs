@@ -12,6 +12,7 @@ use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
+use super::expired_state::GUARD_ROW;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
@@ -34,6 +35,7 @@ impl Manager {
         self.recover(recovered)?;
         self.machines.recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
+        self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);
         self.refresh_components();
         // Every recovered queue must have its state before the store reports the first change.
@@ -90,6 +92,7 @@ impl Manager {
                     self.recover_queue(name.clone(), row, control, counts);
                     self.schedules.recover(&self.cx.catalog, &name, last);
                 }
+                RecordKind::Process if name == GUARD_ROW => self.expired_state.is_guarded = true,
                 RecordKind::Process => {
                     let row: ProcessRow = read(*kind, name, bytes)?;
                     let name = valid(ProcessName::new(name))?;

@@ -34,6 +34,7 @@ mod round_trips;
 pub(crate) mod seats;
 mod session;
 pub mod state;
+mod state_calls;
 pub(crate) mod target;
 mod task;
 mod traces;

@@ -18,6 +18,7 @@ use super::reads::CallReads;
 use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
+use crate::queues::state_expiry;
 
 /// A message that the unit of work has taken.
 #[derive(Clone, Debug)]
@@ -258,8 +259,11 @@ impl OpenUnit {
             key,
             revision,
         };
-        let write = |(key, value)| StateWrite {
-            namespace: namespace(),
+        let write = |(key, value): (String, _)| StateWrite {
+            namespace: match key.starts_with(state_expiry::MARK) {
+                true => state_expiry::NAMESPACE.to_owned(),
+                false => namespace(),
+            },
             key,
             value,
         };

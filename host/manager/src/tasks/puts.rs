@@ -137,7 +137,10 @@ impl Task {
         if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
             self.link_to_request(unit, route, &mut request, is_request.then_some(id));
         }
-        let hop = unit.hop.saturating_add(1);
+        let hop = match request.options.restarts_hops {
+            true => 0,
+            false => unit.hop.saturating_add(1),
+        };
         let mut put = crate::contract::put::build(request, attributes, now, id, Some(putter))
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
@@ -320,6 +323,7 @@ impl Task {
                 .filter(|at| !is_reply_lifetime(message, *at))
                 .map(|at| at.since(now)),
             idempotency_key: None,
+            restarts_hops: false,
         };
         PutRequest {
             queue: queue.clone(),

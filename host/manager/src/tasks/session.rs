@@ -19,7 +19,6 @@ use super::proxy::ProxySession;
 use super::puts::OutputRoom;
 use super::replay::session::ReplaySession;
 use super::round_trips::RoundTrips;
-use super::state::{KeyPage, incremented};
 use super::task::Task;
 use super::worker_session::WorkerSession;
 use crate::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
@@ -291,101 +290,6 @@ impl TaskSession {
         let body = self.read_body(message, 0, message.message.header.size)?;
         self.put_async(self.forward_request(message, body, queue))
             .await
-    }
-
-    /// Returns the value of a state key, including this unit's own writes.
-    ///
-    /// # Errors
-    /// A bad key, or a failed read.
-    pub fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
-        dispatch!(self, state_get(bucket, key))
-    }
-
-    /// Returns the value of a state key as [`Self::state_get`] does.
-    pub async fn state_get_async(
-        &self,
-        bucket: &str,
-        key: &str,
-    ) -> Result<Option<Bytes>, PortError> {
-        match &self.kind {
-            Kind::Proxy(proxy) => Box::pin(proxy.read(bucket, key)).await,
-            _ => self.state_get(bucket, key),
-        }
-    }
-
-    /// Sets a state key.
-    ///
-    /// # Errors
-    /// The key is invalid, or the value or the unit of work is too large.
-    pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
-        dispatch!(self, state_write(bucket, key, Some(value)))
-    }
-
-    /// Sets a state key as [`Self::state_set`] does.
-    pub async fn state_set_async(
-        &self,
-        bucket: &str,
-        key: &str,
-        value: Bytes,
-    ) -> Result<(), PortError> {
-        match &self.kind {
-            Kind::Proxy(proxy) => Box::pin(proxy.write(bucket, key, Some(value))).await,
-            _ => self.state_set(bucket, key, value),
-        }
-    }
-
-    /// Deletes a state key. A key that does not exist is no error.
-    pub async fn state_delete_async(&self, bucket: &str, key: &str) -> Result<(), PortError> {
-        match &self.kind {
-            Kind::Proxy(proxy) => Box::pin(proxy.write(bucket, key, None)).await,
-            _ => dispatch!(self, state_write(bucket, key, None)),
-        }
-    }
-
-    /// Adds `delta` to the decimal number in a state key, and returns the sum. An absent key counts
-    /// as 0. The increment is atomic, because the commit fails if the key has changed since it was
-    /// read.
-    ///
-    /// # Errors
-    /// A bad key, or a value that is not a decimal 64-bit number.
-    pub fn state_increment(&self, bucket: &str, key: &str, delta: i64) -> Result<i64, PortError> {
-        let after = incremented(key, self.state_get(bucket, key)?, delta)?;
-        self.state_set(bucket, key, Bytes::from(after.to_string()))?;
-        Ok(after)
-    }
-
-    /// Adds to a number as [`Self::state_increment`] does.
-    pub async fn state_increment_async(
-        &self,
-        bucket: &str,
-        key: &str,
-        delta: i64,
-    ) -> Result<i64, PortError> {
-        let after = incremented(key, self.state_get_async(bucket, key).await?, delta)?;
-        self.state_set_async(bucket, key, Bytes::from(after.to_string()))
-            .await?;
-        Ok(after)
-    }
-
-    /// Returns a sorted page of a bucket's keys, including this unit's own writes, and the next
-    /// cursor.
-    ///
-    /// # Errors
-    /// A failed read.
-    pub fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
-        dispatch!(self, state_keys(bucket, cursor))
-    }
-
-    /// Returns a page of keys as [`Self::state_keys`] does.
-    pub async fn state_keys_async(
-        &self,
-        bucket: &str,
-        cursor: Option<&str>,
-    ) -> Result<KeyPage, PortError> {
-        match &self.kind {
-            Kind::Proxy(proxy) => Box::pin(proxy.list(bucket, cursor)).await,
-            _ => self.state_keys(bucket, cursor),
-        }
     }
 
     /// Returns the clock value to give to the handler. `real` is the clock's actual value, which a

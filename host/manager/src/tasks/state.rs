@@ -5,14 +5,17 @@
 //! them apart.
 
 use bytes::Bytes;
+use oncue_core::definition::limits::MAX_AGE;
 
 use super::task::Task;
 use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
 use crate::contract::recording::{Answer, Blob, Call};
+use crate::contract::state_value::{self, Expiry, content, has_expired};
+use crate::queues::state_expiry::MARK;
 
 /// The character between the bucket name and the key, when both are stored as one string.
-const SEPARATOR: char = '\u{1f}';
+pub(crate) const SEPARATOR: char = '\u{1f}';
 
 /// The maximum size of a state key, including its bucket, in bytes.
 pub const MAX_KEY: usize = 1024;
@@ -78,8 +81,8 @@ impl Task {
         Ok(format!("{bucket}{SEPARATOR}{key}"))
     }
 
-    /// Returns the value of a key as the open unit of work sees it. If the unit has not written the
-    /// key, `read` is called with the stored form of the key.
+    /// Returns the stored form of a key's value as the open unit of work sees it. If the unit has
+    /// not written the key, `read` is called with the stored form of the key.
     pub(super) fn read_state(
         &self,
         bucket: &str,
@@ -93,12 +96,44 @@ impl Task {
             drop(unit);
             return read(stored);
         };
+        let written = self.unless_expired(written);
+        let value = written.clone().map(content);
         if unit.call_reads.is_inherited(&stored) {
-            self.record_state(key, written.as_ref());
+            self.record_state(key, value.as_ref());
         }
         unit.call_reads
-            .record_read_of_written(&stored, written.as_ref());
+            .record_read_of_written(&stored, value.as_ref());
         Ok(written)
+    }
+
+    /// Returns the stored form of a value, or `None` if the value has expired.
+    pub(super) fn unless_expired(&self, stored: Option<Bytes>) -> Option<Bytes> {
+        stored.filter(|stored| !has_expired(stored, || self.shared.now()))
+    }
+
+    /// Prefixes the expired keys of a stored page with [`MARK`]. They stay on the page, because
+    /// its length and its last key decide where the listing continues.
+    pub(super) fn mark_expired(&self, keys: &mut [String]) -> Result<(), PortError> {
+        if self.shared.expiring_plugins.contains(self.namespace()) {
+            for key in keys {
+                let found = self.shared.store.state(self.namespace(), key)?;
+                if self.unless_expired(found.map(|(value, _)| value)).is_none() {
+                    key.insert(0, MARK);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces a time to live in the stored form of a value with a deadline.
+    fn with_deadline(&self, stored: Bytes) -> Bytes {
+        match state_value::expiry(&stored) {
+            Expiry::After(ttl) => {
+                let deadline = self.shared.now().after(ttl.min(MAX_AGE));
+                state_value::encode(content(stored), Expiry::At(deadline))
+            }
+            Expiry::Never | Expiry::At(_) => stored,
+        }
     }
 
     /// Records a state value that is an input of the running call.
@@ -119,7 +154,8 @@ impl Task {
         value: Option<Bytes>,
     ) -> Result<(), PortError> {
         self.probe(SessionCall::StateWrite(key))?;
-        let size = value.as_ref().map_or(0, Bytes::len);
+        let value = value.map(|stored| self.with_deadline(stored));
+        let size = value.as_deref().map_or(0, state_value::content_length);
         if size > MAX_VALUE {
             return Err(PortError::TooLarge(format!(
                 "the value of state key \"{key}\" has {size} bytes but the maximum is \
@@ -133,6 +169,12 @@ impl Task {
         let (before, after) = (unit.writes.get(&key).map_or(0, bytes), bytes(&value));
         self.memory
             .admit_output(&self.shared, &unit, after.saturating_sub(before))?;
+        let deadline = value.as_deref().and_then(state_value::deadline);
+        if deadline.is_some() || self.shared.expiring_plugins.contains(self.namespace()) {
+            let (place, pending) = ((self.namespace(), &*key), unit.writes.get(&key).cloned());
+            let rows = self.shared.expiry_rows(place, deadline, pending)?;
+            unit.writes.extend(rows);
+        }
         unit.output_bytes = unit.output_bytes - before + after;
         unit.call_reads.record_write(&key);
         unit.writes.insert(key, value);
@@ -152,13 +194,15 @@ impl Task {
         let after = format!("{prefix}{}", cursor.unwrap_or_default());
         let stored = read(&after)?;
         let full = stored.len() == KEY_PAGE;
-        let last = stored.last().cloned();
+        let last = stored
+            .last()
+            .map(|key| key.trim_start_matches(MARK).to_owned());
         let mut keys: std::collections::BTreeSet<String> = stored.into_iter().collect();
         let mut unit = self.unit.lock();
         unit.call_reads.listed_keys = true;
         for (key, value) in &unit.writes {
             let on_page = *key > after && (!full || Some(key) <= last.as_ref());
-            match value {
+            match self.unless_expired(value.clone()) {
                 Some(_) if on_page => {
                     keys.insert(key.clone());
                 }

@@ -30,7 +30,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 const PAIR: u64 = 64;
 
 /// The name of the only bucket. An empty name opens it too.
-const BUCKET: &str = "default";
+pub(super) const BUCKET: &str = "default";
 
 /// An open bucket.
 #[expect(unreachable_pub, reason = "the generated bindings re-export it")]
@@ -178,22 +178,16 @@ impl atomics::Host for Guest {
         value: Vec<u8>,
     ) -> wasmtime::Result<Result<(), CasError>> {
         let Swap { key, seen } = self.table.delete(swap)?;
-        let now = match answer(self.session()?.state_get_async(BUCKET, &key).await)? {
-            Ok(now) => now,
-            Err(error) => return Ok(Err(CasError::StoreError(error))),
-        };
-        if now != seen {
-            return Ok(Err(match self.begin_swap(key).await? {
+        let (session, value) = (self.session()?, Bytes::from(value));
+        let swapped = answer(session.state_swap(BUCKET, &key, seen, value).await)?;
+        Ok(match swapped {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(match self.begin_swap(key).await? {
                 Ok(again) => CasError::CasFailed(again),
                 Err(error) => CasError::StoreError(error),
-            }));
-        }
-        let set = answer(
-            self.session()?
-                .state_set_async(BUCKET, &key, Bytes::from(value))
-                .await,
-        )?;
-        Ok(set.map_err(CasError::StoreError))
+            }),
+            Err(error) => Err(CasError::StoreError(error)),
+        })
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) mod linker;
 mod logging;
 mod queues;
 mod random;
+mod state_expiry;
 pub(crate) mod types;
 mod unit_of_work;
 pub(crate) mod wasi;

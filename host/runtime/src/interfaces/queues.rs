@@ -1,5 +1,5 @@
-//! `oncue:handler/queues`: passes gets, puts and browses to the session. It is linked by hand
-//! because getting a new message refills the fuel, which requires the `wasmtime::Store`.
+//! `oncue:handler/queues` and `jobs`: passes gets, puts and browses to the session. They are linked
+//! by hand because getting a new message refills the fuel, which requires the `wasmtime::Store`.
 //!
 //! The body of a put is copied only once, from the guest's memory into the unit of work's buffer.
 
@@ -27,6 +27,11 @@ type Request = (String, Content, PutOptions, u64);
 type Forward = (Resource<MessageHandle>, String);
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasmtime::Result<()> {
+    linker
+        .instance("oncue:handler/jobs@0.1.0")?
+        .func_wrap_async("put-restarting-hops", |store: GuestStore<'_>, put: Put| {
+            Box::new(async move { answer(put_restarting_hops(store, put).await) })
+        })?;
     let mut queues = linker.instance("oncue:handler/queues@0.1.0")?;
     queues.func_wrap_async("get", |store: GuestStore<'_>, (options,): (GetOptions,)| {
         Box::new(async move { answer(get(store, options).await) })
@@ -205,6 +210,7 @@ fn put_request(
             delay: options.delay,
             expiry: options.expiry,
             idempotency_key: options.idempotency_key,
+            restarts_hops: false,
         },
     })
 }
@@ -249,6 +255,16 @@ async fn put_async(
     options: PutOptions,
 ) -> Result<String, CallError> {
     let request = put_request(queue, content, options)?;
+    let session = store.data().session()?;
+    Ok(session.put_async(request).await?.to_string())
+}
+
+async fn put_restarting_hops(
+    store: GuestStore<'_>,
+    (queue, content, options): Put,
+) -> Result<String, CallError> {
+    let mut request = put_request(&queue, content, options)?;
+    request.options.restarts_hops = true;
     let session = store.data().session()?;
     Ok(session.put_async(request).await?.to_string())
 }

@@ -282,6 +282,7 @@ mod tests {
             delay: Some(1_500),
             expiry: Some(NEVER),
             idempotency_key: text(),
+            restarts_hops: false,
         };
         let read = from_headers(&to_headers(&options)).expect("options");
         assert_eq!(format!("{read:?}"), format!("{options:?}"));

@@ -125,13 +125,18 @@ impl Machines {
     ) -> Option<(&'a ProcessName, Need<'a>)> {
         let (name, process) = placed_process(catalog, entry)?;
         let (version, demand) = process.version(name).ok()?;
+        // An older worker would give the handler the stored form of an expiring value.
+        let has_expiry = catalog
+            .shared
+            .expiring_plugins
+            .contains(version.plugin.as_str());
         let need = Need {
             queue: &entry.name,
             labels: self.runs_on(&process.attributes),
             secrets: &process.attributes.grants.secrets,
             digest: &version.digest,
             demand,
-            attributes_revision: process.attributes.revision(),
+            attributes_revision: process.attributes.revision().max(has_expiry.into()),
         };
         Some((name, need))
     }

@@ -16,6 +16,7 @@ use super::{drain, trigger_style};
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::recording::{Answer, Call, RecordedMessage};
+use crate::contract::state_value;
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::queues::event::{Event, TaskEnd};
 use crate::tasks::handler::Handler;
@@ -110,20 +111,23 @@ impl Mode for LiveSession {
     fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
         self.read_state(bucket, key, |stored| {
             let found = self.shared.store.state(self.namespace(), &stored)?;
-            let (value, revision) = found.unzip();
+            let (found, revision) = found.unzip();
+            let found = self.unless_expired(found);
+            let value = found.clone().map(state_value::content);
             self.record_state(key, value.as_ref());
             let mut unit = self.unit.lock();
             unit.call_reads.record_read(&stored, value.as_ref());
             // The first revision is kept, so the commit fails if a later read saw another one.
             unit.reads.entry(stored).or_insert(revision);
-            Ok(value)
+            Ok(found)
         })
     }
 
     fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
         self.list_state(bucket, cursor, |after| {
             let (store, namespace) = (&self.shared.store, self.namespace());
-            let keys = store.state_keys(namespace, Some(after), KEY_PAGE)?;
+            let mut keys = store.state_keys(namespace, Some(after), KEY_PAGE)?;
+            self.mark_expired(&mut keys)?;
             let after = cursor.map(str::to_owned);
             let answer = Answer::Keys(keys.clone());
             self.recorder.lock().add(Call::StateKeys { after }, answer);

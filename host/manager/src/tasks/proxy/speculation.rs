@@ -11,6 +11,7 @@ use crate::contract::exchange::frames::{
     FRAME_OVERHEAD, Ids, Operation, StateKey, Step, Value, WINDOW_BYTES,
 };
 use crate::contract::port::PortError;
+use crate::contract::state_value::{Expiry, expiry};
 use crate::contract::waiting::until;
 use crate::tasks::task::Task;
 
@@ -38,7 +39,9 @@ impl Speculation {
     pub(super) fn remember(&mut self, key: StateKey, value: Option<Bytes>) {
         self.known.remove(&key);
         let bytes = key.1.len() + value.as_ref().map_or(0, Bytes::len);
-        if self.known.len() < MAX_KNOWN && bytes <= MAX_KNOWN_BYTES {
+        // Only the host knows the deadline that a time to live becomes.
+        let is_relative = matches!(value.as_deref().map(expiry), Some(Expiry::After(_)));
+        if !is_relative && self.known.len() < MAX_KNOWN && bytes <= MAX_KNOWN_BYTES {
             self.known.insert(key, value);
         }
     }

@@ -22,6 +22,7 @@ use super::player::Player;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
 use crate::contract::replay::{ReplayEnd, Replayed};
+use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::observe::masking::Secrets;
 use crate::queues::route::Route;
@@ -236,7 +237,7 @@ impl Mode for ReplaySession {
                 drop(player);
                 return Err(self.unanswered(&call));
             };
-            let value = value.map(|value| value.0);
+            let value = value.map(|value| encode(value.0, Expiry::Never));
             player.state.insert(stored, value.clone());
             Ok(value)
         })

@@ -1,0 +1,72 @@
+//! The database definitions that are in effect. Only the scheduler changes them, after the change
+//! is durable.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oncue_core::definition::{DatabaseAttributes, DatabaseDefinition};
+use oncue_core::names::{DatabaseName, ProcessName};
+use parking_lot::RwLock;
+
+/// The reason why a process cannot use a database that it has a grant for.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unavailable {
+    #[error("database \"{0}\" is not defined; define it with \"oncue database define\"")]
+    Undefined(DatabaseName),
+    #[error(
+        "database \"{0}\" does not admit process \"{1}\"; add the process to the database's \
+         attribute \"processes\""
+    )]
+    NotAdmitted(DatabaseName, ProcessName),
+}
+
+/// The databases that operators have defined.
+#[derive(Default)]
+pub(crate) struct DatabaseDefinitions {
+    by_name: RwLock<BTreeMap<DatabaseName, (DatabaseDefinition, Arc<DatabaseAttributes>)>>,
+}
+
+impl DatabaseDefinitions {
+    /// Returns a database's attributes.
+    pub(crate) fn get(&self, name: &DatabaseName) -> Option<Arc<DatabaseAttributes>> {
+        Some(Arc::clone(&self.by_name.read().get(name)?.1))
+    }
+
+    /// Returns the values that operators have set for a database.
+    pub(crate) fn definition(&self, name: &DatabaseName) -> Option<DatabaseDefinition> {
+        Some(self.by_name.read().get(name)?.0.clone())
+    }
+
+    /// Returns every database with its attributes, ordered by name.
+    pub(crate) fn all(&self) -> Vec<(DatabaseName, Arc<DatabaseAttributes>)> {
+        let by_name = self.by_name.read();
+        let all = by_name.iter();
+        all.map(|(name, (_, attributes))| (name.clone(), Arc::clone(attributes)))
+            .collect()
+    }
+
+    /// Returns a database's attributes if the database admits the process.
+    pub(crate) fn for_process(
+        &self,
+        name: &DatabaseName,
+        process: &ProcessName,
+    ) -> Result<Arc<DatabaseAttributes>, Unavailable> {
+        match self.get(name) {
+            None => Err(Unavailable::Undefined(name.clone())),
+            Some(attributes) if attributes.admits(process) => Ok(attributes),
+            Some(_) => Err(Unavailable::NotAdmitted(name.clone(), process.clone())),
+        }
+    }
+
+    /// Replaces a database's definition, or removes the database for `None`.
+    pub(crate) fn set(&self, name: &DatabaseName, definition: Option<DatabaseDefinition>) {
+        let mut by_name = self.by_name.write();
+        match definition {
+            Some(definition) => {
+                let attributes = Arc::new(definition.resolve());
+                by_name.insert(name.clone(), (definition, attributes))
+            }
+            None => by_name.remove(name),
+        };
+    }
+}

@@ -1,0 +1,101 @@
+//! The index of state keys that expire, and the list of the plugins that have used expiry.
+//!
+//! Both are rows in a state namespace of their own, written in the same unit of work as the value.
+//! Backups and the shared store therefore carry them. The index only tells the scheduler what to
+//! delete; the value's own header decides whether it has expired.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use oncue_core::time::Timestamp;
+use oncue_store::StoreError;
+use parking_lot::RwLock;
+
+use super::ManagerState;
+use crate::contract::state_value;
+
+/// The namespace of the rows. No plugin can have this name.
+pub(crate) const NAMESPACE: &str = "oncue/state-expiry";
+
+/// The first character of every row's key. No key of a plugin starts with it.
+pub(crate) const MARK: char = '\u{1e}';
+
+/// The prefix of the rows that list plugins. They sort after the index rows.
+const PLUGIN_ROW: &str = "\u{1e}plugin/";
+
+/// Returns the key of an index row. Rows sort by deadline.
+fn index_key(deadline: Timestamp, plugin: &str, key: &str) -> String {
+    format!("{MARK}{:016x}{plugin}/{key}", deadline.0)
+}
+
+/// Splits the key of an index row into the deadline, the plugin and the state key.
+pub(crate) fn parse_index_key(row: &str) -> Option<(Timestamp, &str, &str)> {
+    let (deadline, rest) = row.strip_prefix(MARK)?.split_at_checked(16)?;
+    let (plugin, key) = rest.split_once('/')?;
+    let deadline = Timestamp(u64::from_str_radix(deadline, 16).ok()?);
+    Some((deadline, plugin, key))
+}
+
+/// The plugins that have ever given a key an expiry. Other plugins skip all work for expiry.
+#[derive(Default)]
+pub(crate) struct ExpiringPlugins {
+    any: AtomicBool,
+    names: RwLock<BTreeSet<String>>,
+}
+
+impl ExpiringPlugins {
+    #[inline]
+    pub(crate) fn any(&self) -> bool {
+        self.any.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn contains(&self, plugin: &str) -> bool {
+        self.any() && self.names.read().contains(plugin)
+    }
+
+    fn insert(&self, plugin: &str) {
+        if !self.contains(plugin) {
+            self.names.write().insert(plugin.to_owned());
+            self.any.store(true, Ordering::Release);
+        }
+    }
+}
+
+impl ManagerState {
+    /// Reads the stored list of the plugins that have used expiry.
+    pub(crate) fn recover_expiring_plugins(&self) -> Result<(), StoreError> {
+        let rows = self
+            .store
+            .state_keys(NAMESPACE, Some(PLUGIN_ROW), usize::MAX)?;
+        for plugin in rows.iter().filter_map(|row| row.strip_prefix(PLUGIN_ROW)) {
+            self.expiring_plugins.insert(plugin);
+        }
+        Ok(())
+    }
+
+    /// Returns the changes to the rows of [`NAMESPACE`] that go with a write of `key`, in order.
+    /// `deadline` is that of the new value. `pending` is the value that the same unit of work has
+    /// already written, if any.
+    #[cold]
+    pub(crate) fn expiry_rows(
+        &self,
+        (plugin, key): (&str, &str),
+        deadline: Option<Timestamp>,
+        pending: Option<Option<Bytes>>,
+    ) -> Result<Vec<(String, Option<Bytes>)>, StoreError> {
+        let old = match pending {
+            Some(value) => value,
+            None => self.store.state(plugin, key)?.map(|(value, _)| value),
+        };
+        let old = old.as_deref().and_then(state_value::deadline);
+        let mut rows = Vec::from_iter(old.map(|old| (index_key(old, plugin, key), None)));
+        if let Some(deadline) = deadline {
+            self.expiring_plugins.insert(plugin);
+            rows.push((index_key(deadline, plugin, key), Some(Bytes::new())));
+            rows.push((format!("{PLUGIN_ROW}{plugin}"), Some(Bytes::new())));
+        }
+        Ok(rows)
+    }
+}

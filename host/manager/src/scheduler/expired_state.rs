@@ -1,0 +1,110 @@
+//! Deletes expired keys of plugins' state, in bounded batches.
+//!
+//! Each batch checks the revisions of the rows that it deletes, so it never removes a value that a
+//! handler has just written. After a conflict, the next periodic check tries again.
+
+use std::task::Poll;
+
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordKind, Revision, StateRead, StateWrite, Unit};
+use oncue_store::{Commit, StoreError};
+
+use super::context::Context;
+use super::rows::row;
+use crate::contract::state_value::has_expired;
+use crate::queues::ManagerState;
+use crate::queues::state_expiry::{NAMESPACE, parse_index_key};
+
+/// The name of a process row that older versions cannot parse. It makes them refuse the store,
+/// because they would give handlers the header of an expiring value as part of the value.
+pub(super) const GUARD_ROW: &str = "oncue/state-expiry";
+
+/// The maximum number of keys in one batch.
+const BATCH_KEYS: usize = 256;
+
+/// The size of the values read at which a batch ends early, in bytes.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The progress of deleting expired state.
+#[derive(Default)]
+pub(crate) struct ExpiredState {
+    writing: Option<Commit>,
+    /// Whether the store has [`GUARD_ROW`].
+    pub(super) is_guarded: bool,
+}
+
+impl ExpiredState {
+    /// Submits the next batch, unless one is being written or no key has expired.
+    pub(super) fn sweep(&mut self, cx: &Context, now: Timestamp) {
+        let (shared, host) = (&cx.shared, &cx.catalog.host);
+        if !shared.expiring_plugins.any() || self.writing.is_some() {
+            return;
+        }
+        if host.store_stopped || host.draining {
+            return;
+        }
+        let mut unit = batch(shared, now).unwrap_or_else(|error| {
+            tracing::warn!(%error, "expired state cannot be read");
+            Unit::default()
+        });
+        if !self.is_guarded {
+            let reason = "a plugin's state has keys that expire";
+            unit.records
+                .push(row(RecordKind::Process, GUARD_ROW, &reason));
+        }
+        if !(unit.writes.is_empty() && unit.records.is_empty()) {
+            self.writing = Some(shared.store.commit(unit));
+            shared.inbox.wake_loop();
+        }
+    }
+
+    /// Continues with the next batch once the previous one is durable.
+    #[inline]
+    pub(super) fn poll(&mut self, cx: &Context, now: Timestamp) {
+        let Some(commit) = &mut self.writing else {
+            return;
+        };
+        if let Poll::Ready(written) = cx.shared.inbox.poll(commit) {
+            self.writing = None;
+            if written.is_ok() {
+                self.is_guarded = true;
+                self.sweep(cx, now);
+            }
+        }
+    }
+}
+
+/// Returns a unit of work that deletes the keys that expired first, with their index rows.
+fn batch(shared: &ManagerState, now: Timestamp) -> Result<Unit, StoreError> {
+    let (store, mut unit, mut bytes) = (&shared.store, Unit::default(), 0);
+    for row in store.state_keys(NAMESPACE, None, BATCH_KEYS)? {
+        let due = parse_index_key(&row).filter(|(deadline, ..)| *deadline <= now);
+        let Some((_, plugin, key)) = due.filter(|_| bytes < BATCH_BYTES) else {
+            break;
+        };
+        let Some((_, revision)) = store.state(NAMESPACE, &row)? else {
+            continue;
+        };
+        delete(&mut unit, NAMESPACE, &row, revision);
+        if let Some((value, revision)) = store.state(plugin, key)? {
+            bytes += value.len();
+            if has_expired(&value, || now) {
+                delete(&mut unit, plugin, key, revision);
+            }
+        }
+    }
+    Ok(unit)
+}
+
+fn delete(unit: &mut Unit, namespace: &str, key: &str, revision: Revision) {
+    unit.reads.push(StateRead {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+        revision: Some(revision),
+    });
+    unit.writes.push(StateWrite {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+        value: None,
+    });
+}
