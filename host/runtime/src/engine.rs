@@ -5,6 +5,7 @@
 //! and a third would not fit. [`Sandbox::load`] trusts the file that it is given. The plugins
 //! directory is responsible for verifying compiled code.
 
+use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::path::Path;
 use std::pin::pin;
@@ -20,6 +21,7 @@ use wasmtime::component::Component;
 use crate::classify::{GuestSnapshot, classify, sentence};
 use crate::error::PluginError;
 use crate::interfaces::Guest;
+use crate::merge::merge;
 use crate::pool::{
     InstancePool, PoolSlot, Pools, TABLE_ELEMENTS, host_fault, settings, worker_number,
 };
@@ -112,6 +114,7 @@ pub fn compile(component: &[u8]) -> Result<Vec<u8>, PluginError> {
     }
     let component = repair(component)
         .map_err(|fault| PluginError::CompileFailed(format!("the component {fault}")))?;
+    let component = merge(&component).map_or(component, Cow::Owned);
     let engine = Engine::new(&settings()).map_err(host_fault)?;
     engine.precompile_component(&component).map_err(|error| {
         PluginError::CompileFailed(format!("the component does not compile: {error:#}"))

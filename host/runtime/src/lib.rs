@@ -14,6 +14,7 @@ pub mod engine;
 pub mod error;
 pub mod host;
 pub mod measure;
+mod merge;
 pub mod plugin;
 pub mod pool;
 pub mod secrets;

@@ -19,10 +19,10 @@ mod binary;
 mod go;
 pub(crate) mod quickjs;
 
-/// The version of the host's preprocessing of components: this module, `plugin::adapt`,
+/// The version of the host's preprocessing of components: this module, `merge`, `plugin::adapt`,
 /// `plugin::introspect` and the WASI adapter. It is part of every cache key, so raise it whenever
 /// their output changes.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// The maximum depth of nested components that is searched. Composition creates a few levels.
 const MAX_DEPTH: usize = 32;

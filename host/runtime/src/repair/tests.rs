@@ -23,7 +23,7 @@ fn a_change_of_the_adaptation_comes_with_a_new_version() {
     assert_eq!(
         (VERSION, made.as_str()),
         (
-            2,
+            3,
             "1a99de9c1ba4e782ebc9c2e66c495a9ad1e2b57c6177bf3c5902a29c476bb363"
         ),
         "caches hold what the version before made: raise VERSION, then note both here"

@@ -1,0 +1,160 @@
+//! Assigns each function, table and global of the merged modules its place in the single module.
+
+use std::collections::{BTreeMap, HashMap};
+
+use wasm_encoder::ExportKind;
+use wasmparser::{ConstExpr, ElementKind, ExternalKind, Operator, TypeRef};
+
+use super::module::Module;
+
+/// The module name of every import of the merged module.
+pub(super) const IMPORT_MODULE: &str = "host";
+
+/// A core definition. Each number counts the definitions of that kind in the whole component.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Item {
+    /// A function that the component defines with `canon`, such as a lowered import.
+    Canonical(u32),
+    Function(u32),
+    Table(u32),
+    /// The only memory.
+    Memory,
+    Global(u32),
+}
+
+impl Item {
+    /// Returns the name under which the merged module imports or exports this item.
+    pub(super) fn name(self) -> String {
+        format!("{self:?}")
+    }
+
+    pub(super) fn kind(self) -> ExportKind {
+        match self {
+            Self::Canonical(_) | Self::Function(_) => ExportKind::Func,
+            Self::Table(_) => ExportKind::Table,
+            Self::Memory => ExportKind::Memory,
+            Self::Global(_) => ExportKind::Global,
+        }
+    }
+}
+
+/// The exports of a core instance.
+pub(super) type Exports<'a> = HashMap<&'a str, Item>;
+
+/// One instantiated module, and what each of its indices refers to in the merged module.
+pub(super) struct Part<'a> {
+    pub(super) module: Module<'a>,
+    pub(super) functions: Vec<Item>,
+    pub(super) tables: Vec<u32>,
+    pub(super) globals: Vec<u32>,
+    /// The positions of the module's first type, element segment and data segment.
+    pub(super) first_type: u32,
+    pub(super) first_element: u32,
+    pub(super) first_data: u32,
+}
+
+impl Part<'_> {
+    /// Returns the tables that the module's element segments write at instantiation.
+    pub(super) fn initialised_tables(&self) -> impl Iterator<Item = u32> {
+        let segments = self.module.elements.iter();
+        segments.filter_map(|segment| match segment.kind {
+            ElementKind::Active { table_index, .. } => {
+                Some(self.tables[table_index.unwrap_or(0) as usize])
+            }
+            ElementKind::Passive | ElementKind::Declared => None,
+        })
+    }
+}
+
+/// The modules to merge, in the order of their instantiation.
+#[derive(Default)]
+pub(super) struct Linker<'a> {
+    pub(super) parts: Vec<Part<'a>>,
+    /// The canonical functions that the merged module imports, each with its type index.
+    pub(super) imports: BTreeMap<u32, u32>,
+    /// The initial value of each global, if it is an `i32`.
+    pub(super) initial_values: Vec<Option<i32>>,
+}
+
+impl<'a> Linker<'a> {
+    /// Returns how many items of one kind the modules added so far define together.
+    fn total(&self, count: impl Fn(&Module<'a>) -> usize) -> u32 {
+        let counts = self.parts.iter().map(|part| count(&part.module));
+        // A valid component has far fewer items of any kind.
+        u32::try_from(counts.sum::<usize>()).unwrap_or(u32::MAX)
+    }
+
+    /// Adds a module whose imports resolve to `imports`, and returns its exports.
+    pub(super) fn add(&mut self, module: Module<'a>, imports: &[Item]) -> Option<Exports<'a>> {
+        if self.total(|it| it.memories.len()) as usize + module.memories.len() > 1 {
+            return None;
+        }
+        let first_type = self.total(|it| it.types.len());
+        let (mut functions, mut tables, mut globals) = (Vec::new(), Vec::new(), Vec::new());
+        for (import, &item) in module.imports.iter().zip(imports) {
+            match (item, import.ty) {
+                (Item::Canonical(id), TypeRef::Func(ty)) => {
+                    self.imports.entry(id).or_insert(first_type + ty);
+                    functions.push(item);
+                }
+                (Item::Function(_), _) => functions.push(item),
+                (Item::Table(index), _) => tables.push(index),
+                (Item::Global(index), _) => globals.push(index),
+                (Item::Memory, _) => {}
+                (Item::Canonical(_), _) => return None,
+            }
+        }
+        let own = (self.total(|it| it.functions.len())..).take(module.functions.len());
+        functions.extend(own.map(Item::Function));
+        tables.extend((self.total(|it| it.tables.len())..).take(module.tables.len()));
+        for (global, index) in module
+            .globals
+            .iter()
+            .zip(self.total(|it| it.globals.len())..)
+        {
+            let value = self.evaluate(&global.init_expr, &globals);
+            self.initial_values.push(value);
+            globals.push(index);
+        }
+        let exports = module.exports.iter().map(|export| {
+            let index = export.index as usize;
+            let item = match export.kind {
+                ExternalKind::Func => functions[index],
+                ExternalKind::Table => Item::Table(tables[index]),
+                ExternalKind::Memory => Item::Memory,
+                ExternalKind::Global => Item::Global(globals[index]),
+                _ => return None,
+            };
+            Some((export.name, item))
+        });
+        let exports = exports.collect();
+        self.parts.push(Part {
+            first_type,
+            first_element: self.total(|it| it.elements.len()),
+            first_data: self.total(|it| it.data.len()),
+            module,
+            functions,
+            tables,
+            globals,
+        });
+        exports
+    }
+
+    /// Evaluates a constant expression of type `i32`. `globals` maps its global indices.
+    pub(super) fn evaluate(&self, expression: &ConstExpr<'_>, globals: &[u32]) -> Option<i32> {
+        let mut stack: Vec<i32> = Vec::new();
+        for operator in expression.get_operators_reader() {
+            let value = match operator.ok()? {
+                Operator::I32Const { value } => value,
+                Operator::GlobalGet { global_index } => {
+                    self.initial_values[globals[global_index as usize] as usize]?
+                }
+                Operator::I32Add => stack.pop()?.wrapping_add(stack.pop()?),
+                Operator::End => break,
+                _ => return None,
+            };
+            stack.push(value);
+        }
+        stack.pop()
+    }
+}
