@@ -103,6 +103,7 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
         | "start-failed"
         | "parked-message"
         | "circuit-open"
+        | "database-unavailable"
         | "store-stopped" => "bad",
         "trigger-off-by-operator"
         | "paused"

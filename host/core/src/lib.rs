@@ -35,6 +35,7 @@ pub mod redact;
 pub mod rollout;
 pub mod schedule;
 pub mod search;
+pub mod sql;
 pub mod target;
 pub mod text;
 pub mod time;

@@ -226,8 +226,8 @@ pub enum DeadLetterReason {
     HopLimit,
     /// The message arrived over a channel, and its destination queue did not accept it.
     Undeliverable,
-    /// An operator reset a channel, and the message was not sent because it may already have been
-    /// delivered.
+    /// The message may already have been delivered or handled. Either an operator reset a channel,
+    /// or the outcome of a handler's database transaction cannot be established.
     InDoubt,
     /// The message arrived over a channel whose token does not permit puts to the destination
     /// queue.

@@ -23,6 +23,7 @@ use crate::api::Handle;
 use crate::contract::channel::ChannelLink;
 use crate::contract::clock::Clock;
 use crate::contract::cluster::Member;
+use crate::contract::database::Databases;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginCommand;
 use crate::contract::probe::Probe;
@@ -93,6 +94,9 @@ pub struct ManagerConfig {
     pub member: Option<Arc<Member>>,
     /// The transport to other managers. Without it, channels retry forever.
     pub channel_link: Option<Arc<dyn ChannelLink>>,
+    /// The connections to handlers' databases. Without them, a process that has a database grant
+    /// starts no task.
+    pub databases: Option<Arc<dyn Databases>>,
     /// How long consumers' leases are kept from expiring after startup or a store outage, in
     /// milliseconds. This gives acknowledgements that other hosts have buffered time to arrive.
     pub lease_grace: Millis,
@@ -136,6 +140,7 @@ impl Default for ManagerConfig {
             left_in_flight: None,
             member: None,
             channel_link: None,
+            databases: None,
             worker_timeout: 10_000,
             seed: None,
             headroom: None,
@@ -210,6 +215,7 @@ impl Manager {
             name: config.name.clone(),
             in_flight,
             channels: Channels::over(config.channel_link.take()),
+            databases: config.databases.take(),
             record_bytes: config.retention.memory(),
             tracer: config.traces.take().map(|to| Tracer::new(to, random)),
             probe: config.probe.take(),

@@ -36,23 +36,35 @@ pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
 /// A fail point that makes the disk guard's thread panic.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
+/// A fail point that aborts the process after a handler's inbox rows are claimed.
+pub const SQL_CLAIMED_ABORT: &str = "sql.after-claim.abort";
+/// A fail point that aborts the process after a handler's call, before its intents are durable.
+pub const SQL_CALLED_ABORT: &str = "sql.after-call.abort";
+/// A fail point that aborts the process just before a handler's transaction is committed.
+pub const SQL_BEFORE_COMMIT_ABORT: &str = "sql.before-commit.abort";
+/// A fail point that discards the database's reply to the commit of a handler's transaction.
+pub const SQL_REPLY_LOST: &str = "sql.commit.reply-lost";
+/// A fail point that aborts the process between the database's commit and the store's.
+pub const SQL_AFTER_COMMIT_ABORT: &str = "sql.after-commit.abort";
+/// A fail point that aborts the process after it has read the inbox rows of messages in doubt.
+pub const SQL_RESOLVE_ABORT: &str = "sql.resolve.abort";
 
 /// Records that execution has reached the named fail point (a place where tests inject faults).
 /// Returns whether the fault should be injected now.
 #[cfg(feature = "fail-points")]
-pub(crate) fn hit(name: &str) -> bool {
+pub fn hit(name: &str) -> bool {
     armed::hit(name)
 }
 
 /// Returns `false`, because fail points are disabled in this build.
 #[cfg(not(feature = "fail-points"))]
 #[inline(always)]
-pub(crate) fn hit(_name: &str) -> bool {
+pub fn hit(_name: &str) -> bool {
     false
 }
 
 /// Aborts the process immediately, as `kill -9` would, if the fail point fires.
-pub(crate) fn abort_at(name: &str) {
+pub fn abort_at(name: &str) {
     if hit(name) {
         std::process::abort();
     }

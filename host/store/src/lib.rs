@@ -29,7 +29,7 @@ pub mod count;
 pub mod disk;
 pub mod embedded;
 mod error;
-mod fail_point;
+pub mod fail_point;
 pub mod faulty;
 pub mod histogram;
 pub mod lock_file;

@@ -185,6 +185,15 @@ alarms! {
     DatabaseBloat = "database-bloat",
         "find the oldest xmin in pg_stat_activity or pg_replication_slots, and end that \
          transaction or drop that slot; also check that the hosts' database user owns the tables";
+    /// A database that handlers use cannot be reached, or cannot begin a transaction.
+    HandlerDatabaseDown = "handler-database-down",
+        "check the database, the network and its definition (oncue doctor); messages wait without \
+         failed attempts, and processing resumes automatically";
+    /// Messages are held because it is unknown whether a handler's database committed their
+    /// transaction, or because the store refuses the effects of a committed transaction.
+    MessagesInDoubt = "messages-in-doubt",
+        "make the database that the handler used reachable again; the messages are then settled \
+         automatically";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -244,6 +253,8 @@ impl Alarm {
             | Self::DatabaseRefusing
             | Self::DatabaseSplit
             | Self::DatabaseBloat
+            | Self::HandlerDatabaseDown
+            | Self::MessagesInDoubt
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

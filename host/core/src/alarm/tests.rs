@@ -116,6 +116,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "database-refusing",
             "database-split",
             "database-bloat",
+            "handler-database-down",
+            "messages-in-doubt",
         ]
     );
     for alarm in Alarm::ALL {

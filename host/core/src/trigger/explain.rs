@@ -166,6 +166,7 @@ pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'stati
             "at-home"
         }
         HoldReason::CircuitOpen(_) => "circuit-closed",
+        HoldReason::DatabaseBusy(_) | HoldReason::DatabaseUnavailable(_) => "database-connection",
         HoldReason::NoChannel | HoldReason::ChannelStopped(_) | HoldReason::ChannelRetrying(_) => {
             "channel-sends"
         }

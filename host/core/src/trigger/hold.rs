@@ -2,7 +2,7 @@
 //!
 //! The names are permanent, because programs match on them. A hold reason is a state, not an error.
 
-use crate::names::{ManagerName, ProcessName, TargetName};
+use crate::names::{DatabaseName, ManagerName, ProcessName, TargetName};
 
 /// The scope of an operator's pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -156,6 +156,11 @@ pub enum HoldReason {
     RateLimited(TargetName),
     /// The circuit breaker is open for the external service that the queue's handler calls.
     CircuitOpen(TargetName),
+    /// Running tasks hold all connections of a database that the queue's handler uses.
+    DatabaseBusy(DatabaseName),
+    /// A database that the queue's handler uses is down or not defined. The text names the database
+    /// and the cause.
+    DatabaseUnavailable(String),
     /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
     /// The queue is being moved from or to this queue manager.
@@ -221,6 +226,8 @@ names! {
     Self::TargetBusy(_) => "target-busy",
     Self::RateLimited(_) => "rate-limited",
     Self::CircuitOpen(_) => "circuit-open",
+    Self::DatabaseBusy(_) => "database-busy",
+    Self::DatabaseUnavailable(_) => "database-unavailable",
     Self::HomeElsewhere(_) => "home-elsewhere",
     Self::Moving | Self::UsesMovingQueue => "queue-moving",
 }
@@ -236,6 +243,7 @@ impl HoldReason {
         match self {
             Self::AtMaxTasks { .. } | Self::TriggerTypeNone => false,
             Self::TargetBusy(_) | Self::RateLimited(_) | Self::CircuitOpen(_) => false,
+            Self::DatabaseBusy(_) | Self::DatabaseUnavailable(_) => false,
             Self::AlreadyInProcess => !starting,
             _ => true,
         }

@@ -5,6 +5,7 @@
 
 pub mod channel;
 pub mod command;
+pub mod database;
 pub mod definition_set;
 pub mod error;
 pub mod exchange;

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub(crate) mod channel;
 pub mod consumer_trace;
 pub(crate) mod database_definitions;
+pub mod databases;
 pub mod dead_letters;
 pub mod event;
 pub(crate) mod failing;
@@ -45,6 +46,7 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::contract::clock::Clock;
 use crate::contract::cluster::Member;
+use crate::contract::database::Databases;
 use crate::contract::error::ApiError;
 use crate::contract::probe::Probe;
 use crate::contract::random::Random;
@@ -124,6 +126,8 @@ pub struct ManagerState {
     pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
     pub(crate) homes: homes::Homes,
     pub(crate) channels: channel::Channels,
+    /// The connections to handlers' databases, and the state of their use.
+    pub databases: databases::SharedDatabases,
     /// A number that distinguishes this manager from others in the same process.
     number: u64,
     queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
@@ -180,6 +184,7 @@ pub(crate) struct StateParts {
     pub(crate) name: String,
     pub(crate) in_flight: InFlight,
     pub(crate) channels: channel::Channels,
+    pub(crate) databases: Option<Arc<dyn Databases>>,
     pub(crate) record_bytes: usize,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) probe: Option<Arc<dyn Probe>>,
@@ -227,6 +232,7 @@ impl ManagerState {
             database_definitions: Default::default(),
             homes: homes::Homes::default(),
             channels: parts.channels,
+            databases: databases::SharedDatabases::new(parts.databases),
             number: recent::number(),
             queues: RwLock::default(),
             // The random prefix keeps owner ids unique among managers that use the same store.

@@ -30,7 +30,7 @@ fn is_stuck(entry: &QueueEntry) -> bool {
             Some(
                 "component-missing" | "component-quarantined" | "start-failed" | "circuit-open",
             ) => true,
-            Some("no-worker") => true,
+            Some("no-worker" | "database-unavailable") => true,
             _ => entry.counts.parked > 0,
         }
 }

@@ -1,11 +1,12 @@
-//! Checks a task's grants on queues.
+//! Checks a task's grants on queues and databases.
 //!
 //! The checks are here and not in the sandbox, so a sandbox that only translates calls cannot give
 //! a guest more than it was granted.
 
 use std::sync::Arc;
 
-use oncue_core::names::QueueName;
+use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::sql::SqlError;
 
 use super::task::Task;
 use crate::contract::port::PortError;
@@ -64,6 +65,33 @@ impl Task {
             || grants.may_get(queue)
             || grants.may_put(queue);
         self.granted("browse", named, queue)
+    }
+
+    /// Returns the granted database that the handler named, or its default database for `None`.
+    pub(super) fn may_query(&self, name: Option<&str>) -> Result<&DatabaseName, SqlError> {
+        let (grants, process) = (&self.spec.attributes.grants, &self.spec.process);
+        let mut all = grants
+            .database
+            .iter()
+            .chain(&grants.databases_at_least_once);
+        let found = match name {
+            Some(name) => all.find(|granted| granted.as_str() == name),
+            None if grants.database.is_none() && grants.databases_at_least_once.len() > 1 => {
+                return Err(SqlError::Refused(format!(
+                    "process \"{process}\" has several databases and no default; name the database \
+                     in the call"
+                )));
+            }
+            None => all.next(),
+        };
+        found.ok_or_else(|| {
+            let what = name.map_or("a database".to_owned(), |it| format!("database {it:.64}"));
+            self.refused(&format!("use {what}"));
+            SqlError::NotGranted(format!(
+                "process \"{process}\" has no grant to use {what}; set grants.database \
+                 [not-granted]"
+            ))
+        })
     }
 
     pub(super) fn may_browse(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::Millis;
 use oncue_store::Page;
 
@@ -39,6 +40,8 @@ pub(super) trait Mode {
 
     async fn request(&self, request: PutRequest, wait: Millis)
     -> Result<Arc<Delivered>, PortError>;
+
+    async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError>;
 
     async fn commit(&self) -> Result<(), PortError>;
 

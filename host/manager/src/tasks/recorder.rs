@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use oncue_core::definition::Recordings;
 use oncue_core::message::Body;
+use oncue_core::sql::SqlResult;
 use oncue_core::time::Millis;
 
 use crate::contract::exchange::frames::Inputs;
@@ -269,6 +270,10 @@ fn call_bytes(call: &Call) -> usize {
         | Call::StateKeys { after: Some(text) }
         | Call::State { key: text } => text.len(),
         Call::Http { method, url } => method.len() + url.len(),
+        Call::Sql {
+            database,
+            statement,
+        } => database.as_ref().map_or(0, String::len) + statement.len(),
         _ => 0,
     }
 }
@@ -281,6 +286,7 @@ fn answer_bytes(answer: &Answer) -> usize {
         Answer::Keys(keys) => return keys.iter().map(|key| size_of::<String>() + key.len()).sum(),
         Answer::Response(response) => return header_bytes(&response.headers),
         Answer::Refused(error) => return error.to_string().len(),
+        Answer::Sql(result) => return sql_bytes(result),
         _ => return 0,
     };
     // A long body is accounted for by the open unit, and is not kept beyond that unit.
@@ -290,6 +296,14 @@ fn answer_bytes(answer: &Answer) -> usize {
         body.unwrap_or(0) + crate::contract::put::property_bytes(&message.header.properties)
     });
     bytes.map(|bytes| 4 * OVERHEAD + bytes as usize).sum()
+}
+
+/// Returns the size of the result of an SQL statement in a recording.
+pub(super) fn sql_bytes(result: &SqlResult) -> usize {
+    match result {
+        Ok(rows) => rows.bytes(),
+        Err(error) => error.clone().texts_mut().iter().map(|it| it.len()).sum(),
+    }
 }
 
 fn response_bytes(response: &HttpResponse) -> usize {

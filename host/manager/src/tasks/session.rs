@@ -9,6 +9,7 @@ use bytes::Bytes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::Millis;
 use oncue_store::Page;
 use tokio::sync::oneshot;
@@ -190,6 +191,16 @@ impl TaskSession {
         wait: Millis,
     ) -> Result<Arc<Delivered>, PortError> {
         dispatch!(self, request(request, wait).await)
+    }
+
+    /// Performs an operation in the database transaction of the unit of work, and returns the
+    /// result for the handler.
+    ///
+    /// # Errors
+    /// Every [`PortError`] terminates the handler. [`PortError::Cancelled`] reports a failure that
+    /// is not the message's fault, such as a deadlock or a lost connection.
+    pub async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
+        dispatch!(self, sql(request).await)
     }
 
     /// Commits the unit of work and begins another.

@@ -84,6 +84,7 @@ impl Worker {
             name: offer.name.to_string(),
             in_flight: InFlight::none(),
             channels: Channels::over(None),
+            databases: None,
             record_bytes: 0,
             tracer: None,
             probe: None,

@@ -227,14 +227,14 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
         );
     }
     let sent_something = recorded.calls.iter().any(|entry| match entry.call {
-        Call::Http { .. } | Call::Request { .. } => true,
+        Call::Http { .. } | Call::Request { .. } | Call::Sql { .. } => true,
         Call::Put { .. } => matches!(entry.answer, Answer::Refused(_)),
         _ => false,
     });
     if is_changed && sent_something {
         notes.push(
-            "the replay returns the recorded HTTP and queue responses, even if this plugin version \
-             sends different headers or bodies"
+            "the replay returns the recorded HTTP, SQL and queue responses, even if this plugin \
+             version sends different headers, parameters or bodies"
                 .to_owned(),
         );
     }

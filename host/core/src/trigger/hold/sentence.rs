@@ -184,6 +184,12 @@ impl HoldReason {
                 "target \"{target}\" seems to be down, so its circuit is open until a probe \
                  succeeds; to probe now, run \"oncue target probe {target}\""
             ),
+            Self::DatabaseBusy(name) => write!(
+                f,
+                "all connections of database \"{name}\" are in use, so its queues take turns; \
+                 raise its pool-size"
+            ),
+            Self::DatabaseUnavailable(text) => f.write_str(text),
             Self::StartFailed(why) => write!(f, "the last start failed: {why}"),
             _ => f.write_str("enough tasks are already starting for the waiting messages"),
         }
@@ -214,6 +220,8 @@ impl fmt::Display for HoldReason {
             | Self::TargetBusy(_)
             | Self::RateLimited(_)
             | Self::CircuitOpen(_)
+            | Self::DatabaseBusy(_)
+            | Self::DatabaseUnavailable(_)
             | Self::StartFailed(_) => self.fmt_start(f),
             Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),

@@ -65,6 +65,8 @@ pub(crate) fn samples() -> Vec<HoldReason> {
         HoldReason::TargetBusy(target()),
         HoldReason::RateLimited(target()),
         HoldReason::CircuitOpen(target()),
+        HoldReason::DatabaseBusy("ledger".parse().expect("a name")),
+        HoldReason::DatabaseUnavailable("database ledger is down".to_owned()),
         HoldReason::HomeElsewhere("berlin".parse().expect("a name")),
         HoldReason::Moving,
         HoldReason::UsesMovingQueue,

@@ -8,6 +8,7 @@ use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::message::{Attempts, DeadLetter, Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::rollout::Side;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::message::TriggerMessage;
 use serde::{Deserialize, Serialize};
@@ -149,6 +150,7 @@ pub enum Value {
     Page(Vec<(Header, Attempts)>, Option<String>),
     State(Option<Bytes>),
     Keys(Vec<String>, Option<String>),
+    Sql(Box<SqlResult>),
 }
 
 /// A frame from a worker to the host.
@@ -188,7 +190,7 @@ pub enum Step {
 /// The bucket and key of an entry in a handler's key-value state.
 pub type StateKey = (String, String);
 
-/// A queue or state operation that a handler on a worker requests from the host.
+/// A queue, state or database operation that a handler on a worker requests from the host.
 #[derive(Serialize, Deserialize)]
 pub enum Operation {
     /// Tells the host that the worker is about to call the handler. It is sent for a message that
@@ -206,6 +208,7 @@ pub enum Operation {
     Keys(String, Option<String>),
     Commit,
     Backout,
+    Sql(SqlRequest),
 }
 
 impl Operation {
@@ -251,6 +254,7 @@ impl Operation {
             Self::Browse(_, cursor, _) | Self::Keys(_, cursor) => length(cursor),
             Self::Read((_, key)) => key.len(),
             Self::Write((_, key), value) => key.len() + value.as_ref().map_or(0, Bytes::len),
+            Self::Sql(request) => request.bytes(),
             Self::Begin | Self::Depth(_) | Self::Commit | Self::Backout => 0,
         };
         bytes as u64

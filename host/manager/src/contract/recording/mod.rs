@@ -11,6 +11,7 @@ use oncue_core::definition::ProcessAttributes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::message::TriggerMessage;
 use serde::{Deserialize, Serialize};
@@ -166,6 +167,20 @@ pub enum Call {
     },
     Commit,
     Backout,
+    /// An operation on a database. `database` is the name as the handler gave it.
+    Sql {
+        database: Option<String>,
+        statement: String,
+    },
+}
+
+impl From<&SqlRequest> for Call {
+    fn from(request: &SqlRequest) -> Self {
+        Self::Sql {
+            database: request.database.clone(),
+            statement: request.action.text().to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Call {
@@ -188,6 +203,7 @@ impl fmt::Display for Call {
             Self::Http { method, url } => write!(f, "{method} {url}"),
             Self::Commit => f.write_str("commit"),
             Self::Backout => f.write_str("backout"),
+            Self::Sql { statement, .. } => write!(f, "SQL statement \"{statement:.200}\""),
         }
     }
 }
@@ -219,6 +235,7 @@ pub enum Answer {
         after: Millis,
         error: String,
     },
+    Sql(Box<SqlResult>),
 }
 
 /// The part of an HTTP response that the handler had received.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::escape::{decode, encode_url_part};
 use oncue_core::message::{Body, Message};
+use oncue_core::sql::{Scalar, SqlResult};
 use serde_json::Value;
 
 use super::{MIN_HIDDEN, Secrets};
@@ -120,7 +121,10 @@ impl Secrets {
                 select: Some(text), ..
             }
             | Call::StateKeys { after: Some(text) }
-            | Call::State { key: text } => {
+            | Call::State { key: text }
+            | Call::Sql {
+                statement: text, ..
+            } => {
                 self.mask_text(text);
             }
             Call::Http { url, .. } => self.mask_url(url),
@@ -146,7 +150,27 @@ impl Secrets {
                 }
             }
             Answer::Response(response) => self.mask_response(response),
+            Answer::Sql(result) => self.mask_sql(result),
             _ => {}
+        }
+    }
+
+    fn mask_sql(&self, result: &mut SqlResult) {
+        let rows = match result {
+            Ok(rows) => rows.rows.iter_mut().flatten(),
+            Err(error) => {
+                for text in error.texts_mut() {
+                    self.mask_text(text);
+                }
+                return;
+            }
+        };
+        for scalar in rows.flat_map(|value| value.scalars_mut()) {
+            if let Scalar::Bytes(bytes) = scalar {
+                self.mask_bytes(bytes, true);
+            } else if let Some(text) = scalar.text_mut() {
+                self.mask_text(text);
+            }
         }
     }
 

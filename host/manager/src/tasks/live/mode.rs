@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::{Millis, Skew};
 use oncue_store::Page;
 
@@ -22,6 +23,7 @@ use crate::queues::event::{Event, TaskEnd};
 use crate::tasks::handler::Handler;
 use crate::tasks::mode::{Mode, get_call};
 use crate::tasks::progress::{backed_out, bare_report};
+use crate::tasks::recorder::{MAX_BYTES, sql_bytes};
 use crate::tasks::state::{KEY_PAGE, KeyPage};
 use crate::tasks::task::Task;
 
@@ -83,6 +85,15 @@ impl Mode for LiveSession {
         };
         let answer = |reply: &Arc<Delivered>| Answer::Message(RecordedMessage(Arc::clone(reply)));
         recorded(self, call, self.request_live(request, wait), answer).await
+    }
+
+    async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
+        let call = Call::from(&request);
+        let answer = |result: &SqlResult| match sql_bytes(result) <= MAX_BYTES {
+            true => Answer::Sql(Box::new(result.clone())),
+            false => Answer::LeftOut,
+        };
+        recorded(self, call, self.sql_live(request), answer).await
     }
 
     async fn commit(&self) -> Result<(), PortError> {

@@ -120,7 +120,7 @@ impl ChainState {
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
-        && spec.attributes.grants.http.is_empty()
+        && !spec.attributes.grants.reaches_outside()
         && !spec.queue_attributes.target.is_set()
         && shared.store.pipelines()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::Millis;
 use oncue_store::{Browsed, MessageState, Page};
 
@@ -97,6 +98,17 @@ impl Mode for ProxySession {
     ) -> Result<Arc<Delivered>, PortError> {
         match self.ask(Operation::Request(request, wait)).await? {
             Value::Message(parcel) => Ok(unpack(*parcel)),
+            _ => mismatch(),
+        }
+    }
+
+    async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
+        // An older host, which grants no database, would not understand the operation.
+        if let Err(error) = self.task.may_query(request.database.as_deref()) {
+            return Ok(Err(error));
+        }
+        match self.ask(Operation::Sql(request)).await? {
+            Value::Sql(result) => Ok(*result),
             _ => mismatch(),
         }
     }

@@ -180,6 +180,10 @@ impl RemoteTask<'_> {
                 let (keys, next) = session.state_keys(&bucket, cursor.as_deref())?;
                 Ok(Value::Keys(keys, next))
             }
+            Operation::Sql(request) => {
+                let result = self.while_awaited(session.sql(request)).await?;
+                Ok(Value::Sql(Box::new(result)))
+            }
             Operation::Commit => session.commit().await.map(done),
             Operation::Backout => {
                 session.backout().await;

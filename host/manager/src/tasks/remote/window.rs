@@ -306,7 +306,7 @@ impl RemoteTask<'_> {
         let left = prefetch.ids.take();
         prefetch.recent_puts = 0;
         let mut has_outside_effects =
-            !spec.attributes.grants.http.is_empty() || spec.queue_attributes.target.is_set();
+            spec.attributes.grants.reaches_outside() || spec.queue_attributes.target.is_set();
         if canary("network-call-guessed") {
             has_outside_effects = false;
         }

@@ -13,6 +13,7 @@ use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
+use oncue_core::sql::{SqlError, SqlRequest, SqlResult};
 use oncue_core::time::Millis;
 use oncue_store::{Browsed, MessageState, Page};
 use parking_lot::Mutex;
@@ -49,9 +50,14 @@ impl ReplaySession {
     /// Returns the next recorded result for a call equal to `call`.
     pub(crate) fn recorded_answer(&self, call: &Call) -> Option<Answer> {
         let mut call = call.clone();
-        if let Call::Http { url, .. } = &mut call {
-            // The recording has placeholders for secrets, so the URL is masked in the same way.
-            Secrets::with_placeholders(self.task.notes.secrets()).mask_url(url);
+        // The recording has placeholders for secrets, so the call is masked in the same way.
+        let secrets = || Secrets::with_placeholders(self.task.notes.secrets());
+        match &mut call {
+            Call::Http { url, .. } => secrets().mask_url(url),
+            Call::Sql { statement, .. } => {
+                secrets().mask_text(statement);
+            }
+            _ => {}
         }
         self.player.lock().take(&call)
     }
@@ -182,6 +188,20 @@ impl Mode for ReplaySession {
         let (access, call) = (self.task.may_put(&queue).map(drop), Call::Request { queue });
         match self.replayed(&call, access).await? {
             Some(Answer::Message(reply)) => Ok(reply.0),
+            _ => Err(self.unanswered(&call)),
+        }
+    }
+
+    async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
+        let call = Call::from(&request);
+        let answer = self.replayed(&call, Ok(())).await?;
+        if let Err(error) = self.task.may_query(request.database.as_deref()) {
+            return Ok(Err(error));
+        }
+        match answer {
+            Some(Answer::Sql(result)) if !matches!(*result, Err(SqlError::NotGranted(_))) => {
+                Ok(*result)
+            }
             _ => Err(self.unanswered(&call)),
         }
     }

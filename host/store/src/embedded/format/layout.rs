@@ -19,7 +19,7 @@ pub(crate) type Key = Vec<u8>;
 
 /// The number of low bits in a sequence number that count messages. The higher bits count how often
 /// the store was opened, so each run has its own range.
-pub(crate) const SEQUENCE_BITS: u32 = 40;
+pub const SEQUENCE_BITS: u32 = 40;
 
 /// An upper bound for range scans. It sorts after all keys, because no key starts with 0xff.
 pub(crate) const PAST_ALL_KEYS: &[u8] = &[0xff];

@@ -1,0 +1,166 @@
+//! The seam between the manager and the databases that handlers use.
+//!
+//! An implementation owns connections, statements and the inbox table. It decides nothing about
+//! messages: the commit protocol is in `tasks::sql`, and `host/docs/design/databases.md` explains
+//! it. Each method is meant to cost one round trip.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::message::MessageId;
+use oncue_core::names::{DatabaseName, ProcessName, QueueName};
+use oncue_core::sql::{Rows, SqlAction, SqlError};
+use oncue_core::time::{Millis, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The pending result of a call to a database.
+pub type DatabaseFuture<'a, T> =
+    Pin<Box<dyn Future<Output = Result<T, DatabaseError>> + Send + 'a>>;
+
+/// The reason why a call to a database failed. No text may contain a credential.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DatabaseError {
+    /// The handler's own SQL is at fault. From a commit, this means that the transaction was
+    /// certainly rolled back, for example by a deferred constraint.
+    #[error("{0}")]
+    Statement(SqlError),
+    /// The transaction met a deadlock or a serialization failure, and will certainly not commit.
+    #[error("{0}")]
+    Conflict(String),
+    /// There is no usable connection, or the connection was lost. From a commit, this means that
+    /// the outcome is unknown.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The primary key of an inbox row.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct InboxKey {
+    pub queue: QueueName,
+    pub message: MessageId,
+    /// The put time as it is stored. Copies of a data directory issue the same ids, and this tells
+    /// their messages apart.
+    pub put_time: Timestamp,
+}
+
+/// The parameters of a new transaction.
+#[derive(Clone, Debug)]
+pub struct Begin {
+    pub database: DatabaseName,
+    pub process: ProcessName,
+    /// The inbox rows to [claim](Transaction::claim), which may be empty. `None` begins a plain
+    /// transaction, which needs no inbox table.
+    pub claims: Option<Vec<InboxKey>>,
+    /// How long the transaction may be idle before the server ends it, in milliseconds. This frees
+    /// the locks of a host that has vanished.
+    pub idle_limit: Millis,
+}
+
+/// A transaction that has just begun.
+pub struct Begun {
+    pub transaction: Box<dyn Transaction>,
+    /// The random identity that the inbox table got when it was created. It is empty for a plain
+    /// transaction.
+    pub inbox: String,
+    /// The claimed keys that an earlier transaction has already completed.
+    pub completed: Vec<InboxKey>,
+}
+
+/// The inbox rows that a commit completes.
+#[derive(Clone, Debug, Default)]
+pub struct Completion {
+    /// Keys that the transaction has claimed, each with the opaque value to store in its row.
+    pub rows: Vec<(InboxKey, Bytes)>,
+    /// How long the rows must be kept after the commit, in milliseconds.
+    pub keep_for: Millis,
+}
+
+/// The result of [`Databases::look_up`].
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// The identity of the inbox table, as in [`Begun::inbox`].
+    pub inbox: String,
+    /// The value of each key, in order, or `None` if no transaction has completed the key. To bound
+    /// its size, the list may end early, but it covers at least one key.
+    pub values: Vec<Option<Bytes>>,
+}
+
+/// A change to the savepoint that surrounds one handler call. These savepoints do not nest, and the
+/// handler must be unable to name them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallSavepoint {
+    /// A call begins.
+    Set,
+    /// The call succeeded. Nested transactions that it left open are kept.
+    Release,
+    /// The call failed. Its changes are discarded, and so is its savepoint.
+    RollBack,
+}
+
+/// The number of connections of one database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PoolStatus {
+    pub open: u32,
+    pub in_use: u32,
+    /// The number of callers that wait for a connection.
+    pub waiting: u32,
+}
+
+/// The connection pools of all defined databases.
+///
+/// The manager runs at most `pool-size` tasks per database, each with one transaction at a time. It
+/// also makes one call to `look_up`, `check` or `prune` at a time, which must not wait for those
+/// transactions' connections. The futures of these three methods are polled by the scheduler, so
+/// they must work without an async runtime, and must end within a bounded time.
+pub trait Databases: Send + Sync + 'static {
+    /// Sets a database's definition, or removes it for `None`. Open transactions are not affected.
+    /// This must not block.
+    fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>);
+
+    /// Begins a transaction and claims its inbox rows.
+    fn begin(&self, begin: Begin) -> DatabaseFuture<'static, Begun>;
+
+    /// Reads inbox rows, after waiting for every open transaction that has claimed one of the keys.
+    /// A plain read would miss a commit that is still in progress.
+    fn look_up(&self, name: &DatabaseName, keys: Vec<InboxKey>) -> DatabaseFuture<'static, Lookup>;
+
+    /// Checks that the database accepts transactions, and returns the server's version. With
+    /// `inbox`, also checks that the inbox table exists or can be created.
+    fn check(&self, name: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String>;
+
+    /// Deletes a bounded number of inbox rows whose retention has ended. Returns whether more may
+    /// remain.
+    fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool>;
+
+    /// Returns the current numbers of a database's connections.
+    fn pool(&self, name: &DatabaseName) -> PoolStatus;
+}
+
+/// An open transaction. Dropping it, on any thread, rolls it back. If one of its futures is
+/// dropped, later calls may fail with [`DatabaseError::Unavailable`].
+pub trait Transaction: Send {
+    /// Locks inbox rows until the transaction ends, creating them without a value if necessary.
+    /// Waits for other transactions that have claimed them. Returns the keys that already have a
+    /// value.
+    ///
+    /// Claiming a key twice is harmless. A row that is committed without a value counts as absent.
+    fn claim(&mut self, keys: Vec<InboxKey>) -> DatabaseFuture<'_, Vec<InboxKey>>;
+
+    /// Performs an operation of the handler.
+    fn run(&mut self, action: SqlAction) -> DatabaseFuture<'_, Rows>;
+
+    /// Changes the savepoint of the current handler call. The change may be sent with the next
+    /// request.
+    fn savepoint(&mut self, change: CallSavepoint);
+
+    /// Returns whether a failed statement has aborted the transaction, and no rollback to a
+    /// savepoint has followed.
+    fn is_aborted(&self) -> bool;
+
+    /// Stores the values in the claimed rows, and commits durably. It fails without committing if
+    /// the transaction is aborted, or if a row is missing or already has a value.
+    fn commit(self: Box<Self>, completion: Completion) -> DatabaseFuture<'static, ()>;
+}
