@@ -1,5 +1,6 @@
-//! Converts a message to the request `POST http://oncue/QUEUE`. The headers are the same as in the
-//! `/v1` API, and the body is read from the store on demand.
+//! Converts a message to the request `POST http://oncue/QUEUE`, or to a `POST` to the process's
+//! `path`. The headers are the same as in the `/v1` API, and the body is read from the store on
+//! demand.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,10 +46,14 @@ pub(super) fn new(
         at: 0,
         unread: unread.clone(),
     };
-    // Queue names contain only characters that are valid in a path.
+    // Queue names and `path` contain only characters that are valid in a URL.
+    let uri = match session.spec().attributes.path.as_str() {
+        "" => format!("http://oncue/{}", message.queue),
+        path => format!("http://oncue{path}"),
+    };
     let mut request = Request::builder()
         .method(Method::POST)
-        .uri(format!("http://oncue/{}", message.queue))
+        .uri(uri)
         .body(body)?;
     *request.headers_mut() = headers(message);
     Ok((request, unread))
