@@ -64,6 +64,8 @@ pub(crate) const FILES: &[(&str, &str)] = files![
         "deps/oncue-sql/sql.wit",
         "deps/random/random.wit",
         "deps/sockets/sockets.wit",
+        "deps/tls/types.wit",
+        "deps/tls/world.wit",
     ],
 ];
 

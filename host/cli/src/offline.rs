@@ -41,6 +41,7 @@ const SHOWN: &[&str] = &[
     "grants.get",
     "grants.browse",
     "grants.http",
+    "grants.sockets",
     "grants.environment",
 ];
 

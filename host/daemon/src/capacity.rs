@@ -28,6 +28,7 @@ type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
 pub(super) struct TaskRuntime {
     pub(super) sandbox: Sandbox,
     pub(super) capacity: Resources,
+    pub(super) network: oncue_runtime::Network,
     /// The plugins shared between hosts. `None` unless the store is shared.
     pub(super) plugins: Option<Arc<SharedPlugins>>,
 }
@@ -45,6 +46,7 @@ impl TaskRuntime {
     /// measured execution speed are stored in `folder`.
     fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
         oncue_runtime::crashes::record_in(folder);
+        let network = crate::network::of(config)?;
         let sandbox = make_sandbox(config, new)?;
         let capacity = capacity(config, folder, &sandbox);
         tracing::info!(
@@ -56,6 +58,7 @@ impl TaskRuntime {
         Ok(Self {
             sandbox,
             capacity,
+            network,
             plugins: None,
         })
     }

@@ -9,6 +9,10 @@ use crate::config::Config;
 /// store, plugins and the listener's own use.
 const OTHER_FILES: u64 = 768;
 
+/// The file descriptors for handlers' granted sockets and idle HTTP connections. Few hosts use them
+/// all, so they are requested from the system but never taken from client connections.
+const HANDLER_FILES: u64 = 384;
+
 /// Returns the server's connection limits, lowering `max-connections` if the open file limit is too
 /// small for it.
 pub(super) fn options(config: &Config) -> ServerOptions {
@@ -22,7 +26,7 @@ pub(super) fn options(config: &Config) -> ServerOptions {
         1
     };
     let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
-    let files = raise_open_files(needed.saturating_add(closing));
+    let files = raise_open_files(needed.saturating_add(closing + HANDLER_FILES));
     let allowed = (files_for_connections(files) / files_each).max(1);
     if allowed < bound {
         bound = allowed;

@@ -115,6 +115,7 @@ pub(super) fn start_on(
     let components = Components::default();
     let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
         .context("cannot start the threads that run tasks")?
+        .with_network(runtime.network.clone())
         .with_secrets(Secrets::new(
             config.optional("secrets-dir").map(PathBuf::from),
         ));

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`serve`], [`worker`] | the entry points of `oncue serve` and `oncue worker` |
 //! | `shared` | a host of a shared store, and its failover loop |
-//! | [`host`], [`listener`], [`capacity`] | the parts of a host, built from the settings |
+//! | [`host`], [`listener`], [`capacity`], [`network`] | a host's parts, built from the settings |
 //! | [`config`] | settings and their origins; the token and certificates that they name |
 //! | [`home`], [`host_lock`] | the data directory |
 //! | [`doctor`] | checks of the machine and the directories |
@@ -26,6 +26,7 @@ pub mod host_lock;
 pub mod listener;
 pub mod log;
 mod machine;
+pub mod network;
 mod notify;
 mod otlp;
 mod panic_hook;

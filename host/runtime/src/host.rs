@@ -13,6 +13,7 @@ use parking_lot::RwLock;
 
 use crate::engine::{Loaded, Sandbox};
 use crate::error::PluginError;
+use crate::network::Network;
 use crate::pool::worker_count;
 use crate::secrets::{Secrets, TaskSecrets};
 use crate::task;
@@ -61,6 +62,7 @@ pub struct WasmTaskHost {
     components: Components,
     workers: Workers,
     secrets: Secrets,
+    network: Arc<Network>,
 }
 
 impl std::fmt::Debug for WasmTaskHost {
@@ -89,6 +91,7 @@ impl WasmTaskHost {
             components,
             workers,
             secrets: Secrets::new(None),
+            network: Arc::default(),
         })
     }
 
@@ -96,6 +99,13 @@ impl WasmTaskHost {
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = secrets;
+        self
+    }
+
+    /// Sets how handlers connect to the servers that they are granted.
+    #[must_use]
+    pub fn with_network(mut self, network: Network) -> Self {
+        self.network = Arc::new(network);
         self
     }
 
@@ -144,11 +154,14 @@ impl TaskHost for WasmTaskHost {
                 .map_err(|error| StartError(error.to_string()))?,
         };
         let given = Arc::new(given);
+        let grants = &session.spec().attributes.grants;
+        let is_offline = grants.http.is_empty() && grants.sockets.is_empty();
+        let network = (!is_offline).then(|| Arc::clone(&self.network));
         let next = session.next_version();
         let next = next.and_then(|next| self.components.get(&next.digest));
         let (sandbox, id) = (self.sandbox.clone(), session.spec().id);
         self.workers.spawn(id, |meter| {
-            task::run(sandbox, loaded, next, session, given, meter)
+            task::run(sandbox, loaded, next, session, given, network, meter)
         });
         Ok(())
     }

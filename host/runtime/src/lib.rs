@@ -15,6 +15,7 @@ pub mod error;
 pub mod host;
 pub mod measure;
 mod merge;
+pub mod network;
 pub mod plugin;
 pub mod pool;
 pub mod secrets;
@@ -40,6 +41,7 @@ pub const WASMTIME_VERSION: &str = "48.0.12";
 pub use engine::{InstantiationCost, Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits};
 pub use error::PluginError;
 pub use host::{Components, WasmTaskHost};
+pub use network::{Network, NetworkError, NetworkSettings};
 pub use secrets::{SecretError, Secrets};
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpda
 use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
 use oncue_manager::{Clock as _, Handle, ManagerConfig, ManualClock, QueueManager};
 use oncue_runtime::plugin::SinglePlugin;
-use oncue_runtime::{Components, Sandbox, WasmTaskHost};
+use oncue_runtime::{Components, Network, Sandbox, WasmTaskHost};
 use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
 use oncue_terminal::exit::{Exit, Failure};
@@ -58,12 +58,17 @@ pub(super) struct Bench {
 
 impl Bench {
     /// Creates a test bench that runs `plugin` in `sandbox`.
-    pub(super) fn new(plugin: SinglePlugin, sandbox: Sandbox) -> Result<Self, Failure> {
+    pub(super) fn new(
+        plugin: SinglePlugin,
+        sandbox: Sandbox,
+        network: Network,
+    ) -> Result<Self, Failure> {
         let components = Components::default();
         components.insert(plugin.version.digest.clone(), Arc::clone(&plugin.loaded));
         let workers = std::num::NonZeroUsize::new(WORKERS);
         let tasks = WasmTaskHost::new(sandbox, components, workers)
-            .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+            .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?
+            .with_network(network);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use oncue_core::definition::Raw;
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_runtime::Sandbox;
 use oncue_runtime::plugin::{EmptyCall, SinglePlugin};
+use oncue_runtime::{Network, Sandbox};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
 use oncue_terminal::render::Screen;
@@ -32,9 +32,9 @@ const STDIN: &str = "-";
 /// # Errors
 /// Fails if the plugin is refused or the handler fails. In the second case the error has no
 /// message, because the printed results explain the failure.
-pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
+pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Failure> {
     let input = input(args)?;
-    let bench = plugin::load(screen, &args.plugin, args.manifest.as_deref())?;
+    let bench = plugin::load(screen, &args.plugin, args.manifest.as_deref(), network)?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Usage, "the input for the run is invalid:").with_faults(faults)
@@ -74,7 +74,7 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
         messages: vec![CaseMessage::default()],
         ..Input::default()
     };
-    let bench = Bench::new(plugin, sandbox)?;
+    let bench = Bench::new(plugin, sandbox, Network::default().without_sockets())?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_core::admission::Demand;
 use oncue_runtime::plugin::{Capacity, CompileCommand, Compiler, SingleFault, SingleRequest};
-use oncue_runtime::{Sandbox, SandboxConfig};
+use oncue_runtime::{Network, Sandbox, SandboxConfig};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::format_duration;
@@ -31,6 +31,7 @@ pub(super) fn load(
     screen: &Screen,
     plugin: &Path,
     manifest: Option<&Path>,
+    network: Network,
 ) -> Result<Bench, Failure> {
     let sandbox = Sandbox::new(SandboxConfig {
         slots: Some(SLOTS),
@@ -71,7 +72,7 @@ pub(super) fn load(
     for warning in &loaded.warnings {
         screen.say(&format!("warning: {warning}"));
     }
-    Bench::new(loaded, sandbox)
+    Bench::new(loaded, sandbox, network)
 }
 
 /// Returns the user's cache folder for compiled components, or `None` if the user has no home

@@ -53,6 +53,14 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
             return "add the request's origin (scheme, host and port) to grants.http in the manifest"
                 .to_owned();
         }
+        "connect" | "resolve" | "start" => {
+            return "add the server's host and port to grants.sockets in the manifest".to_owned();
+        }
+        "open" if target.ends_with("in a test") => {
+            return "oncue test never opens a socket, even a granted one; try the handler against \
+                    a server with oncue run"
+                .to_owned();
+        }
         _ => return "see [process.grants] in the manifest".to_owned(),
     };
     let add = format!("add \"{target}\" to grants.{verb} in the manifest");

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
+use oncue_runtime::Network;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::number_of;
@@ -68,10 +69,11 @@ impl Subject {
 ///
 /// # Errors
 /// Fails if the plugin is refused, a case is invalid, or a case does not pass.
-pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
+pub fn test(screen: &Screen, args: &TestArgs, network: Network) -> Result<(), Failure> {
     let subject = Subject::find(screen, args)?;
     let cases = case::find(&subject.cases)?;
-    let bench = plugin::load(screen, &subject.plugin, subject.manifest.as_deref())?;
+    let (manifest, network) = (subject.manifest.as_deref(), network.without_sockets());
+    let bench = plugin::load(screen, &subject.plugin, manifest, network)?;
     check(&cases, &bench)?;
     let mut reports = Vec::new();
     for case in &cases {

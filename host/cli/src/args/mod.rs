@@ -19,6 +19,7 @@ mod groups;
 pub(crate) mod home;
 pub(crate) mod messages;
 pub(crate) mod mqsc;
+mod network;
 pub(crate) mod operations;
 pub(crate) mod serve;
 pub(crate) mod shell;

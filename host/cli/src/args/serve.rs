@@ -5,6 +5,8 @@ use oncue_daemon::config::{Flags, SETTINGS};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::network::NetworkArgs;
+
 pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue serve
@@ -145,6 +147,9 @@ pub(crate) struct ServeArgs {
     /// Directory of secrets that can be granted to plugins, one file per secret [default: none]
     #[arg(long, value_name = "DIR")]
     secrets_dir: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    network: NetworkArgs,
     /// Whether requests need a token: auto (if any tokens exist), required or off [default: auto]
     #[arg(long, value_name = "WORD")]
     auth: Option<String>,

@@ -7,6 +7,8 @@ use oncue_core::names::{Label, WorkerName};
 use oncue_daemon::config::Flags;
 use oncue_daemon::worker::WorkerOptions;
 
+use super::network::NetworkArgs;
+
 pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue token create farm --role application --work 'images.*' > farm.token    on the host
@@ -59,6 +61,8 @@ pub(crate) struct WorkerArgs {
     /// keys are loaded [default: none]
     #[arg(long, value_name = "KEYS")]
     plugin_keys: Option<String>,
+    #[command(flatten)]
+    network: NetworkArgs,
     /// Allow plain HTTP with other machines
     #[arg(long)]
     insecure_http: bool,
@@ -102,6 +106,7 @@ impl WorkerArgs {
         ];
         all.into_iter()
             .filter_map(|(name, text)| Some((name, text?)))
+            .chain(self.network.flags())
             .collect()
     }
 }

@@ -39,7 +39,10 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
 
 /// Returns a setting's value with any credentials masked.
 fn shown(resolved: &Resolved) -> String {
-    let is_url = matches!(resolved.setting.name, "url" | "otlp-endpoint");
+    let is_url = matches!(
+        resolved.setting.name,
+        "url" | "otlp-endpoint" | "handler-proxy"
+    );
     let scheme = resolved.text.split_once("://").map(|(scheme, _)| scheme);
     let is_list = !resolved.text.is_empty() && scheme.is_none_or(|it| it.contains('='));
     if resolved.setting.name == "store" && is_list {

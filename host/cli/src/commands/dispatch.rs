@@ -2,6 +2,7 @@
 
 use oncue_authors::handler_tests;
 use oncue_daemon::config::Config;
+use oncue_daemon::network::for_project;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 
@@ -49,8 +50,12 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Mqsc(args) => mqsc::run(context, args),
         Command::Plugin(command) => plugin::run(context, command),
         Command::New(args) => oncue_authors::commands::new::run(&context.screen, args),
-        Command::Run(args) => handler_tests::run(&context.screen, args),
-        Command::Test(args) => handler_tests::test(&context.screen, args),
+        Command::Run(args) => {
+            handler_tests::run(&context.screen, args, for_project(&context.config)?)
+        }
+        Command::Test(args) => {
+            handler_tests::test(&context.screen, args, for_project(&context.config)?)
+        }
         Command::Trigger(args) => trigger::run(context, args),
         Command::Pause(args) => trigger::pause(context, args, "pause"),
         Command::Resume(args) => trigger::pause(context, args, "resume"),

@@ -245,6 +245,30 @@ pub const SETTINGS: &[Setting] = &[
         "A directory of secrets for plugins and channels, one per file.",
     ),
     setting(
+        "handler-ca-file",
+        "",
+        SettingKind::OptionalText,
+        "CA certificates that handlers trust, in addition to the public ones and the system's.",
+    ),
+    setting(
+        "handler-client-certs",
+        "",
+        SettingKind::OptionalText,
+        "A TOML file that assigns TLS client certificates to processes and servers.",
+    ),
+    setting(
+        "handler-proxy",
+        "",
+        SettingKind::OptionalText,
+        "The URL of a proxy for handlers' HTTP requests, or env to use HTTPS_PROXY and HTTP_PROXY.",
+    ),
+    setting(
+        "handler-no-proxy",
+        "",
+        SettingKind::OptionalText,
+        "Comma-separated hosts, domains and networks that handlers reach without the proxy.",
+    ),
+    setting(
         "auth",
         "auto",
         SettingKind::Word(&["auto", "required", "off"]),

@@ -126,7 +126,10 @@ impl Parts {
         };
         make_data(&cache).map_err(unusable)?;
         let TaskRuntime {
-            sandbox, capacity, ..
+            sandbox,
+            capacity,
+            network,
+            ..
         } = TaskRuntime::for_worker(config, &cache)?;
         let components = Components::default();
         let tasks = WasmTaskHost::new(
@@ -134,7 +137,8 @@ impl Parts {
             components.clone(),
             capacity::workers(config),
         )
-        .context("the threads for tasks cannot be started")?;
+        .context("the threads for tasks cannot be started")?
+        .with_network(network);
         let compiler =
             CompileCommand::this_binary().context("locate this executable to run the compiler")?;
         let plugins =

@@ -121,8 +121,16 @@ impl Notes {
         }
         if detail.is_some_and(misses_sockets) || (!log.is_empty() && misses_sockets(log)) {
             notes.push(
-                "the sandbox has no sockets, whether or not the server is up; use HTTP to an \
-                 origin in grants.http"
+                "the sandbox has no sockets for Go's net package, whether or not the server is \
+                 up; use HTTP to an origin in grants.http"
+                    .to_owned(),
+            );
+        }
+        if detail.is_some_and(distrusts) || (!log.is_empty() && distrusts(log)) {
+            notes.push(
+                "a TLS certificate was rejected; it must be unexpired and valid for the host's \
+                 name. Add a private CA to the setting handler-ca-file, and a client certificate \
+                 to handler-client-certs"
                     .to_owned(),
             );
         }
@@ -144,4 +152,14 @@ impl Notes {
 fn misses_sockets(text: &str) -> bool {
     const ERRORS: [&str; 2] = [": Connection refused", ": Connection reset by peer"];
     text.contains("dial ") && ERRORS.iter().any(|error| text.contains(error))
+}
+
+/// Returns whether the text has an error of `wasi:http` or `wasi:tls` about a certificate.
+fn distrusts(text: &str) -> bool {
+    const ERRORS: [&str; 3] = [
+        "TLS-certificate-error",
+        "TlsCertificateError",
+        "invalid peer certificate",
+    ];
+    ERRORS.iter().any(|error| text.contains(error))
 }

@@ -2,10 +2,10 @@
 //!
 //! Any component may import the interface. A request to an origin that is not granted fails with
 //! `HTTP-request-denied` and is recorded, without a connection or a DNS lookup. Redirects are not
-//! followed, proxies are not used, and no state is kept between requests. Requests are not part of
-//! the unit of work, so backing out a message does not undo them.
+//! followed here: the guest follows them, so each hop is checked. Requests are not part of the unit
+//! of work, so backing out a message does not undo them.
 //!
-//! A connection closes with the instance that opened it, at the latest at the message's deadline.
+//! An unfinished request ends with its instance. [`crate::network`] has TLS, proxies and the pool.
 //! Incoming requests are in `style::wasi_http`.
 
 use std::future::{Future, ready};
@@ -19,26 +19,28 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{Method, Request, Response};
-use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use oncue_manager::tasks::TaskSession;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio_rustls::rustls::{self, AlertDescription};
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi_http::p2::add_only_http_to_linker_async;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{
     Error, RequestOptions, Result, WasiBody, WasiHttpCtx, WasiHttpCtxView, WasiHttpHooks,
-    WasiHttpView, default_send_request,
+    WasiHttpView,
 };
 
+use self::send::Client;
 use super::Guest;
+use crate::network::Network;
 use crate::sink::cut;
 
 mod errors;
 mod record;
 mod replay;
+mod send;
 
 /// The timeout for each stage of connecting: obtaining a permit, DNS and TCP, and TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
@@ -80,9 +82,22 @@ impl Http {
         context.set_field_size_limit(MAX_OWN_HEADERS);
         let filter = RequestFilter {
             session: session.cloned(),
+            network: None,
             permits: None,
         };
         Self { context, filter }
+    }
+
+    /// Returns the host's network, if the process is granted HTTP or sockets.
+    pub(super) fn network(&self) -> Option<&Network> {
+        self.filter.network.as_deref()
+    }
+}
+
+impl Guest {
+    /// Lets the instance use its grants for HTTP and sockets.
+    pub(crate) fn attach(&mut self, network: &Arc<Network>) {
+        self.http.filter.network = Some(Arc::clone(network));
     }
 }
 
@@ -138,6 +153,8 @@ fn code(error: &wasmtime::Error, filter: &mut RequestFilter) -> Option<ErrorCode
 struct RequestFilter {
     /// The task's session. It is `None` during a smoke test, when all requests are denied.
     session: Option<Arc<TaskSession>>,
+    /// The host's network, if the process is granted HTTP or sockets.
+    network: Option<Arc<Network>>,
     /// The permits for this instance's connections, created by the first request.
     permits: Option<Arc<Semaphore>>,
 }
@@ -190,9 +207,14 @@ impl RequestFilter {
             .map_err(|_invalid| Error::HttpRequestUriInvalid)
     }
 
-    fn permits(&mut self) -> Arc<Semaphore> {
+    /// Returns the client for a request that has been admitted.
+    fn client(&mut self) -> Option<Client> {
         let make = || Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        Arc::clone(self.permits.get_or_insert_with(make))
+        Some(Client {
+            network: self.network.as_deref()?.clone(),
+            process: self.session.as_ref()?.spec().process.clone(),
+            permits: Arc::clone(self.permits.get_or_insert_with(make)),
+        })
     }
 }
 
@@ -210,9 +232,12 @@ impl WasiHttpHooks for RequestFilter {
                 if let Some(session) = session.as_ref().filter(|session| session.is_replay()) {
                     return replay::answer(session, request, times(options));
                 }
+                let Some(client) = self.client() else {
+                    return Box::new(ready(Err(Error::HttpRequestDenied)));
+                };
                 let exchange =
                     session.and_then(|session| record::Exchange::begin(session, &request));
-                let sending = send(request, times(options), self.permits());
+                let sending = client.send(request, times(options));
                 Box::new(record::recorded(exchange, sending))
             }
             Err(error) => Box::new(ready(Err(error))),
@@ -223,6 +248,12 @@ impl WasiHttpHooks for RequestFilter {
         let ours = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
         if let Some(Error::HttpRequestBodySize(size)) = ours {
             return ErrorCode::HttpRequestBodySize(*size);
+        }
+        // With TLS 1.3, a server rejects a client certificate only after the handshake.
+        let cause = std::error::Error::source(error);
+        let io = cause.and_then(|cause| cause.downcast_ref::<std::io::Error>());
+        if let Some(io) = io.filter(|io| tls_error(io).is_some()) {
+            return self.p2_error_from_tls(io);
         }
         if error.is_timeout() {
             ErrorCode::HttpResponseTimeout
@@ -249,13 +280,26 @@ impl WasiHttpHooks for RequestFilter {
     }
 
     fn p2_error_from_tls(&mut self, error: &std::io::Error) -> ErrorCode {
-        // The TLS library's error type is not accessible here, so its message is matched.
-        if error.to_string().contains("certificate") {
-            ErrorCode::TlsCertificateError
-        } else {
-            ErrorCode::TlsProtocolError
+        match tls_error(error) {
+            Some(
+                rustls::Error::InvalidCertificate(_)
+                | rustls::Error::NoCertificatesPresented
+                | rustls::Error::AlertReceived(
+                    AlertDescription::BadCertificate
+                    | AlertDescription::CertificateExpired
+                    | AlertDescription::CertificateRequired
+                    | AlertDescription::CertificateRevoked
+                    | AlertDescription::CertificateUnknown
+                    | AlertDescription::UnknownCA,
+                ),
+            ) => ErrorCode::TlsCertificateError,
+            _ => ErrorCode::TlsProtocolError,
         }
     }
+}
+
+fn tls_error(error: &std::io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
 }
 
 /// Returns the timeouts that the guest requested, capped at the host's maximums.
@@ -276,39 +320,6 @@ async fn acquire_permits(
 ) -> std::result::Result<[OwnedSemaphorePermit; 2], AcquireError> {
     // The instance's permit comes first, so that a waiting request holds no global permit.
     Ok([own.acquire_owned().await?, all.acquire_owned().await?])
-}
-
-async fn send(
-    request: Request<WasiBody>,
-    times: RequestOptions,
-    own: Arc<Semaphore>,
-) -> Result<(Response<WasiBody>, Driver)> {
-    let connect = times.connect_timeout.unwrap_or(CONNECT_TIME);
-    let first_byte = times.first_byte_timeout.unwrap_or(FIRST_BYTE_TIME);
-    let permits = match timeout(connect, acquire_permits(own, Arc::clone(&ALL_CONNECTIONS))).await {
-        Ok(Ok(permits)) => permits,
-        Ok(Err(_)) | Err(_) => return Err(Error::ConnectionLimitReached),
-    };
-    let request = request.map(|body| {
-        let over = || Error::HttpRequestBodySize(Some(MAX_BODY));
-        Bounded::new(body, MAX_BODY, over).boxed_unsync()
-    });
-    // The TLS handshake has no timeout of its own, so the whole exchange is limited too.
-    let whole = connect * 2 + first_byte;
-    let sent = timeout(whole, default_send_request(request, Some(times))).await;
-    let (response, driver) = sent.map_err(|_late| Error::ConnectionTimeout)??;
-    check_size(response.headers())?;
-    let response = response.map(|body| {
-        let over = || Error::HttpResponseBodySize(Some(MAX_BODY));
-        Bounded::new(body.boxed_unsync(), MAX_BODY, over).boxed_unsync()
-    });
-    let driver = async move {
-        // The response body reports any connection error.
-        let _ = driver.await;
-        drop(permits);
-        Ok(())
-    };
-    Ok((response, Box::new(driver)))
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {
@@ -380,7 +391,7 @@ impl Body for Bounded {
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::Full;
+    use http_body_util::{BodyExt, Full};
 
     use super::*;
 
@@ -463,10 +474,7 @@ mod tests {
 
     #[test]
     fn nothing_is_granted_to_a_component_that_is_tried_out() {
-        let filter = RequestFilter {
-            session: None,
-            permits: None,
-        };
+        let filter = RequestFilter::default();
         let refused = |uri: &str| {
             let request = Request::builder().uri(uri).body(()).expect("a request");
             filter.admit(&request).expect_err("refused")

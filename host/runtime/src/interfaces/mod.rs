@@ -34,6 +34,7 @@ pub(crate) mod linker;
 mod logging;
 mod queues;
 mod random;
+mod sockets;
 mod state_expiry;
 pub(crate) mod types;
 mod unit_of_work;
@@ -64,7 +65,7 @@ pub(crate) struct Guest {
     refills: bool,
     /// The guest's memory limit in bytes, which also limits any one value passed in or out.
     memory: u64,
-    sockets: wasi::Sockets,
+    sockets: Option<Box<sockets::Sockets>>,
     http: http::Http,
     /// The cursors of the guest's unfinished listings of state keys.
     cursors: cursors::Cursors,
@@ -119,7 +120,7 @@ impl Guest {
             in_flight: None,
             kept_bytes: 0,
             ticks: 0,
-            sockets: wasi::Sockets::default(),
+            sockets: None,
             cursors: cursors::Cursors::default(),
         }
     }

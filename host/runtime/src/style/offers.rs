@@ -45,6 +45,7 @@ const COMMON: &[Offer] = &[
     offer("wasi:io", &[], "0.2"),
     offer("wasi:random", &[], "0.2"),
     offer("wasi:sockets", &[], "0.2"),
+    offer("wasi:tls", &["types"], "0.2.0-draft"),
 ];
 
 /// Returns all importable interfaces: the common ones and those that the styles add.

@@ -20,6 +20,7 @@ use crate::classify::{GuestSnapshot, classify};
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
 use crate::interfaces::caller::{CallResult, Caller};
+use crate::network::Network;
 use crate::pool::PoolSlot;
 use crate::secrets::TaskSecrets;
 use crate::sink::Log;
@@ -40,6 +41,7 @@ pub(crate) async fn run(
     next: Option<Arc<Loaded>>,
     session: Arc<TaskSession>,
     given: Arc<TaskSecrets>,
+    network: Option<Arc<Network>>,
     meter: Arc<Meter>,
 ) {
     let hidden = given
@@ -47,6 +49,7 @@ pub(crate) async fn run(
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
     session.hide(hidden.collect());
     let mut run = Run::new(sandbox.clone(), Arc::clone(&session), given, &meter);
+    run.network = network;
     match loaded.bound(session.spec().component.style) {
         Some((def, Bound::EachMessage(_))) => {
             let mut handler = EachMessage::new(run, &sandbox, &loaded, def);
@@ -72,6 +75,8 @@ pub(crate) struct Run {
     limits: Limits,
     log: Log,
     deadline: Arc<Deadline>,
+    /// The host's network, if the process is granted HTTP or sockets.
+    network: Option<Arc<Network>>,
     fuel: u64,
     peak_memory: u64,
 }
@@ -93,6 +98,7 @@ impl Run {
             sandbox,
             session,
             limits,
+            network: None,
             fuel: 0,
             peak_memory: 0,
         }
@@ -107,7 +113,7 @@ impl Run {
     ) -> Result<Store<Guest>, CallEnd> {
         let refills = self.session.spec().component.style.works_the_queue();
         let session = Some(Arc::clone(&self.session));
-        let guest = Guest::new(
+        let mut guest = Guest::new(
             session,
             &self.limits,
             &self.log,
@@ -115,6 +121,9 @@ impl Run {
             refills,
             message,
         );
+        if let Some(network) = &self.network {
+            guest.attach(network);
+        }
         instance::new_store(slot.engine(), guest, &self.limits)
             .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be created: {error}")))
     }

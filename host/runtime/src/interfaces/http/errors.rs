@@ -42,6 +42,7 @@ macro_rules! codes {
                 $($name => Error::$plain,)+
                 $($sized_name => Error::$sized(value.parse().ok()),)+
                 "DNS-error" => Error::DnsError { rcode: Some(value.to_owned()), info_code: None },
+                "internal-error" => Error::InternalError(Some(value.to_owned())),
                 _ => Error::HttpProtocolError,
             }
         }
@@ -58,6 +59,7 @@ codes! {
     DestinationIpUnroutable = "destination-IP-unroutable",
     TlsProtocolError = "TLS-protocol-error",
     TlsCertificateError = "TLS-certificate-error",
+    HttpRequestMethodInvalid = "HTTP-request-method-invalid",
     HttpResponseIncomplete = "HTTP-response-incomplete",
     HttpResponseTimeout = "HTTP-response-timeout";
     HttpRequestBodySize = "HTTP-request-body-size",
@@ -71,6 +73,7 @@ pub(super) fn write(error: &Error) -> String {
     name_of(&match error {
         Error::Connect(error) if is_not_found(error) => return NOT_FOUND.to_owned(),
         Error::InvalidDnsNameError(_) => return INVALID_NAME.to_owned(),
+        Error::InternalError(Some(why)) => return format!("internal-error {why}"),
         Error::Connect(error) => filter.p2_error_from_connect(error),
         Error::Hyper(error) => filter.p2_error_from_hyper(error),
         Error::Tls(error) => filter.p2_error_from_tls(error),

@@ -1,0 +1,41 @@
+//! Builds the network for handlers' outgoing connections from the settings.
+
+use std::path::PathBuf;
+
+use oncue_core::code::Code;
+use oncue_runtime::{Network, NetworkSettings};
+use oncue_terminal::exit::Failure;
+
+use crate::config::Config;
+
+const CLIENT_CERTS: &str = "handler-client-certs";
+
+/// Returns the network that the `handler-*` settings describe.
+///
+/// # Errors
+/// Returns a usage error if a setting, or a file that it names, is invalid.
+pub fn of(config: &Config) -> Result<Network, Failure> {
+    let settings = NetworkSettings {
+        ca_file: config.optional("handler-ca-file").map(PathBuf::from),
+        client_certs: config.optional(CLIENT_CERTS).map(PathBuf::from),
+        proxy: config.optional("handler-proxy").map(str::to_owned),
+        no_proxy: config.text("handler-no-proxy").to_owned(),
+    };
+    Network::new(settings)
+        .map_err(|error| Failure::coded(Code::InvalidConfiguration, error.to_string()))
+}
+
+/// Returns the network for `oncue run` and `oncue test`, which may run in another person's project.
+///
+/// # Errors
+/// Fails like [`of`], and if the project's own settings file asks for client certificates.
+pub fn for_project(config: &Config) -> Result<Network, Failure> {
+    if config.is_changed_by_folder(CLIENT_CERTS) {
+        let message = format!(
+            "oncue.toml in this folder sets {CLIENT_CERTS}, which would let the handler use your \
+             private keys; if you trust the file, add --config oncue.toml"
+        );
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    of(config)
+}

@@ -1,0 +1,200 @@
+//! Sends a granted HTTP request on a pooled or a new connection.
+//!
+//! A request moves to another connection only if none of it was written. After that, any failure is
+//! returned to the guest, because the server may have acted on the request.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::PROXY_AUTHORIZATION;
+use http::uri::PathAndQuery;
+use http::{Method, Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use oncue_core::names::ProcessName;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use wasmtime_wasi_http::{Error, RequestOptions, Result, WasiBody};
+
+use super::{
+    ALL_CONNECTIONS, BETWEEN_BYTES_TIME, Bounded, CONNECT_TIME, Driver, FIRST_BYTE_TIME, MAX_BODY,
+    acquire_permits, check_size,
+};
+use crate::network::Network;
+use crate::network::connection::{Connection, Route};
+use crate::network::pool::{self, Key, Pool};
+
+/// How long a connection may take to become idle after the guest has dropped the response.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+/// Sends the requests of one instance.
+pub(super) struct Client {
+    pub(super) network: Network,
+    pub(super) process: ProcessName,
+    /// The permits for the instance's concurrent requests.
+    pub(super) permits: Arc<Semaphore>,
+}
+
+impl Client {
+    pub(super) async fn send(
+        self,
+        mut request: Request<WasiBody>,
+        times: RequestOptions,
+    ) -> Result<(Response<WasiBody>, Driver)> {
+        let permits = acquire_permits(Arc::clone(&self.permits), Arc::clone(&ALL_CONNECTIONS));
+        let permits = timeout(times.connect_timeout.unwrap_or(CONNECT_TIME), permits).await;
+        let Ok(Ok(permits)) = permits else {
+            return Err(Error::ConnectionLimitReached);
+        };
+        let uri = request.uri().clone();
+        let route = Route::new(&self.network, &self.process, &uri).await?;
+        address(&mut request, &route)?;
+        let request = request.map(|body| {
+            let over = || Error::HttpRequestBodySize(Some(MAX_BODY));
+            Bounded::new(body, MAX_BODY, over).boxed_unsync()
+        });
+        let (connection, response) = self.exchange(&route, request, times).await?;
+        check_size(response.headers())?;
+        let busy = Busy {
+            connection,
+            idle_time: pool::idle_time(response.headers()),
+            key: route.key,
+            _permits: permits,
+        };
+        // The driver is dropped with the response, which closes this channel.
+        let (mut in_use, dropped) = oneshot::channel();
+        tokio::spawn(busy.release(self.network.pool, dropped));
+        let driver = async move {
+            in_use.closed().await;
+            Ok(())
+        };
+        let pause = times.between_bytes_timeout.unwrap_or(BETWEEN_BYTES_TIME);
+        let response = response.map(|body| {
+            let over = || Error::HttpResponseBodySize(Some(MAX_BODY));
+            let timer = Box::pin(sleep(pause));
+            let body = TimedBody { body, pause, timer };
+            Bounded::new(body.boxed_unsync(), MAX_BODY, over).boxed_unsync()
+        });
+        Ok((response, Box::new(driver)))
+    }
+
+    /// Sends the request and waits for the head of the response.
+    async fn exchange(
+        &self,
+        route: &Route,
+        mut request: Request<WasiBody>,
+        times: RequestOptions,
+    ) -> Result<(Connection, Response<Incoming>)> {
+        let connect = times.connect_timeout.unwrap_or(CONNECT_TIME);
+        let first_byte = times.first_byte_timeout.unwrap_or(FIRST_BYTE_TIME);
+        loop {
+            let pooled = self.network.pool.take(&route.key);
+            let is_reused = pooled.is_some();
+            let mut connection = match pooled {
+                Some(connection) => connection,
+                None => route.connect(&self.network, connect).await?,
+            };
+            let sending = connection.sender.try_send_request(request);
+            let sent = timeout(first_byte, sending).await;
+            let mut error = match sent.map_err(|_elapsed| Error::ConnectionReadTimeout)? {
+                Ok(response) => return Ok((connection, response)),
+                Err(error) => error,
+            };
+            // hyper returns the request only if it has not begun to write it.
+            request = match error.take_message() {
+                Some(unsent) if is_reused => unsent,
+                _ => return Err(error.into_error().into()),
+            };
+        }
+    }
+}
+
+/// Gives the request the form that its next hop expects: a whole URL and credentials for a proxy,
+/// and only the path for an origin server.
+fn address(request: &mut Request<WasiBody>, route: &Route) -> Result<()> {
+    let Some(proxy) = route.forwarding_proxy() else {
+        let path = request.uri().path_and_query().cloned();
+        *request.uri_mut() = path
+            .unwrap_or_else(|| PathAndQuery::from_static("/"))
+            .into();
+        return Ok(());
+    };
+    if let Some(credentials) = proxy.basic_auth() {
+        // The response to TRACE echoes the request, and would show the credentials to the guest.
+        if request
+            .method()
+            .as_str()
+            .eq_ignore_ascii_case(Method::TRACE.as_str())
+        {
+            return Err(Error::HttpRequestMethodInvalid);
+        }
+        let added = request
+            .headers_mut()
+            .try_insert(PROXY_AUTHORIZATION, credentials.clone());
+        added.map_err(|_full| Error::HttpRequestHeaderSectionSize(None))?;
+    }
+    Ok(())
+}
+
+/// A connection whose response has begun.
+struct Busy {
+    connection: Connection,
+    key: Key,
+    idle_time: Duration,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl Busy {
+    /// Returns the connection to the pool once the request and the response are complete. Closes it
+    /// if the guest drops the response before that.
+    async fn release(mut self, pool: Arc<Pool>, dropped: oneshot::Receiver<()>) {
+        let abandoned = async {
+            let _ = dropped.await;
+            sleep(SETTLE_TIME).await;
+        };
+        let is_idle = tokio::select! {
+            biased;
+            ready = self.connection.sender.ready() => ready.is_ok(),
+            () = abandoned => false,
+        };
+        if is_idle {
+            pool.put(self.key, self.connection, self.idle_time);
+        }
+    }
+}
+
+/// A response body that fails if the server sends nothing for `pause`.
+struct TimedBody {
+    body: Incoming,
+    pause: Duration,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Body for TimedBody {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>>>> {
+        let this = self.get_mut();
+        let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
+            ready!(this.timer.as_mut().poll(context));
+            return Poll::Ready(Some(Err(Error::ConnectionReadTimeout)));
+        };
+        this.timer.as_mut().reset(Instant::now() + this.pause);
+        Poll::Ready(frame.map(|frame| frame.map_err(Error::from)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

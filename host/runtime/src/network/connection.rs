@@ -1,0 +1,159 @@
+//! Opens an HTTP/1.1 connection for a handler: directly or through a proxy, with or without TLS.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{HOST, PROXY_AUTHORIZATION};
+use http::uri::Scheme;
+use http::{Request, StatusCode, Uri};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::client::proxy::matcher::Intercept;
+use hyper_util::rt::TokioIo;
+use oncue_core::names::ProcessName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::rustls::ClientConfig;
+use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
+use wasmtime_wasi_http::{Error, Result, WasiBody};
+
+use super::Network;
+use super::pool::Key;
+use super::tls::{self, Server};
+
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+type Stream = Box<dyn Transport>;
+
+/// An open HTTP connection. Dropping it closes the connection.
+pub(crate) struct Connection {
+    pub(crate) sender: SendRequest<WasiBody>,
+    pub(super) opened: Instant,
+    _io: AbortOnDropJoinHandle<hyper::Result<()>>,
+}
+
+impl Connection {
+    pub(super) async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    ) -> Result<Self> {
+        let (mut sender, io) = handshake(TokioIo::new(stream)).await?;
+        // The response or its body reports any connection error.
+        let io = spawn(io);
+        sender.ready().await?;
+        Ok(Self {
+            sender,
+            opened: Instant::now(),
+            _io: io,
+        })
+    }
+}
+
+/// The way in which one process reaches one origin.
+pub(crate) struct Route {
+    pub(crate) key: Key,
+    proxy: Option<Intercept>,
+    /// The TLS configuration for the origin, if it uses HTTPS.
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Route {
+    pub(crate) async fn new(network: &Network, process: &ProcessName, uri: &Uri) -> Result<Self> {
+        let (host, port) = endpoint(uri);
+        let (mut tls, mut tls_generation) = (None, None);
+        if uri.scheme() == Some(&Scheme::HTTPS) {
+            let configs = network.tls.current().await.map_err(Error::Tls)?;
+            tls = Some(configs.choose(process, Server::Origin(host, port)));
+            tls_generation = Some(configs.generation);
+        }
+        Ok(Self {
+            key: Key {
+                process: process.clone(),
+                host: host.to_ascii_lowercase(),
+                port,
+                tls_generation,
+            },
+            proxy: network.proxies.for_request(uri),
+            tls,
+        })
+    }
+
+    /// Returns the proxy if it reads and forwards each request, as opposed to tunnelling TLS.
+    pub(crate) fn forwarding_proxy(&self) -> Option<&Intercept> {
+        self.proxy.as_ref().filter(|_| self.tls.is_none())
+    }
+
+    /// Opens a new connection. `limit` applies to reaching the server, and again to TLS.
+    pub(crate) async fn connect(&self, network: &Network, limit: Duration) -> Result<Connection> {
+        let late = |_elapsed| Error::ConnectionTimeout;
+        let mut stream = timeout(limit, self.reach(network)).await.map_err(late)??;
+        if let Some(config) = &self.tls {
+            let secured = tls::handshake(Arc::clone(config), &self.key.host, stream);
+            let secured = timeout(limit, secured).await.map_err(late)?;
+            stream = Box::new(secured.map_err(Error::Tls)?);
+        }
+        Connection::over(stream).await
+    }
+
+    async fn reach(&self, network: &Network) -> Result<Stream> {
+        let Key { host, port, .. } = &self.key;
+        let Some(proxy) = &self.proxy else {
+            return tcp(host, *port).await.map_err(Error::Connect);
+        };
+        let stream = reach_proxy(network, proxy.uri()).await.map_err(|error| {
+            Error::InternalError(Some(format!("the proxy cannot be reached: {error}")))
+        })?;
+        match self.tls {
+            Some(_) => tunnel(stream, proxy, &format!("{host}:{port}")).await,
+            None => Ok(stream),
+        }
+    }
+}
+
+fn endpoint(uri: &Uri) -> (&str, u16) {
+    let is_https = uri.scheme() == Some(&Scheme::HTTPS);
+    let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+    (uri.host().unwrap_or_default(), port)
+}
+
+async fn tcp(host: &str, port: u16) -> std::io::Result<Stream> {
+    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
+    // On a reused connection, Nagle's algorithm would delay a body until the head is acknowledged.
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+async fn reach_proxy(network: &Network, proxy: &Uri) -> std::io::Result<Stream> {
+    let (host, port) = endpoint(proxy);
+    let stream = tcp(host, port).await?;
+    if proxy.scheme() != Some(&Scheme::HTTPS) {
+        return Ok(stream);
+    }
+    let config = Arc::clone(&network.tls.current().await?.anonymous);
+    Ok(Box::new(tls::handshake(config, host, stream).await?))
+}
+
+/// Asks the proxy for a tunnel to `authority` with `CONNECT`.
+async fn tunnel(stream: Stream, proxy: &Intercept, authority: &str) -> Result<Stream> {
+    let mut request = Request::connect(authority).header(HOST, authority);
+    if let Some(credentials) = proxy.basic_auth() {
+        request = request.header(PROXY_AUTHORIZATION, credentials);
+    }
+    let request = request.body(String::new());
+    let request = request.map_err(|_invalid| Error::HttpRequestUriInvalid)?;
+    let (mut sender, io) = handshake(TokioIo::new(stream)).await?;
+    let _io = spawn(io.with_upgrades());
+    let response = sender.send_request(request).await?;
+    let status = response.status();
+    if !status.is_success() {
+        let fix = match status {
+            StatusCode::PROXY_AUTHENTICATION_REQUIRED => "; check the credentials in handler-proxy",
+            _ => "",
+        };
+        let why = format!("the proxy refused a tunnel to {authority} with status {status}{fix}");
+        return Err(Error::InternalError(Some(why)));
+    }
+    let tunnel = hyper::upgrade::on(response).await?;
+    Ok(Box::new(TokioIo::new(tunnel)))
+}

@@ -1,0 +1,113 @@
+//! The host's side of handlers' outgoing connections: trusted authorities, client certificates, the
+//! proxy, idle HTTP connections and the quota of sockets.
+//!
+//! This module checks no grant. The interfaces do that before they call it. Nothing here is ever
+//! passed to a guest, so a handler cannot read a private key or the proxy's password.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use self::pool::Pool;
+use self::proxy::Proxies;
+use self::quota::SocketQuota;
+use self::tls::Tls;
+
+mod client_certs;
+pub(crate) mod connection;
+pub(crate) mod pool;
+pub(crate) mod proxy;
+pub(crate) mod quota;
+pub(crate) mod tls;
+
+/// The operator's settings for handlers' outgoing connections.
+#[derive(Clone, Default)]
+pub struct NetworkSettings {
+    /// A PEM file of CA certificates to trust, in addition to the public ones and the system's.
+    pub ca_file: Option<PathBuf>,
+    /// A TOML file that assigns client certificates to processes and servers.
+    pub client_certs: Option<PathBuf>,
+    /// The URL of an HTTP proxy, or `env` to read the standard proxy variables.
+    pub proxy: Option<String>,
+    /// Comma-separated hosts, domains and networks that are reached without the proxy.
+    pub no_proxy: String,
+}
+
+/// The reason why [`NetworkSettings`] cannot be used. It never contains a key or a password.
+#[derive(Debug, thiserror::Error)]
+pub enum NetworkError {
+    /// A file is missing, unreadable or too large.
+    #[error("{setting}: \"{}\" cannot be read: {source}", path.display())]
+    Unreadable {
+        setting: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    /// A file has invalid contents.
+    #[error("{setting}: \"{}\" {problem}", path.display())]
+    Invalid {
+        setting: &'static str,
+        path: PathBuf,
+        problem: String,
+    },
+    /// The named setting or environment variable is not the URL of an HTTP proxy.
+    #[error(
+        "{0} is not the URL of an HTTP proxy; use http://HOST:PORT or https://HOST:PORT, with \
+         USER:PASSWORD@ (percent-encoded) before the host if the proxy needs credentials"
+    )]
+    ProxyUrl(&'static str),
+    /// The proxy is to be read from the environment, which names none.
+    #[error(
+        "handler-proxy is \"env\", but none of HTTPS_PROXY, HTTP_PROXY and ALL_PROXY is set; set \
+         one, or remove handler-proxy"
+    )]
+    NoProxyVariable,
+    /// The TLS library could not be set up.
+    #[error("TLS cannot be set up for handlers: {0}")]
+    Tls(#[from] tokio_rustls::rustls::Error),
+}
+
+/// Opens handlers' outgoing connections. Clones share their connections and quotas.
+///
+/// The default trusts the public and the system's authorities, and uses no proxy.
+#[derive(Clone, Default)]
+pub struct Network {
+    pub(crate) tls: Arc<Tls>,
+    pub(crate) proxies: Arc<Proxies>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) sockets: Arc<SocketQuota>,
+    /// Whether sockets are refused even if they are granted.
+    pub(crate) forbids_sockets: bool,
+}
+
+impl Network {
+    /// Applies the settings, and reads the files that they name.
+    ///
+    /// # Errors
+    /// Fails for the first setting or file that is invalid.
+    pub fn new(settings: NetworkSettings) -> Result<Self, NetworkError> {
+        let variable = |name: &str| std::env::var(name).ok();
+        let proxies = Proxies::new(settings.proxy.as_deref(), &settings.no_proxy, variable)?;
+        Ok(Self {
+            tls: Arc::new(Tls::new(settings.ca_file, settings.client_certs)?),
+            proxies: Arc::new(proxies),
+            ..Self::default()
+        })
+    }
+
+    /// Refuses all sockets and name lookups, even granted ones. Handler tests use this, because
+    /// they run a handler many times and cannot undo what it sends.
+    #[must_use]
+    pub fn without_sockets(self) -> Self {
+        Self {
+            forbids_sockets: true,
+            ..self
+        }
+    }
+}
+
+impl std::fmt::Debug for Network {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Network").finish_non_exhaustive()
+    }
+}

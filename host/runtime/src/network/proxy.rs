@@ -1,0 +1,141 @@
+//! Decides which HTTP proxy, if any, a handler's request goes through.
+//!
+//! The standard proxy variables are read only if the operator asks for that. Many machines set them
+//! for other programs, and a handler's requests must not change their route because of them.
+
+use std::net::IpAddr;
+
+use http::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+
+use super::NetworkError;
+
+/// The value of the setting that selects the standard environment variables.
+const FROM_ENVIRONMENT: &str = "env";
+
+/// The proxies for HTTP and HTTPS, and the hosts that bypass them.
+#[derive(Default)]
+pub(crate) struct Proxies(Option<Matcher>);
+
+impl Proxies {
+    pub(super) fn new(
+        setting: Option<&str>,
+        no_proxy: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, NetworkError> {
+        let either_case = |name: &str| {
+            let set = |name: &str| variable(name).filter(|value| !value.is_empty());
+            set(&name.to_ascii_lowercase()).or_else(|| set(name))
+        };
+        let (mut builder, mut direct) = (Matcher::builder(), no_proxy.to_owned());
+        match setting {
+            None => return Ok(Self(None)),
+            Some(FROM_ENVIRONMENT) => {
+                let url = |name: &'static str| {
+                    let mut names = [name, "ALL_PROXY"].into_iter();
+                    let found = names.find_map(|name| Some(checked(name, either_case(name)?)));
+                    found.transpose()
+                };
+                let (http, https) = (url("HTTP_PROXY")?, url("HTTPS_PROXY")?);
+                if http.is_none() && https.is_none() {
+                    return Err(NetworkError::NoProxyVariable);
+                }
+                builder = builder.http(http.unwrap_or_default());
+                builder = builder.https(https.unwrap_or_default());
+                direct = format!("{direct},{}", either_case("NO_PROXY").unwrap_or_default());
+            }
+            // Without a scheme, a misspelt keyword would pass for a host name.
+            Some(url) if !url.contains("://") => {
+                return Err(NetworkError::ProxyUrl("handler-proxy"));
+            }
+            Some(url) => builder = builder.all(checked("handler-proxy", url.to_owned())?),
+        }
+        // The matcher knows `.example.com`, but not the equally common `*.example.com`.
+        Ok(Self(Some(builder.no(direct.replace("*.", ".")).build())))
+    }
+
+    /// Returns the proxy for a request. Loopback destinations never use one, because the proxy
+    /// would connect to its own machine, which the grant does not mean.
+    pub(crate) fn for_request(&self, uri: &Uri) -> Option<Intercept> {
+        let matcher = self.0.as_ref()?;
+        let host = uri.host()?.trim_matches(['[', ']']);
+        let is_local = host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        matcher.intercept(uri).filter(|_| !is_local)
+    }
+}
+
+/// Validates a proxy's URL, because the matcher would ignore an invalid one and connect directly.
+fn checked(source: &'static str, url: String) -> Result<String, NetworkError> {
+    let any = Uri::from_static("http://example.invalid/");
+    let proxy = Matcher::builder().all(&url).build().intercept(&any);
+    let has_path = |uri: Uri| uri.path_and_query().is_some_and(|it| it.as_str().len() > 1);
+    let is_usable = |uri: &Uri| {
+        let (host, authority) = (uri.host().unwrap_or_default(), uri.authority());
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && !host.is_empty()
+            && authority.is_some_and(|it| !it.as_str().contains('@'))
+            && authority.is_some_and(|it| it.port_u16().is_some() || it.as_str() == host)
+    };
+    match proxy {
+        Some(proxy) if is_usable(proxy.uri()) && !url.parse::<Uri>().is_ok_and(has_path) => Ok(url),
+        _ => Err(NetworkError::ProxyUrl(source)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn variable(name: &str) -> Option<String> {
+        match name {
+            "https_proxy" => Some("secure.test:3128".to_owned()),
+            "NO_PROXY" => Some("10.0.0.0/8".to_owned()),
+            _ => None,
+        }
+    }
+
+    fn route(setting: Option<&str>, url: &'static str) -> Option<String> {
+        let proxies = Proxies::new(setting, "*.corp.test", variable).expect("valid settings");
+        let proxy = proxies.for_request(&Uri::from_static(url))?;
+        proxy.uri().host().map(str::to_owned)
+    }
+
+    #[test]
+    fn proxy_variables_apply_only_on_request() {
+        assert_eq!(route(None, "https://a.test/"), None);
+        let from_environment = |url| route(Some("env"), url);
+        assert_eq!(
+            from_environment("https://a.test/").expect("a proxy"),
+            "secure.test"
+        );
+        assert_eq!(from_environment("http://a.test/"), None);
+        assert_eq!(from_environment("https://10.1.2.3/"), None);
+        assert!(Proxies::new(Some("env"), "", |_| None).is_err());
+    }
+
+    #[test]
+    fn loopback_and_listed_hosts_bypass_the_proxy() {
+        let named = |url| route(Some("http://u:p@proxy.test:3128"), url);
+        assert_eq!(named("http://a.test/").expect("a proxy"), "proxy.test");
+        for url in ["http://a.corp.test/", "http://localhost/", "https://[::1]/"] {
+            assert_eq!(named(url), None, "{url}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_proxy_is_refused_without_showing_its_password() {
+        for url in [
+            "enviroment",
+            "socks5://u:hunter2@p.test:1",
+            "http://u:hunter2@p.test:port",
+            "http://u:1/hunter2@p.test",
+            "http://u:hunter2@x@p.test",
+        ] {
+            let error = Proxies::new(Some(url), "", variable)
+                .map(drop)
+                .expect_err(url);
+            assert!(!error.to_string().contains("hunter2"));
+        }
+    }
+}
