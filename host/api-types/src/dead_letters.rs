@@ -65,6 +65,11 @@ api_types! {
         /// The number of selected messages that were not moved, because their original queue no
         /// longer exists or they are in flight.
         pub stayed: u64,
+        /// The time at which the redrive started. To redrive several queues as one operation, send
+        /// it as `failed-before` with the later requests. A message that fails again in the
+        /// meantime is then not redriven twice.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub started: Option<Timestamp> as Option<u64>,
         /// The number of messages skipped because they have expired. Absent if zero.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub skipped_expired: Option<u64>,

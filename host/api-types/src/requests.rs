@@ -27,6 +27,10 @@ pub struct FilterRequest {
     #[schema(min_length = 1)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
+    /// Selects only the messages that became dead letters before this time, in milliseconds since
+    /// the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_before: Option<u64>,
     /// The maximum number of dead letters to select, from 1 to 100 000.
     #[schema(minimum = 1, maximum = 100_000)]
     #[serde(skip_serializing_if = "Option::is_none")]

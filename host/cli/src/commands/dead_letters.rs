@@ -265,6 +265,9 @@ fn settle_all(
     let mut total = Value::Null;
     holders::each(context, holders, |queue| {
         let mut filter = body(selection);
+        // A redriven message may fail again and reach a queue that is visited later. An older host
+        // reports no start time, and would refuse this filter.
+        filter.failed_before = at(&total, "started").as_u64();
         if let Some(max) = selection.filter.max {
             let settled = at(&total, count).as_u64().unwrap_or_default();
             match u64::from(max).saturating_sub(settled) {

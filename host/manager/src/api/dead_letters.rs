@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use oncue_core::cause::fingerprint;
 use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId, Sequence};
 use oncue_core::names::{PluginName, QueueName};
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
@@ -37,6 +38,8 @@ pub struct DeadLetterFilter {
     pub reason: Option<String>,
     /// Selects only dead letters whose error text contains this string.
     pub detail: Option<String>,
+    /// Selects only messages that became dead letters before this wall-clock time.
+    pub failed_before: Option<Timestamp>,
     /// The maximum number of dead letters to select, oldest first. 0 means [`MAX_REDRIVE`].
     pub max: usize,
     /// Whether a redrive includes dead letters that are marked as expired.
@@ -55,6 +58,7 @@ impl DeadLetterFilter {
         let (reason, outcome) = record.reason.words();
         let id = browsed.message.header.id;
         (self.ids.is_empty() || self.ids.contains(&id))
+            && self.failed_before.is_none_or(|time| record.time < time)
             && self.from.as_ref().is_none_or(|from| record.queue == *from)
             && self
                 .cause
@@ -94,6 +98,8 @@ impl DeadLetterFilter {
 /// The result of a redrive or discard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLettersDone {
+    /// The wall-clock time at which the dead letters were selected.
+    pub started: Timestamp,
     /// The number of dead letters that were redriven or discarded.
     pub done: u64,
     /// The number of selected dead letters that could not be moved or removed. This happens if a
@@ -273,6 +279,7 @@ impl DeadLetters<'_> {
     ) -> Result<DeadLettersDone, ApiError> {
         let began = self.shared.now();
         let Selection { oldest, mut answer } = self.select_dead_letters(queue, filter).await?;
+        answer.started = self.shared.to_wall(began);
         let ids = Vec::from_iter(oldest.into_values().map(|(id, _)| id));
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
             let settle = async {

@@ -5,6 +5,7 @@ use oncue_api_types::{DeadLettersView, Discarded, FilterRequest, Redriven};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, MAX_REDRIVE};
 use oncue_service::{Operation, Session};
 use serde_json::Value;
@@ -76,6 +77,7 @@ async fn redrive_messages(
         .await?;
     let redriven = Redriven {
         redriven: done.done,
+        started: Some(done.started),
         stayed: done.stayed,
         skipped_expired: Some(done.expired).filter(|count| *count > 0),
         skipped_resent: Some(done.resent).filter(|count| *count > 0),
@@ -113,6 +115,9 @@ async fn discard_messages(
     Ok(Json(discarded))
 }
 
+/// The largest time in a filter, in milliseconds. JSON numbers above it lose precision.
+const MAX_TIME: u64 = 1 << 53;
+
 async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> {
     let read = fields.read(
         query,
@@ -121,6 +126,7 @@ async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> 
             "from",
             "reason",
             "detail",
+            "failed-before",
             "max",
             "include-expired",
             "include-resent",
@@ -131,6 +137,9 @@ async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> 
                 "from" => filter.from = Some(put::queue_name(value)?),
                 "reason" => filter.reason = Some(reason(value)?),
                 "detail" => filter.detail = Some(detail(value)?),
+                "failed-before" => {
+                    filter.failed_before = Some(Timestamp(integer(value, 0, MAX_TIME)?));
+                }
                 "include-expired" => filter.include_expired = boolean(value)?,
                 "include-resent" => filter.include_resent = boolean(value)?,
                 _ => filter.max = integer(value, 1, MAX_REDRIVE as u64)?,

@@ -73,6 +73,7 @@ pub(super) fn add(total: &mut Value, answer: Value) {
             for (name, value) in answer {
                 match name.as_str() {
                     "now" | "backout-queues" => drop(total.insert(name, value)),
+                    "started" => drop(total.entry(name).or_insert(value)),
                     _ => add(total.entry(name).or_insert(Value::Null), value),
                 }
             }
