@@ -34,6 +34,9 @@ pub struct Home {
     /// The attributes of the channel to the queue manager that stores the queue, or an error
     /// message that explains why no channel is available.
     pub channel: Result<ChannelAttributes, String>,
+    /// Whether puts are disabled on this manager. A put is then forwarded only to find out whether
+    /// it repeats one that the home has stored.
+    pub is_repeat_only: bool,
 }
 
 /// Forwards a put to the queue manager that stores the queue's messages.
@@ -119,12 +122,8 @@ impl Session {
                 .wait_for_switch(std::slice::from_ref(queue))
                 .await;
         }
-        // A put that is disabled here is refused here.
-        let is_enabled = handle
-            .homes()
-            .queue_with_home(queue)
-            .is_some_and(|it| it.put);
-        let Some(home) = self.home_of(queue).filter(|_| is_enabled) else {
+        let own = handle.homes().queue_with_home(queue);
+        let Some((mut home, own)) = self.home_of(queue).zip(own) else {
             return Ok(None);
         };
         if !has_key && repeatable.is_some_and(|it| it.in_doubt_for.is_some()) {
@@ -134,7 +133,9 @@ impl Session {
             );
             return Err(ApiError::new(Code::CommitUnknown, detail));
         }
-        Ok(Some(home))
+        // A put that is disabled here is refused here, unless it may be a retry.
+        home.is_repeat_only = !own.put;
+        Ok((own.put || has_key).then_some(home))
     }
 
     /// Waits for the result of a get request that was forwarded to another queue manager. Returns
@@ -175,6 +176,7 @@ impl Session {
                 .channel_to(&manager)
                 .ok_or_else(|| handle.homes().no_channel_to(&manager)),
             manager,
+            is_repeat_only: false,
         })
     }
 }

@@ -17,6 +17,7 @@ mod error;
 mod homes;
 mod hosts;
 mod journal;
+mod key_reuse;
 mod limits;
 mod need;
 mod operation;

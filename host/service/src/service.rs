@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::doctor::Doctor;
 use crate::entrance::WorkerAssets;
 use crate::homes::HomeLink;
+use crate::key_reuse::KeyReuse;
 use crate::limits::{Bounds, Limits};
 
 /// The number of failed modifying requests that one caller can have recorded in the audit log in a
@@ -75,6 +76,7 @@ pub(crate) struct Shared {
     /// error.
     pub(crate) failed_changes: IdentityThrottle,
     pub(crate) joins: Arc<IdentityThrottle>,
+    pub(crate) key_reuse: KeyReuse,
     /// Ensures that the manager starts serving workers once, when the first worker request arrives.
     pub(crate) serving_workers: Once,
     draining: watch::Sender<bool>,
@@ -90,6 +92,7 @@ impl Service {
             config,
             failed_changes: IdentityThrottle::new(FAILED_CHANGES_BURST),
             joins: Arc::new(IdentityThrottle::new(JOINS_BURST)),
+            key_reuse: KeyReuse::default(),
             serving_workers: Once::new(),
             draining: watch::Sender::new(false),
             stopping: watch::Sender::new(false),

@@ -290,6 +290,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         expiry: fields.expiry,
         idempotency_key: None,
         restarts_hops: false,
+        is_repeat_only: false,
     };
     let found = put::faults(&options);
     faults.extend(

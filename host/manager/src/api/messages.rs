@@ -91,8 +91,8 @@ impl Handle {
         let mut queue_states = QueueStates::default();
         for mut request in puts {
             self.shared.check_no_switch(&request.queue)?;
-            let route = self.route(&request.queue)?;
-            let of_repeat = self.attributes_of_repeat(&request, &route)?;
+            let mut route = self.route(&request.queue)?;
+            let of_repeat = self.attributes_of_repeat(&request, &mut route)?;
             let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
             let size = request.body.len() as u64;
             check_takes(&route, attributes, size)?;
@@ -156,31 +156,6 @@ impl Handle {
              raise max-depth or drain it"
         );
         ApiError::new(Code::QueueFull, detail)
-    }
-
-    /// Returns relaxed attributes for a retried put, which must get its original result even if the
-    /// queue's limits were tightened since. With `max_depth` 0 the put can match its idempotency
-    /// key but never create a message.
-    fn attributes_of_repeat(
-        &self,
-        request: &PutRequest,
-        route: &Route,
-    ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
-        let store = &self.shared.store;
-        if let Some(key) = &request.options.idempotency_key
-            && put::is_valid_key(key)
-            && put::is_refused_by(request, &route.attributes)
-            && store
-                .key(&route.queue.name, &route.key(key), self.shared.now())?
-                .is_some()
-        {
-            return Ok(Some(Box::new(QueueAttributes {
-                max_message_length: u64::MAX,
-                max_depth: 0,
-                ..QueueAttributes::default()
-            })));
-        }
-        Ok(None)
     }
 
     /// Emits a send span for each sampled put.

@@ -30,6 +30,7 @@ mod queues;
 mod receive;
 mod recordings;
 mod repeatable;
+mod repeats;
 mod resend;
 mod retry;
 mod search;

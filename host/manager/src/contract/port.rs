@@ -77,6 +77,10 @@ pub struct PutOptions {
     /// Whether a handler's put starts a new hop count, as an application's put does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_hops: bool,
+    /// Whether the put may only repeat an earlier put with the same key. It is set when the put was
+    /// forwarded by a queue manager on which puts are disabled.
+    #[serde(skip)]
+    pub is_repeat_only: bool,
 }
 
 /// The reason why a handler's operation failed. The first six variants are returned to the handler.

@@ -211,6 +211,7 @@ fn put_request(
             expiry: options.expiry,
             idempotency_key: options.idempotency_key,
             restarts_hops: false,
+            is_repeat_only: false,
         },
     })
 }

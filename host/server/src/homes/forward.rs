@@ -26,7 +26,7 @@ use serde::Deserialize;
 
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
-use crate::wire::header::{EVENT_PREFIX, PREFIX};
+use crate::wire::header::{EVENT_PREFIX, PREFIX, REPEAT_ONLY};
 
 /// Forwards a put to the queue's home (the queue manager that stores its messages) by building a
 /// new HTTP request. The console needs this, because it has no API request that could be passed on
@@ -143,9 +143,12 @@ impl<'a> Forward<'a> {
             .headers
             .iter()
             .filter(|(name, _)| passes(name.as_str()));
-        let headers = passed
+        let mut headers: HeaderMap = passed
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
+        if to.is_repeat_only {
+            headers.insert(REPEAT_ONLY, HeaderValue::from(1));
+        }
         Self {
             peers,
             to,
@@ -266,6 +269,13 @@ impl<'a> Forward<'a> {
         };
         let (queue, home) = (&self.to.queue, &self.to.manager);
         Err(match code {
+            _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
+                Code::CommitUnknown,
+                format!(
+                    "put is disabled for queue \"{queue}\", and its home \"{home}\" runs an older \
+                     release that cannot check for an earlier attempt; enable put, then retry"
+                ),
+            ),
             // Unchanged, these errors would seem to be about the client or this host.
             Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => self.not_done(
                 format!("the remote manager refuses this manager's channel: {detail}"),

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
+use oncue_core::code::Code;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
@@ -22,6 +23,7 @@ use crate::app::App;
 use crate::endpoints::{Endpoint, wait_of};
 use crate::extract::Payload;
 use crate::reply::{RouteResult, json};
+use crate::routes::messages::{is_structured, read_put};
 use crate::wire::lease;
 
 pub(crate) mod forward;
@@ -118,9 +120,13 @@ pub(crate) async fn put(
     session: &Session,
     queue: &QueueName,
     parts: &Parts,
-    body: &Bytes,
+    payload: &Payload,
 ) -> RouteResult<Option<Response>> {
-    let has_key = parts.headers.contains_key("idempotency-key");
+    let is_structured = is_structured(&parts.headers)?;
+    // The id of a CloudEvent serves as its key.
+    let has_key = is_structured
+        || parts.headers.contains_key("idempotency-key")
+        || parts.headers.contains_key("ce-id");
     let repeatable = parts.extensions.get::<Repeatable>().copied();
     let Some(home) = session.route_put(queue, has_key, repeatable).await? else {
         return Ok(None);
@@ -132,7 +138,23 @@ pub(crate) async fn put(
     {
         *value = abroad;
     }
-    forward.send(body, 0).await.map(Some)
+    let answer = forward.send(&payload.bytes, 0).await;
+    let is_same = match &answer {
+        Ok(response) => (response.status() == StatusCode::OK).then_some(true),
+        // The first attempt may still be on the transmission queue.
+        Err(problem) if home.is_repeat_only && problem.code() == Code::PutDisabled => {
+            return Ok(None);
+        }
+        Err(problem) => (problem.code() == Code::DuplicateKey).then_some(false),
+    };
+    if let Some(is_same) = is_same {
+        let (headers, bytes) = (parts.headers.clone(), payload.bytes.clone());
+        let read = move || read_put(&headers, bytes, is_structured);
+        let (options, _) = crate::parsing::run(session.limits(), payload, read).await??;
+        let key = options.idempotency_key.unwrap_or_default();
+        session.check_key_reuse(queue, &key, is_same)?;
+    }
+    answer.map(Some)
 }
 
 /// Asks the remote queue manager that stores a queue to explain why the queue does or does not

@@ -132,7 +132,7 @@ pub(crate) async fn put_to(
             session,
             queue,
             &parts,
-            &payload.bytes,
+            &payload,
         ))
         .await?
     {
@@ -187,7 +187,7 @@ fn put_response(queue: &QueueName, answer: &PutAnswer) -> Option<Response> {
 }
 
 /// Returns whether the body is a CloudEvent in structured mode. A batch of events is rejected.
-fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
+pub(crate) fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = content_type.unwrap_or_default();
     if is_type(content_type, BATCH) {
@@ -200,7 +200,7 @@ fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
 }
 
 /// Parses a plain put or a CloudEvent, reporting all validation errors at once.
-fn read_put(
+pub(crate) fn read_put(
     headers: &HeaderMap,
     body: Bytes,
     is_structured: bool,

@@ -167,6 +167,10 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
                 .extend(codings.map(|coding| (name.to_owned(), coding.to_owned())));
             continue;
         }
+        if name == header::REPEAT_ONLY {
+            options.is_repeat_only = true;
+            continue;
+        }
         let Some(field) = field_of(name, &mut faults) else {
             continue;
         };
@@ -283,6 +287,7 @@ mod tests {
             expiry: Some(NEVER),
             idempotency_key: text(),
             restarts_hops: false,
+            is_repeat_only: false,
         };
         let read = from_headers(&to_headers(&options)).expect("options");
         assert_eq!(format!("{read:?}"), format!("{options:?}"));

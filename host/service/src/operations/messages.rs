@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use oncue_access::audit::Entry;
 use oncue_access::identity::Right;
+use oncue_core::code::Code;
 use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
@@ -64,7 +65,15 @@ impl Messages<'_> {
                 .ok_or_else(internal);
         };
         put.options.reply_to = put.options.reply_to.map(|queue| self.name_abroad(&queue));
+        let (queue, key) = (put.queue.clone(), put.options.idempotency_key.clone());
         let answer = self.config().home_link.put(home, put).await;
+        let is_same = match &answer {
+            Ok(answer) => answer.repeated.then_some(true),
+            Err(error) => (error.code == Code::DuplicateKey).then_some(false),
+        };
+        if let Some((key, is_same)) = key.zip(is_same) {
+            self.check_key_reuse(&queue, &key, is_same)?;
+        }
         answer.map_err(|error| self.redact(error))
     }
 
@@ -78,6 +87,9 @@ impl Messages<'_> {
         // Not wrapped in `perform`, which would enlarge the future of every put.
         for put in &puts {
             self.authorize(PutMessage, OnQueue(&put.queue))?;
+            if let Some(key) = &put.options.idempotency_key {
+                self.check_key_reuse_here(put, key)?;
+            }
         }
         let (handle, putter) = (self.0.handle(), self.putter());
         let answers = match repeatable {

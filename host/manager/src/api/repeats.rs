@@ -1,0 +1,97 @@
+//! Recognizes a put that repeats an earlier one, before the put is committed.
+
+use oncue_core::code::Code;
+use oncue_core::definition::QueueAttributes;
+use oncue_core::names::QueueName;
+use oncue_core::time::Millis;
+use oncue_store::KnownKey;
+
+use super::handle::{Handle, Messages};
+use crate::contract::error::ApiError;
+use crate::contract::idempotency::body_digest;
+use crate::contract::port::PutRequest;
+use crate::contract::put;
+use crate::queues::route::Route;
+
+impl Handle {
+    /// Returns relaxed attributes for a retried put, which must get its original result even if the
+    /// queue's limits were tightened since. With `max_depth` 0 the put can match its idempotency
+    /// key but never create a message.
+    #[inline]
+    pub(super) fn attributes_of_repeat(
+        &self,
+        request: &PutRequest,
+        route: &mut Route,
+    ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
+        let is_repeat_only = request.options.is_repeat_only;
+        if let Some(key) = &request.options.idempotency_key
+            && (is_repeat_only || put::is_refused_by(request, &route.attributes))
+            && self.earlier_put(key, route)?.is_some()
+        {
+            return Ok(Some(Box::new(QueueAttributes {
+                max_message_length: u64::MAX,
+                max_depth: 0,
+                ..QueueAttributes::default()
+            })));
+        }
+        match is_repeat_only {
+            true => Err(no_repeat(&request.queue)),
+            false => Ok(None),
+        }
+    }
+
+    /// Looks up an idempotency key. If a transmission queue has the key, `route` is changed to lead
+    /// there.
+    fn earlier_put(&self, key: &str, route: &mut Route) -> Result<Option<KnownKey>, ApiError> {
+        if !put::is_valid_key(key) {
+            return Ok(None);
+        }
+        let (store, now) = (&self.shared.store, self.shared.now());
+        let look_up = |route: &Route| store.key(&route.queue.name, &route.key(key), now);
+        // A disabled put is not routed to the queue's home, but the first attempt may have been.
+        if !route.attributes.put
+            && let Some(home) = self.shared.home_elsewhere(&route.queue.name)
+            && let Ok(abroad) = self.shared.route(&route.queue.name.at(&home))
+            && let Some(known) = look_up(&abroad)?
+        {
+            *route = abroad;
+            return Ok(Some(known));
+        }
+        Ok(look_up(route)?)
+    }
+}
+
+impl Messages<'_> {
+    /// Returns whether a put has the same content as the earlier put with its idempotency key, or
+    /// `None` if there is no such put.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn matches_earlier_put(self, request: &PutRequest) -> Result<Option<bool>, ApiError> {
+        let (key, route) = (
+            &request.options.idempotency_key,
+            self.shared.route(&request.queue),
+        );
+        let (Some(key), Ok(mut route)) = (key, route) else {
+            return Ok(None);
+        };
+        let earlier = self.handle.earlier_put(key, &mut route)?;
+        let digest = earlier.and_then(|known| known.body_digest);
+        Ok(digest.map(|digest| digest == body_digest(request)))
+    }
+
+    /// Returns how long this manager remembers the idempotency keys of puts to a queue.
+    #[must_use]
+    pub fn idempotency_window(self, queue: &QueueName) -> Millis {
+        let route = self.shared.route(queue);
+        route.map_or(0, |route| route.attributes.idempotency_window)
+    }
+}
+
+#[cold]
+fn no_repeat(queue: &QueueName) -> ApiError {
+    let text = format!(
+        "put is disabled for queue \"{queue}\" on the queue manager that forwarded it; enable it"
+    );
+    ApiError::new(Code::PutDisabled, text)
+}

@@ -1,0 +1,133 @@
+//! Limits how often a caller can test a guess at a message's body by reusing its idempotency key.
+//!
+//! A retry must be recognized even if it comes with another token, so a put with the right body
+//! cannot be told from a correct guess. A retry never has the wrong body, however. A caller that
+//! may not read the queue therefore gets only a few mismatches per key. After that, the response no
+//! longer depends on the body.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+
+use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_manager::ApiError;
+use oncue_manager::contract::port::PutRequest;
+use parking_lot::Mutex;
+
+use crate::error::Result;
+use crate::session::Session;
+
+/// The number of mismatches that one caller is told about for one key.
+const MAX_MISMATCHES: u8 = 3;
+
+/// The number of keys for which one caller's mismatches are counted.
+const MAX_KEYS: usize = 10_000;
+
+/// The shortest time for which mismatches are remembered, in milliseconds. The queue's home may
+/// remember keys for longer than the local definition says.
+const MIN_MEMORY: Millis = 600_000;
+
+/// The recent mismatches of all callers, by the caller's name.
+#[derive(Default)]
+pub(crate) struct KeyReuse {
+    callers: Mutex<HashMap<String, Mismatches>>,
+    hasher: RandomState,
+}
+
+#[derive(Default)]
+struct Mismatches {
+    /// The number of mismatches and the time at which they are forgotten, by hash of queue and key.
+    by_key: HashMap<u64, (u8, Timestamp)>,
+    /// The time until which all comparisons are refused, because a mismatch could not be counted.
+    /// Evicting another key instead would let the caller reset that key's count.
+    overflow_until: Timestamp,
+}
+
+impl Mismatches {
+    /// Counts a comparison, and returns whether the caller may learn its result.
+    fn admit(&mut self, key: u64, is_same: bool, now: Timestamp, until: Timestamp) -> bool {
+        let known = self.by_key.get(&key).filter(|(_, until)| now < *until);
+        let count = known.map_or(0, |(count, _)| *count);
+        if count >= MAX_MISMATCHES || now < self.overflow_until {
+            return false;
+        }
+        if is_same {
+            return true;
+        }
+        if self.by_key.len() >= MAX_KEYS {
+            self.by_key.retain(|_, (_, until)| now < *until);
+        }
+        if count == 0 && self.by_key.len() >= MAX_KEYS {
+            self.overflow_until = until;
+        } else {
+            self.by_key.insert(key, (count + 1, until));
+        }
+        true
+    }
+}
+
+impl Session {
+    /// Returns whether the caller may read the bodies on a queue, and so learns nothing by guessing.
+    fn may_read(&self, queue: &QueueName) -> bool {
+        let identity = self.identity();
+        identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
+    }
+
+    /// Checks that the caller may learn whether its put matched the earlier put with the same key.
+    /// A front end that forwards a put calls this before it passes such a response on.
+    ///
+    /// # Errors
+    /// Returns `not-permitted` if the caller has reused the key too often.
+    pub fn check_key_reuse(&self, queue: &QueueName, key: &str, is_same: bool) -> Result<()> {
+        if self.may_read(queue) {
+            return Ok(());
+        }
+        let (table, now) = (&self.service.0.key_reuse, self.now());
+        let window = self.handle().messages().idempotency_window(queue);
+        let until = now.after(window.max(MIN_MEMORY));
+        let hash = table.hasher.hash_one((queue.local().as_str(), key));
+        let mut callers = table.callers.lock();
+        let own = callers.entry(self.identity().name.clone()).or_default();
+        if own.admit(hash, is_same, now, until) {
+            return Ok(());
+        }
+        let text = format!(
+            "an earlier put to queue \"{queue}\" has this idempotency key; this token has too often \
+             reused a key for another message, so it needs the right browse to learn whether the \
+             two puts are the same; give each message its own key"
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
+    /// Applies [`Self::check_key_reuse`] to a put to the local store. The check precedes the
+    /// commit, because the other puts of a unit of work would reveal whether the unit was accepted.
+    pub(crate) fn check_key_reuse_here(&self, put: &PutRequest, key: &str) -> Result<()> {
+        if self.may_read(&put.queue) {
+            return Ok(());
+        }
+        let matches = self.handle().messages().matches_earlier_put(put);
+        match matches.map_err(|error| self.redact(error))? {
+            Some(is_same) => self.check_key_reuse(&put.queue, key, is_same),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_cannot_reset_a_count_by_filling_its_table() {
+        let (mut own, now, until) = (Mismatches::default(), Timestamp(1), Timestamp(9));
+        for key in 0..=MAX_KEYS as u64 {
+            assert!(own.admit(key, false, now, until));
+        }
+        assert_eq!(own.by_key.len(), MAX_KEYS);
+        assert!(!own.admit(u64::MAX, true, now, until));
+        assert!(own.admit(u64::MAX, false, until, Timestamp(20)));
+        assert_eq!(own.by_key.len(), 1);
+    }
+}
