@@ -15,6 +15,7 @@ const GROUP: &str = "oncue-transmit-group";
 const DELAY: &str = "oncue-transmit-delay";
 const KEY: &str = "oncue-transmit-key";
 const STRAY: &str = "oncue-transmit-stray";
+const RECORD: &str = "oncue-transmit-record";
 
 /// The routing data that a message carries while it is on a transmission queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +66,21 @@ pub fn mark_stray(put: &mut Put) {
     put.header
         .properties
         .push((STRAY.to_owned(), String::new()));
+}
+
+/// Adds a copy of the message's encoded dead-letter record to its envelope. The stored record is
+/// replaced if the channel sets the message aside, and a redrive then removes it.
+pub fn enclose_record(put: &mut Put, record: String) {
+    put.header.properties.push((RECORD.to_owned(), record));
+}
+
+/// Returns the encoded dead-letter record in a message's envelope, if it has one.
+#[must_use]
+pub fn record(header: &Header) -> Option<&str> {
+    let properties = &header.properties;
+    let start = properties.iter().rposition(|(name, _)| name == TARGET)?;
+    let (_, record) = properties[start..].iter().find(|(name, _)| name == RECORD)?;
+    Some(record)
 }
 
 /// Returns the destination in a message's envelope, if it has one.

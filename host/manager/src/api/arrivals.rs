@@ -371,12 +371,11 @@ impl<'a> Arrivals<'a> {
             self.groups.block(group, Blocker { id, reason })?;
         }
         let target = std::mem::replace(&mut put.queue, QueueName::dead_letter());
-        let mut record = DeadLetter::of_channel(reason, target, why, self.shared.now());
-        if let Some(earlier) = &put.dead_letter {
-            // Keep the marks, or the next redrive would deliver the message.
-            (record.expired, record.resent) = (earlier.expired, earlier.resent);
-        }
-        put.dead_letter = Some(record);
+        let record = DeadLetter::of_channel(reason, target, why, self.shared.now());
+        put.dead_letter = Some(match put.dead_letter.take() {
+            Some(earlier) => combined(*earlier, *record),
+            None => record,
+        });
         (put.due, put.key) = (None, None);
         self.dead_letters.push(reason);
         Ok(())
@@ -394,6 +393,28 @@ impl<'a> Arrivals<'a> {
         }
         metrics.expired.add(self.expired);
     }
+}
+
+/// Returns the record of a dead letter that its destination did not accept. It keeps the marks and
+/// the original failure. It also keeps the source queue, unless no redrive could reach that queue.
+fn combined(earlier: DeadLetter, refusal: DeadLetter) -> Box<DeadLetter> {
+    let source = earlier.queue.manager();
+    let is_unverified = source.is_some_and(|it| it.as_str().starts_with(UNVERIFIED));
+    let detail = format!(
+        "{}; it first failed on queue \"{}\": {}",
+        refusal.detail, earlier.queue, earlier.detail
+    );
+    let mut record = Box::new(DeadLetter {
+        reason: refusal.reason,
+        detail,
+        time: refusal.time,
+        ..earlier
+    });
+    if is_unverified {
+        record.queue = refusal.queue;
+    }
+    truncate_record(&mut record);
+    record
 }
 
 fn group_of(put: &Put) -> Option<Group<'_>> {

@@ -84,6 +84,10 @@ impl Route {
             if self.attributes.home.is_some() {
                 envelope::enclose_key(put);
             }
+            let record = put.dead_letter.as_deref();
+            if let Some(record) = record.and_then(|it| serde_json::to_string(it).ok()) {
+                envelope::enclose_record(put, record);
+            }
             put.key = put.key.take().map(|key| self.scoped(key));
         }
     }

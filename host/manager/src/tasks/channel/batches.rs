@@ -10,6 +10,7 @@ use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{CommitError, Select, Take};
 
 use super::Sender;
+use super::refusals::carried_record;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::contract::put::property_bytes;
@@ -43,7 +44,7 @@ impl Sender<'_> {
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;
             let opened = envelope::open(&mut header);
             messages.extend(opened.map(|envelope| {
-                Carried::new(header, &envelope, body, now).with(message.dead_letter.clone(), now)
+                Carried::new(header, &envelope, body, now).with(carried_record(message), now)
             }));
         }
         let retries = self.channel.attributes().full_retries;

@@ -2,7 +2,7 @@
 
 use oncue_core::channel::{Progress, Stop, StopCause, envelope};
 use oncue_core::code::Code;
-use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
+use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Unit};
 
@@ -121,7 +121,6 @@ impl Sender<'_> {
         };
         for message in messages {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
-            let to = envelope::open(&mut put.header).map_or(channel.queue.clone(), |it| it.to);
             let detail = format!(
                 "channel \"{}\" was reset ({}), and message {} may already have been delivered \
                  under another id; check whether the receiver has the message before you redrive \
@@ -130,12 +129,14 @@ impl Sender<'_> {
                 stop.cause.as_str(),
                 message.header.id
             );
-            put.dead_letter = Some(DeadLetter::of_channel(
-                reason,
-                to,
-                detail,
-                self.shared.now(),
-            ));
+            let mut record = self.record_for(message, reason, detail);
+            // A dead letter keeps its envelope, which holds its original record.
+            if envelope::record(&put.header).is_none()
+                && let Some(opened) = envelope::open(&mut put.header)
+            {
+                record.queue = opened.to;
+            }
+            put.dead_letter = Some(record);
             unit.puts.push(put);
             unit.settles.push(self.settle(message, Disposition::Remove));
         }

@@ -5,7 +5,8 @@
 //! one can commit, so the receiver's answer shows whether it has the message.
 //!
 //! The dead letter keeps its id and envelope. A redrive therefore returns it to its old place on
-//! the transmission queue, ahead of the later members of its group.
+//! the transmission queue, ahead of the later members of its group. If the message was a dead letter
+//! already, its envelope preserves the original record.
 
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
@@ -122,10 +123,24 @@ impl Sender<'_> {
     }
 
     fn dead_letter(&self, message: &Message, detail: String) -> Settle {
-        let (queue, now) = (self.channel.queue.clone(), self.shared.now());
-        let record = DeadLetter::of_channel(DeadLetterReason::Undeliverable, queue, detail, now);
-        let record = with_marks_of(message.dead_letter.as_deref(), record);
+        let record = self.record_for(message, DeadLetterReason::Undeliverable, detail);
         self.settle(message, move_to_dead_letters(message, record))
+    }
+
+    /// Builds the record with which a redrive returns a message to the transmission queue.
+    pub(super) fn record_for(
+        &self,
+        message: &Message,
+        reason: DeadLetterReason,
+        mut detail: String,
+    ) -> Box<DeadLetter> {
+        let earlier = carried_record(message);
+        if let Some(earlier) = &earlier {
+            detail = format!("{detail}; it first failed on queue \"{}\"", earlier.queue);
+        }
+        let (queue, now) = (self.channel.queue.clone(), self.shared.now());
+        let record = DeadLetter::of_channel(reason, queue, detail, now);
+        with_marks_of(earlier.as_deref(), record)
     }
 
     /// Turns a message that has no destination queue into a dead letter. Such a message was moved
@@ -137,6 +152,12 @@ impl Sender<'_> {
         let detail = "the message was on a transmission queue without a destination; resend it";
         self.dead_letter(message, detail.to_owned())
     }
+}
+
+/// Returns the dead-letter record with which a message on a transmission queue is to arrive.
+pub(super) fn carried_record(message: &Message) -> Option<Box<DeadLetter>> {
+    let enclosed = || serde_json::from_str(envelope::record(&message.header)?).ok();
+    message.dead_letter.clone().or_else(enclosed)
 }
 
 /// Copies the expired and resent flags from a message's earlier dead-letter record. Without them,
