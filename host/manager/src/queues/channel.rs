@@ -95,8 +95,10 @@ pub(crate) struct Outage {
 pub(crate) struct RefusedMessage {
     pub(crate) id: MessageId,
     pub(crate) why: String,
-    /// Whether the receiver refused the message again on a second attempt. If the channel has
-    /// several addresses, the second attempt goes to the next one.
+    /// The number of consecutive attempts that have failed because of the message.
+    pub(crate) attempts: u32,
+    /// Whether enough attempts have failed to give up. If the channel has several addresses, each
+    /// attempt goes to the next one.
     pub(crate) is_confirmed: bool,
 }
 

@@ -103,19 +103,23 @@ impl<'a> Sender<'a> {
         });
         let count = batch.as_ref().map_or(0, |batch| batch.messages.len());
         let lone = batch.as_ref().and_then(LoneMessage::of);
+        let attributes = self.channel.attributes();
+        let deadline = self.shared.now().after(attributes.timeout);
         let mut answer = tokio::select! {
             biased;
-            answer = self.request_by(self.channel.attributes(), batch, None) => answer,
+            answer = self.request_by(attributes, batch, None) => answer,
             () = self.shared.reached(Phase::Draining) => return Ok(Break(())),
         };
         if let (Err(error), Some(sent)) = (&answer, sent) {
             self.channel.status.lock().size.failed(sent.last, count);
             if let Some(lone) = &lone {
-                self.note_refusal(lone, error);
+                self.note_refusal(lone, error, self.shared.now() >= deadline);
             }
             if canary("channel-unanswered-is-delivered") {
                 answer = Ok(TransferAnswer::Stands(sent));
             }
+        } else if answer.is_err() {
+            self.note_outage();
         }
         let answer = answer.map_err(|error| Failed::Fault(reason(&error)))?;
         self.handle_answer(answer, sent.is_some()).await?;

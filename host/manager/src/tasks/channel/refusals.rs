@@ -22,11 +22,23 @@ use crate::contract::transfer::Batch;
 use crate::queues::channel::RefusedMessage;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 
+/// The number of explicit refusals after which a message is set aside.
+const MAX_REFUSALS: u32 = 2;
+
+/// The number of consecutive broken connections after which a large message is set aside. Some
+/// proxies close the connection instead of refusing a request. An outage looks different, because
+/// the small status request between two attempts fails too.
+const MAX_BROKEN_CONNECTIONS: u32 = 5;
+
+/// The size from which a message can be the cause of a broken connection, in bytes.
+const LARGE_BYTES: u64 = 64 << 10;
+
 /// A message that was sent in a channel request of its own. If the receiver refuses that request,
 /// the message is assumed to be the cause.
 pub(super) struct LoneMessage {
     id: MessageId,
     is_invalid: bool,
+    bytes: u64,
 }
 
 impl LoneMessage {
@@ -37,6 +49,7 @@ impl LoneMessage {
         Some(Self {
             id: only.id,
             is_invalid: !put::faults(&only.options()).is_empty(),
+            bytes: only.body.len() as u64 + put::property_bytes(&only.properties),
         })
     }
 
@@ -53,19 +66,40 @@ impl LoneMessage {
 }
 
 impl Sender<'_> {
-    /// Records that a request was refused, if the only message in the request caused the refusal.
-    pub(super) fn note_refusal(&self, sent: &LoneMessage, error: &LinkError) {
-        if sent.is_cause_of(error) {
-            let refused = &mut self.channel.status.lock().refused;
-            *refused = Some(RefusedMessage {
-                id: sent.id,
-                why: super::reason(error),
-                is_confirmed: refused.as_ref().is_some_and(|last| last.id == sent.id),
-            });
-        }
+    /// Records that a request failed, if the only message in the request is the likely cause. A
+    /// timeout proves nothing about the message, because the connection may just be slow.
+    pub(super) fn note_refusal(&self, sent: &LoneMessage, error: &LinkError, has_timed_out: bool) {
+        let (needed, why) = match error {
+            _ if sent.is_cause_of(error) => (MAX_REFUSALS, super::reason(error)),
+            LinkError::Unanswered(_) if sent.bytes >= LARGE_BYTES && !has_timed_out => {
+                let why = format!(
+                    "each request with its {} bytes failed while small ones succeeded; raise the \
+                     size limit of the proxy ({})",
+                    sent.bytes,
+                    super::reason(error)
+                );
+                (MAX_BROKEN_CONNECTIONS, why)
+            }
+            _ => return,
+        };
+        let refused = &mut self.channel.status.lock().refused;
+        let last = refused.as_ref().filter(|last| last.id == sent.id);
+        let attempts = last.map_or(1, |last| last.attempts.saturating_add(1));
+        *refused = Some(RefusedMessage {
+            id: sent.id,
+            why,
+            attempts,
+            is_confirmed: attempts >= needed,
+        });
     }
 
-    /// Returns why the first of `messages` cannot be sent, if it was refused twice.
+    /// Forgets the failures of a message after a small request has failed too.
+    pub(super) fn note_outage(&self) {
+        let refused = &mut self.channel.status.lock().refused;
+        refused.take_if(|refused| !refused.is_confirmed);
+    }
+
+    /// Returns why the first of `messages` cannot be sent, if the channel has given up on it.
     pub(super) fn refusal_of_first(&self, messages: &[Message]) -> Option<String> {
         let (first, status) = (messages.first()?, self.channel.status.lock());
         let refused = status.refused.as_ref()?;
