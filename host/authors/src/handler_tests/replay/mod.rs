@@ -174,6 +174,13 @@ fn confirm_fix(
                 .to_owned(),
         );
     }
+    if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
+        return Err(
+            "the failed version may meet its deadline on this machine too; to confirm the fix, \
+             copy that version into this folder as PLUGIN.wasm"
+                .to_owned(),
+        );
+    }
     if !may_be_lucky {
         return Ok(None);
     }

@@ -131,7 +131,7 @@ impl Report {
             Verdict::Cured => ("cured", "succeeds with this change"),
             Verdict::Inconclusive => (
                 "inconclusive",
-                "succeeds, but the replay differs from the failed run; see the notes",
+                "succeeds, but that does not prove a fix; see the notes",
             ),
             Verdict::OtherEnd => ("other end", "ends differently"),
             Verdict::Diverged => (

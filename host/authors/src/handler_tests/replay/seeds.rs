@@ -10,9 +10,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use oncue_manager::contract::recording::{Blob, Recording};
 
-/// The maximum number of random seeds with which a failure is replayed to confirm a fix. If the
-/// plugin version that failed is not available for comparison, the new version must succeed with
-/// all of them.
+/// The maximum number of random seeds with which a failure is replayed to confirm a fix.
 const MAX_SEEDS: u32 = 1_000;
 
 /// The number of replays that confirm a fix when the failure happens every time. In each replay,
@@ -49,9 +47,9 @@ pub(super) enum Doubt {
     FailsWithOtherSeed(String),
     /// The old plugin version fails so rarely that the new version's successes could be luck.
     RareFailure { seeds: u32, failures: u32 },
-    /// Time ran out before all random seeds were tried. All are needed because the old plugin
-    /// version is not available for comparison.
-    TooFewSeeds { seeds: u32 },
+    /// The old plugin version is not available, so its failure may be rarer than any number of
+    /// successes can rule out.
+    NoComparison { seeds: u32 },
 }
 
 impl fmt::Display for Doubt {
@@ -66,11 +64,11 @@ impl fmt::Display for Doubt {
                 "the failure depends on random numbers and is too rare to confirm a fix: the \
                  original version failed in only {failures} of {seeds} replays with other seeds"
             ),
-            Self::TooFewSeeds { seeds } => write!(
+            Self::NoComparison { seeds } => write!(
                 formatter,
-                "the handler may use random numbers, and there was time for only {seeds} of \
-                 {MAX_SEEDS} replays with other seeds; fewer replays are needed if you copy the \
-                 failed version into this folder as PLUGIN.wasm"
+                "this version succeeds with {seeds} other random seeds, but the failure may be \
+                 rarer than that; to confirm the fix, copy the failed version into this folder as \
+                 PLUGIN.wasm"
             ),
         }
     }
@@ -132,8 +130,7 @@ pub(super) fn confirm(
     }
     match old_version_fails {
         Some(_) => Err(Doubt::RareFailure { seeds, failures }),
-        None if seeds == MAX_SEEDS => Ok(seeds),
-        None => Err(Doubt::TooFewSeeds { seeds }),
+        None => Err(Doubt::NoComparison { seeds }),
     }
 }
 
@@ -155,7 +152,6 @@ mod tests {
     fn a_fix_is_confirmed_once_the_failed_version_has_failed_often_enough() {
         assert_eq!(confirm(fixed, fails_every(1), || true), Ok(5));
         assert_eq!(confirm(fixed, fails_every(64), || false), Ok(768));
-        assert_eq!(confirm(fixed, ABSENT, || false), Ok(MAX_SEEDS));
     }
 
     #[test]
@@ -178,7 +174,11 @@ mod tests {
         );
         assert_eq!(
             confirm(fixed, ABSENT, || true),
-            Err(Doubt::TooFewSeeds { seeds: 1 })
+            Err(Doubt::NoComparison { seeds: 1 })
+        );
+        assert_eq!(
+            confirm(fixed, ABSENT, || false),
+            Err(Doubt::NoComparison { seeds })
         );
     }
 }
