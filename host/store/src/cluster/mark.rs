@@ -43,7 +43,7 @@ pub fn origin_of_copy(path: &Path) -> Option<u32> {
 }
 
 impl Mark {
-    pub(super) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
         let file = disk.open(HIGH_WATER_FILE)?;
         let size = file.size()?;
         for slot in SLOTS

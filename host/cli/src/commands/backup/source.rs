@@ -12,6 +12,7 @@ use oncue_store::backup::Backup;
 use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::time::format_timestamp;
 
 use super::store_options;
 use crate::client::{Client, Request, decode};
@@ -147,7 +148,15 @@ impl<'a> Source<'a> {
             }
             other => failed(other),
         })?;
-        for warning in copy.warnings() {
+        let known = match copy.loss_accepted() {
+            Some(time) => format!("the loss accepted at {}", format_timestamp(time.0)),
+            None => "no accepted loss".to_owned(),
+        };
+        let history = format!(
+            "this copy knows of {known}; if --accept-loss was used later, this copy may have \
+             diverged, so prefer a copy that knows of the latest loss, whatever its entry number"
+        );
+        for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }

@@ -7,6 +7,7 @@
 //! | `running`, `rebuilding` | see [`Marker`] |
 //! | `*.wal`, `high-water` | the log |
 //! | `tables/` | the flushed rows; named `tables.new/` while it is being created |
+//! | `diverged` | in a copy of a shared store: the database lacks commits that the copy has |
 //! | `ballast` | reserved space, deleted when the disk is full |
 //! | `engine/` | the data of formats 1 and 2, until it is upgraded |
 //! | `damaged-N/` | the original files and the report of a repair |
@@ -41,6 +42,7 @@ const LOCK_FILE: &str = "lock";
 const RUNNING_FILE: &str = "running";
 const REBUILDING_FILE: &str = "rebuilding";
 const BALLAST_FILE: &str = "ballast";
+const DIVERGED_FILE: &str = "diverged";
 
 /// The names of the metadata files that are read when the store opens.
 pub(crate) const SMALL_FILES: [&str; 4] =
@@ -197,6 +199,27 @@ impl DataDir {
     pub(crate) fn clear(&self, marker: Marker) -> io::Result<()> {
         unless_missing(self.disk.remove(marker.name()))?;
         self.disk.sync_directory()
+    }
+
+    /// Returns whether this copy of a shared store is marked as having commits that the database
+    /// has lost.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.is_real && self.path.join(DIVERGED_FILE).exists()
+    }
+
+    /// Sets or removes the mark that [`Self::has_diverged`] reads. A failure is only logged,
+    /// because the `high-water` file keeps the host from using the copy.
+    pub(crate) fn set_diverged(&self, has_diverged: bool) {
+        if !self.is_real || has_diverged == self.has_diverged() {
+            return;
+        }
+        let changed = match has_diverged {
+            true => self.disk.open(DIVERGED_FILE).and_then(|file| file.sync()),
+            false => self.disk.remove(DIVERGED_FILE),
+        };
+        if let Err(error) = changed.and_then(|()| self.disk.sync_directory()) {
+            tracing::warn!(%error, "could not update the file \"{DIVERGED_FILE}\"");
+        }
     }
 
     /// Returns the free disk space available to an unprivileged user, in bytes.
@@ -380,6 +403,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
         REBUILDING_FILE,
         HIGH_WATER_FILE,
         BALLAST_FILE,
+        DIVERGED_FILE,
         ENGINE_FOLDER,
         TABLES_FOLDER,
         NEW_TABLES_FOLDER,

@@ -226,6 +226,7 @@ impl Follower {
         if now >= self.next_checkpoint {
             self.next_checkpoint = now + self.copy.options.guard_interval;
             self.checkpoint().map_err(Fault::Disk)?;
+            self.copy.dir.set_diverged(false);
         }
         if let Some(what) = state.loss.as_ref().filter(|_| !accepts_loss) {
             return Err(Fault::Database(io::Error::other(format!(
@@ -369,6 +370,7 @@ impl Follower {
                 return Ok(Step::Busy);
             }
         }
+        self.copy.dir.set_diverged(false);
         self.log.hold(term);
         self.is_claimed = true;
         let from = &state.lease.holder.name;
@@ -396,6 +398,7 @@ impl Follower {
                     .observe(None, self.log.member.clock.stopwatch());
                 match mismatch(&error) {
                     Some(Mismatch::Lost(what)) => {
+                        self.copy.dir.set_diverged(true);
                         // This host may be the only one that knows of the loss, so it stays until
                         // it is recorded.
                         if let Err(error) = self.log.record_loss(what) {

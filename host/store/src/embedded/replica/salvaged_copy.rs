@@ -7,6 +7,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use oncue_core::time::Timestamp;
+
+use crate::cluster::Mark;
 use crate::disk::unless_missing;
 use crate::embedded::directory::{DataDir, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
 use crate::embedded::engine::Engine;
@@ -18,13 +21,14 @@ use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
 use crate::embedded::repair::losses;
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
-use crate::log::segment_name;
+use crate::log::{HIGH_WATER_FILE, segment_name};
 
 /// A temporary store with the contents of a host's copy of a shared store. It keeps that copy
 /// locked.
 pub struct SalvagedCopy {
     store: EmbeddedStore,
     warnings: Vec<String>,
+    loss_accepted: Option<Timestamp>,
     _scratch: Scratch,
     _original: DataDir,
 }
@@ -77,6 +81,12 @@ impl SalvagedCopy {
              messages that were put later are missing, and those handled later have reappeared; if \
              the database still has the store, back up through a running host instead"
         )];
+        if original.has_diverged() {
+            let warning = "this copy has diverged from the database, which lost some of its \
+                commits: it lacks everything that was committed after that loss, even if its entry \
+                number is the highest; restoring it handles messages again that were handled since";
+            warnings.push(warning.to_owned());
+        }
         if !is_one_moment {
             let warning = "the copy may contain parts of later entries: a handled message may be \
                 gone although the messages that its handler put are missing";
@@ -88,6 +98,7 @@ impl SalvagedCopy {
         Ok(Self {
             store,
             warnings,
+            loss_accepted: last_accepted_loss(&original).map_err(disk)?,
             _scratch: scratch,
             _original: original,
         })
@@ -103,6 +114,22 @@ impl SalvagedCopy {
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
+
+    /// Returns when an operator last accepted a loss of commits, as far as this copy knows. A copy
+    /// that has missed a later loss may have diverged without knowing it.
+    #[must_use]
+    pub fn loss_accepted(&self) -> Option<Timestamp> {
+        self.loss_accepted
+    }
+}
+
+fn last_accepted_loss(dir: &DataDir) -> io::Result<Option<Timestamp>> {
+    // Reading the mark would create its file.
+    if !dir.path().join(HIGH_WATER_FILE).exists() {
+        return Ok(None);
+    }
+    let time = Mark::read(dir.disk.as_ref())?.map(|mark| mark.loss_accepted);
+    Ok(time.filter(|time| time.0 > 0))
 }
 
 /// Flushes a copy's memtable before the copy is closed. If the database is lost, the copy holds the
