@@ -33,7 +33,11 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         let memory = machine::memory_capacity();
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
     }
-    let opened = EmbeddedStore::open(&home::store_path(&home.data)?, store_options(config));
+    let options = EmbeddedOptions {
+        witness: Some(home.data.join(home::WITNESS)),
+        ..store_options(config)
+    };
+    let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
     Ok(Arc::new(opened.map_err(open_failure)?))
 }
 

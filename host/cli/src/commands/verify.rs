@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
-use oncue_daemon::home::{check_user, refuse_copy, store_path};
+use oncue_daemon::home::{WITNESS, check_user, refuse_copy, store_path};
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
 use oncue_terminal::exit::{Exit, Failure};
@@ -34,7 +34,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     let options = EmbeddedOptions {
         accept_loss: true,
         ballast_bytes: 0,
-        ..EmbeddedOptions::default()
+        ..options_for(&store)
     };
     let opened = EmbeddedStore::open(&store, options).map_err(refused)?;
     // Leave a crashed store marked as unclean, so that the next host recovers in-flight messages.
@@ -79,11 +79,18 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     Ok(store)
 }
 
+fn options_for(store: &Path) -> EmbeddedOptions {
+    EmbeddedOptions {
+        witness: Some(store.with_file_name(WITNESS)),
+        ..EmbeddedOptions::default()
+    }
+}
+
 fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
     context
         .screen
         .progress(|| "reading the whole store".to_owned());
-    let verdict = EmbeddedStore::verify(store, &EmbeddedOptions::default());
+    let verdict = EmbeddedStore::verify(store, &options_for(store));
     context.screen.end_progress();
     verdict.map_err(refused)
 }

@@ -15,13 +15,16 @@ pub struct EmbeddedOptions {
     /// Whether to open the store even if commits are lost or rows are damaged. All indexes and
     /// counts are then rebuilt.
     pub accept_loss: bool,
+    /// A file outside the store's directory that records how far the log has been written. It
+    /// reveals that the directory was replaced by an older copy. Only a local store uses it.
+    pub witness: Option<PathBuf>,
     /// The free disk space below which puts are refused, in bytes.
     pub reserve_bytes: u64,
     /// The size of the ballast file, which is deleted when the disk is full so that gets can
     /// continue. 0 disables the file.
     pub ballast_bytes: u64,
     /// The maximum total size of non-persistent message bodies, in bytes. Puts beyond it are
-    /// refused.
+    /// refused, and one queue gets only a share of it.
     pub volatile_bytes_max: u64,
     /// The maximum size of the units of work that wait to be written, in bytes. Applications' puts
     /// beyond it are refused.
@@ -59,6 +62,7 @@ impl Default for EmbeddedOptions {
     fn default() -> Self {
         Self {
             accept_loss: false,
+            witness: None,
             reserve_bytes: 256 * 1024 * 1024,
             ballast_bytes: 64 * 1024 * 1024,
             volatile_bytes_max: 256 * 1024 * 1024,

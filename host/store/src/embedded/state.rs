@@ -15,6 +15,7 @@ use super::batch::{Batch, Effect, Progress};
 use super::commit::inbox::Inbox;
 use super::commit::uncommitted::Uncommitted;
 use super::directory::DataDir;
+use super::directory::witness::Witness;
 use super::engine::Engine;
 use super::index::Index;
 use super::index::queue_numbers::QueueNumbers;
@@ -34,6 +35,7 @@ const REMOVAL_BYTES: u64 = 128;
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
     pub(super) dir: DataDir,
+    pub(super) witness: Witness,
     /// The log in the database if this is a shared store, or `None` for a local store.
     pub(super) shared_log: Option<Arc<SharedLog>>,
     /// The storage engine, or `None` once the store is closed.
@@ -82,7 +84,10 @@ impl StoreState {
         first_fresh: u64,
         progress: &Progress,
     ) -> Self {
+        let witness = Witness::new(options.witness.clone());
+        witness.record(&engine, true);
         Self {
+            witness,
             options,
             dir,
             shared_log: None,

@@ -380,6 +380,9 @@ impl Store for EmbeddedStore {
                 }
             }
         }
+        if let Some(engine) = &engine {
+            self.shared.witness.record(engine, true);
+        }
         drop(engine);
         self.shared.dir.unlock();
         self.shared.stop(StopReason::Closed);

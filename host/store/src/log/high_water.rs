@@ -50,7 +50,7 @@ impl HighWater {
         file.write_at(slot, &self.encode(salt))
     }
 
-    fn encode(self, salt: u32) -> [u8; SLOT_BYTES] {
+    pub(crate) fn encode(self, salt: u32) -> [u8; SLOT_BYTES] {
         let mut bytes = [0; SLOT_BYTES];
         bytes[..8].copy_from_slice(&self.number.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.epoch.to_le_bytes());

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use oncue_core::code::Code;
-use oncue_daemon::home::{COPY, STORE, check_user, store_path};
+use oncue_daemon::home::{COPY, STORE, WITNESS, check_user, store_path};
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::Store as _;
 use oncue_store::backup::Backup;
-use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
@@ -117,7 +117,11 @@ impl<'a> Source<'a> {
         };
         let copy = OlderCopy::of(&path, &store_options()).map_err(refused)?;
         let place = copy.as_ref().map_or(path.as_path(), OlderCopy::path);
-        let opened = EmbeddedStore::open(place, store_options()).map_err(|error| {
+        let options = EmbeddedOptions {
+            witness: copy.is_none().then(|| path.with_file_name(WITNESS)),
+            ..store_options()
+        };
+        let opened = EmbeddedStore::open(place, options).map_err(|error| {
             // Name the original path, because the temporary copy is deleted before the user sees
             // this.
             let mut failure = refused(error);

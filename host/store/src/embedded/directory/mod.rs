@@ -13,6 +13,7 @@
 //! | `damaged-N/` | the original files and the report of a repair |
 
 pub(super) mod archive;
+pub(super) mod witness;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};

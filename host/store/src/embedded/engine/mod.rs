@@ -177,6 +177,11 @@ impl Engine {
         self.layers.lock().end.position
     }
 
+    /// Returns the seed of the log's checksums, which differs between stores.
+    pub(crate) fn salt(&self) -> u32 {
+        self.salt
+    }
+
     /// Returns a live view, which also shows batches that are published later.
     pub(crate) fn view(&self) -> View {
         self.view.clone()

@@ -51,7 +51,9 @@ impl DiskGuard {
         let Some(engine) = &*shared.engine.read() else {
             return;
         };
-        if shared.stop_if_missing() {
+        let is_missing = shared.stop_if_missing();
+        shared.witness.record(engine, is_missing);
+        if is_missing {
             return;
         }
         shared.watch_lease(engine);

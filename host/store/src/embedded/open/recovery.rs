@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::load;
 use crate::embedded::batch::Progress;
+use crate::embedded::directory::witness::Witness;
 use crate::embedded::directory::{DataDir, FORMAT, Marker};
 use crate::embedded::engine::{Change, Engine, WriteFault};
 use crate::embedded::format::codec::{FlushRow, FormatRow, Record, encode};
@@ -122,6 +123,13 @@ pub(crate) fn replay(
     }
     let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
     findings.losses.extend(losses);
+    if let Some(path) = options.witness.as_ref().filter(|_| findings.losses.is_empty()) {
+        let loss = Witness::find_loss(path, &engine).map_err(|error| OpenError::Disk {
+            path: path.clone(),
+            error,
+        });
+        findings.losses.extend(loss?);
+    }
     Ok((engine, findings, suspects))
 }
 

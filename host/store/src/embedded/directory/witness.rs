@@ -1,0 +1,81 @@
+//! A second record of how far the log has been written, which is kept outside the store's directory.
+//!
+//! An older copy of the directory is consistent in itself, so only a file that was not replaced
+//! with it can reveal the lost commits. The record is checksummed with the log's salt. It therefore
+//! says nothing about another store, such as one that was restored from a backup.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+use crate::disk::unless_missing;
+use crate::embedded::engine::Engine;
+use crate::log::HighWater;
+
+/// The size of the record, in bytes.
+const RECORD_BYTES: u64 = 16;
+
+/// Writes the number of the last durable batch to a file outside the store.
+pub(crate) struct Witness {
+    path: Option<PathBuf>,
+    /// The batch number that was written last, and whether it was synced.
+    written: Mutex<Option<(u64, bool)>>,
+}
+
+impl Witness {
+    pub(crate) fn new(path: Option<PathBuf>) -> Self {
+        Self {
+            path,
+            written: Mutex::default(),
+        }
+    }
+
+    /// Describes the loss if the file names a later batch than the log of `engine` ends with.
+    pub(crate) fn find_loss(path: &Path, engine: &Engine) -> io::Result<Option<String>> {
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|it| it.take(RECORD_BYTES).read_to_end(&mut bytes));
+        unless_missing(read)?;
+        let end = engine.end().number;
+        let known = HighWater::decode(&bytes, engine.salt()).filter(|known| known.number > end);
+        Ok(known.map(|HighWater { number, .. }| {
+            format!(
+                "the log ends with batch {end}, but \"{}\" records batch {number}: the store or its \
+                 newest files were replaced by an older copy (if you have the newer one, put it back)",
+                path.display()
+            )
+        }))
+    }
+
+    /// Records the end of the log. An unsynced record is harmless, because it can only be too low.
+    /// A failure does not stop the store, and the next call tries again.
+    pub(crate) fn record(&self, engine: &Engine, is_synced: bool) {
+        let Some(path) = &self.path else { return };
+        let (mut written, number) = (self.written.lock(), engine.end().number);
+        if written.is_some_and(|(last, was_synced)| last == number && (was_synced || !is_synced)) {
+            return;
+        }
+        let record = HighWater { epoch: 0, number }.encode(engine.salt());
+        match write(path, &record, is_synced) {
+            Ok(()) => *written = Some((number, is_synced)),
+            Err(error) if written.is_none() => {
+                tracing::warn!(%error, "could not write \"{}\"", path.display());
+                *written = Some((0, false));
+            }
+            Err(error) => tracing::debug!(%error, "could not write \"{}\"", path.display()),
+        }
+    }
+}
+
+fn write(path: &Path, record: &[u8], is_synced: bool) -> io::Result<()> {
+    // Overwriting in place works on a full disk.
+    let mut options = File::options();
+    let file = options.write(true).create(true).truncate(false).open(path)?;
+    file.write_all_at(record, 0)?;
+    match is_synced {
+        true => file.sync_all(),
+        false => Ok(()),
+    }
+}
