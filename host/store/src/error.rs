@@ -115,6 +115,15 @@ pub enum CommitError {
          [store-full]"
     )]
     Full,
+    /// A put would take a queue beyond its share of the disk or of memory. Nothing was written.
+    #[error(
+        "queue \"{queue}\" has used up its share of the {resource}, and the rest is kept for other \
+         queues; drain it [store-full]"
+    )]
+    ShareFull {
+        queue: QueueName,
+        resource: &'static str,
+    },
     /// The store has stopped accepting writes. Nothing was written.
     #[error("the store has stopped writing: {0} [store-stopped]")]
     Stopped(String),

@@ -194,6 +194,10 @@ alarms! {
     MessagesInDoubt = "messages-in-doubt",
         "make the database that the handler used reachable again; the messages are then settled \
          automatically";
+    /// A queue has refused a put within the last minute, because it has used up its share of the
+    /// disk or of the memory for non-persistent messages.
+    ShareFull = "share-full",
+        "drain queue {name} or add disk space; this alarm clears a minute after the last refusal";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -255,6 +259,7 @@ impl Alarm {
             | Self::DatabaseBloat
             | Self::HandlerDatabaseDown
             | Self::MessagesInDoubt
+            | Self::ShareFull
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

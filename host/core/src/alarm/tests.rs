@@ -118,6 +118,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "database-bloat",
             "handler-database-down",
             "messages-in-doubt",
+            "share-full",
         ]
     );
     for alarm in Alarm::ALL {

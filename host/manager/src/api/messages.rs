@@ -132,6 +132,7 @@ impl Handle {
     #[cold]
     fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
         let CommitError::QueueFull { queue, max, .. } = &error else {
+            self.shared.note_refusal(&error);
             return error.into();
         };
         let (mut count, mut depth) = (0, 0);

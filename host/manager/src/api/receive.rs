@@ -198,7 +198,10 @@ impl Channels<'_> {
                 | CommitError::QueueFull { .. }
                 | CommitError::UnknownQueue(_),
             ) => return Ok(None),
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                shared.note_refusal(&error);
+                return Err(error.into());
+            }
         }
         Ok(Some(TransferAnswer::Stands(ReceiverPosition {
             origin,

@@ -135,7 +135,7 @@ impl From<CommitError> for ApiError {
             CommitError::Conflict(_) | CommitError::Fenced => Code::StateConflict,
             CommitError::QueueNotEmpty(_) => Code::QueueNotEmpty,
             CommitError::TooLarge { .. } => Code::TooLarge,
-            CommitError::Full => Code::StoreFull,
+            CommitError::Full | CommitError::ShareFull { .. } => Code::StoreFull,
             CommitError::Busy { .. } => Code::StoreBusy,
             CommitError::Moved => Code::StoreMoved,
             CommitError::Unknown(_) => Code::CommitUnknown,

@@ -21,6 +21,7 @@ pub mod pending;
 mod plugin_pins;
 mod recent;
 pub(crate) mod route;
+mod share_refusals;
 mod state;
 pub(crate) mod state_expiry;
 mod tenure;
@@ -93,6 +94,7 @@ pub struct ManagerState {
     pub failures: Failures,
     /// The failed attempts and dead-letter counts of each queue.
     pub(crate) failing: failing::FailingQueues,
+    pub(crate) share_refusals: share_refusals::ShareRefusals,
     /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
     /// The parent and outcome of each recent message.
@@ -214,6 +216,7 @@ impl ManagerState {
             failures: Failures::default(),
             in_flight: parts.in_flight,
             failing: failing::FailingQueues::default(),
+            share_refusals: share_refusals::ShareRefusals::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
@@ -361,8 +364,12 @@ impl ManagerState {
 
     /// Calls [`Self::refused_for_room`] if a commit failed because a queue is full.
     pub(crate) fn note_refusal(&self, error: &CommitError) {
-        if let CommitError::QueueFull { queue, .. } = error {
-            self.refused_for_room(queue);
+        match error {
+            CommitError::QueueFull { queue, .. } => self.refused_for_room(queue),
+            CommitError::ShareFull { queue, resource } => {
+                self.share_refusals.note(queue, resource, self.now());
+            }
+            _ => {}
         }
     }
 

@@ -28,7 +28,7 @@ use super::retention::RecordRetention;
 use super::schedules::Schedules;
 use super::staged::CommandQueue;
 use super::stats::Stats;
-use super::store_state::{StoreState, check_damage_alarm};
+use super::store_state::{StoreState, check_damage_alarm, check_share_alarms};
 use super::suspects::Suspects;
 use super::sweep::{Sweep, retry_parked};
 use super::targets::Targets;
@@ -145,6 +145,7 @@ impl Manager {
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);
         check_damage_alarm(cx, now);
+        check_share_alarms(cx, now);
         let store = &mut self.store_state;
         store.host_alarms.check(cx, store.stopped, now);
         self.channels.sweep(cx);

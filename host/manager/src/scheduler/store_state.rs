@@ -119,3 +119,10 @@ pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
         cx.set_alarm(Subject::Host, Alarm::StoreDamaged, Some(detail), now);
     }
 }
+
+/// Raises or clears the alarm of each queue that has used up its share of the disk or of memory.
+pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
+    for (queue, detail) in cx.shared.share_refusals.alarms(now) {
+        cx.set_alarm(Subject::Queue(queue), Alarm::ShareFull, detail, now);
+    }
+}

@@ -26,6 +26,7 @@ pub(crate) use self::candidate::Candidate;
 pub use self::database::{
     BaseSnapshot, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State,
 };
+pub(crate) use self::mark::Mark;
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, Member, Presence, Role};
 pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, UNFIT};

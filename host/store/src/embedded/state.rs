@@ -222,11 +222,10 @@ impl StoreState {
         true
     }
 
-    /// Checks the free disk space, and stops or resumes puts accordingly.
-    pub(super) fn check_disk_space(&self) {
-        let Ok(free) = self.dir.free_bytes() else {
-            return;
-        };
+    /// Checks the free disk space, and stops or resumes puts accordingly. Returns the bytes that
+    /// can be written before puts are refused, if that is known.
+    pub(super) fn check_disk_space(&self) -> Option<u64> {
+        let free = self.dir.free_bytes().ok()?;
         let beyond_reserve = self
             .room_to_drain()
             .saturating_sub(self.options.reserve_bytes);
@@ -244,6 +243,7 @@ impl StoreState {
             None => self.dir.make_postponed_ballast(),
             Some(_) => {}
         }
+        Some(usable.saturating_sub(self.options.reserve_bytes))
     }
 
     /// Returns the disk space needed to record the removal of all messages. With less free space, a

@@ -189,6 +189,7 @@ impl Index {
         let Some(mut message) = self.non_persistent.messages.remove(&sequence) else {
             return;
         };
+        self.usage.remove(info.queue, &message.header);
         self.queue(info.queue)
             .non_persistent
             .remove(&(MAX_PRIORITY - info.priority, sequence));
@@ -216,6 +217,7 @@ impl Index {
         if let Location::Leased { token, .. } = placement.location {
             self.non_persistent.tokens.insert(token.0, sequence);
         }
+        self.usage.add(info.queue, &message.header);
         self.non_persistent.messages.insert(sequence, message);
         self.queue(info.queue)
             .non_persistent

@@ -219,6 +219,11 @@ impl Batch {
         {
             return Err(CommitError::Full);
         }
+        let memory = limits.non_persistent_bytes_max;
+        let bodies = present.saturating_add(non_persistent_bytes);
+        if unit.refuse_when_busy && index.usage.is_scarce(bodies, memory) {
+            return self.check_shares(index, unit, answers, memory);
+        }
         Ok(())
     }
 

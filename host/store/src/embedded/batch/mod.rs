@@ -11,6 +11,7 @@ pub(super) mod check;
 mod finish;
 pub(super) mod groups;
 mod messages;
+pub(crate) mod shares;
 mod tasks;
 
 use std::collections::{BTreeMap, HashMap};

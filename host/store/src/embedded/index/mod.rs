@@ -35,6 +35,7 @@ use self::message::{HeldMessage, MessageInfo, Placement, own_counts};
 use self::queue_numbers::QueueNumbers;
 use self::recent::RecentSequences;
 use self::window::Window;
+use super::batch::shares::Usage;
 use super::engine::{Engine, View};
 use super::format::codec::{Address, IndexRow, Location};
 use super::format::layout::{self, Key, QueueNo, Space};
@@ -160,6 +161,7 @@ pub(crate) struct Index {
     pub(crate) view: View,
     /// The number and total body size of the stored messages in all queues.
     pub(crate) stored: StoredTotals,
+    pub(crate) usage: Usage,
     pub(crate) suspects_in_flight: usize,
     /// The number of overdue suspects. A suspect is a message that was in flight during a crash,
     /// and suspects are redelivered one at a time. An overdue suspect has been processed for so
@@ -219,6 +221,7 @@ impl Index {
             non_persistent: NonPersistent::default(),
             view,
             stored: StoredTotals::default(),
+            usage: Usage::default(),
             suspects_in_flight: 0,
             suspects_overdue: 0,
             highest_put: 0,

@@ -57,7 +57,11 @@ impl DiskGuard {
             return;
         }
         shared.watch_lease(engine);
-        shared.check_disk_space();
+        if let Some(room) = shared.check_disk_space() {
+            let (reserve, used) = (shared.options.reserve_bytes, engine.disk_used());
+            let index = &mut *shared.index.lock();
+            index.usage.measure_disk(room, reserve, used, &index.stored);
+        }
         self.checkpoint(engine);
         key_expiry::continue_sweep(&shared, engine);
         let is_full = shared.stop_reason() == Some(StopReason::Full);

@@ -139,7 +139,9 @@ impl StoreState {
             tracing::info!("this host has renewed its lease on the store again");
             match self.lacks_room() {
                 true => self.stop(StopReason::Full),
-                false => self.check_disk_space(),
+                false => {
+                    self.check_disk_space();
+                }
             }
         }
     }

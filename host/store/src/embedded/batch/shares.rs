@@ -1,0 +1,151 @@
+//! Keeps one queue from taking all disk space, or all memory for non-persistent messages.
+//!
+//! A queue may use three quarters of what the other queues leave. The rule applies to puts from
+//! applications and channels. It does not apply to handlers, which must be able to drain a backlog.
+
+use std::collections::BTreeMap;
+
+use oncue_core::message::Header;
+use oncue_core::names::QueueName;
+use oncue_core::quick_hash::QuickMap;
+use oncue_core::unit_of_work::{PutAnswer, Unit};
+
+use super::Batch;
+use crate::CommitError;
+use crate::embedded::format::layout::QueueNo;
+use crate::embedded::index::{Index, StoredTotals};
+
+/// The room above the disk's reserve below which shares apply, as a multiple of that reserve. A
+/// single large backlog can therefore still use almost all of a large disk.
+const SHARED_RESERVES: u64 = 4;
+
+/// The most disk space that is attributed to a message besides its body, in bytes. It is the size
+/// limit of a message's properties.
+const MAX_OVERHEAD: u64 = 64 << 10;
+
+/// The measurements that the shares need in addition to the queues' counts.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// The state of the disk, or `None` while it has plenty of room.
+    disk: Option<ScarceDisk>,
+    /// The size of the properties of non-persistent messages in bytes, by queue.
+    properties: QuickMap<QueueNo, u64>,
+    all_properties: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ScarceDisk {
+    /// The bytes that can be written before all puts are refused.
+    room: u64,
+    /// The average disk space that a message takes besides its body, in bytes.
+    overhead: u64,
+}
+
+/// Returns the most that one queue may use, if the other queues leave `available`.
+fn share_of(available: u64) -> u64 {
+    available - available.div_ceil(4)
+}
+
+fn unsigned(count: i64) -> u64 {
+    u64::try_from(count).unwrap_or(0)
+}
+
+fn property_bytes(header: &Header) -> u64 {
+    let properties = header.properties.iter();
+    let lengths = properties.map(|(name, value)| name.len() + value.len());
+    lengths.sum::<usize>() as u64
+}
+
+impl Usage {
+    /// Records the `room` on the disk above its `reserve`, and the bytes that the store has `used`.
+    pub(crate) fn measure_disk(&mut self, room: u64, reserve: u64, used: u64, stored: &StoredTotals) {
+        let overhead = used.saturating_sub(unsigned(stored.bytes)) / unsigned(stored.messages).max(1);
+        self.disk = (room < reserve.saturating_mul(SHARED_RESERVES)).then_some(ScarceDisk {
+            room,
+            overhead: overhead.min(MAX_OVERHEAD),
+        });
+    }
+
+    /// Counts the properties of a non-persistent message that enters a queue.
+    #[inline]
+    pub(crate) fn add(&mut self, queue: QueueNo, header: &Header) {
+        if !header.properties.is_empty() {
+            let bytes = property_bytes(header);
+            *self.properties.entry(queue).or_default() += bytes;
+            self.all_properties += bytes;
+        }
+    }
+
+    /// Reverses [`Self::add`].
+    #[inline]
+    pub(crate) fn remove(&mut self, queue: QueueNo, header: &Header) {
+        if !header.properties.is_empty() {
+            let bytes = property_bytes(header);
+            let own = self.properties.remove(&queue).unwrap_or(0);
+            if own > bytes {
+                self.properties.insert(queue, own - bytes);
+            }
+            self.all_properties -= bytes;
+        }
+    }
+
+    /// Returns whether any queue can have reached a share. `bodies` is the size of all
+    /// non-persistent bodies, and `memory` is their limit.
+    #[inline]
+    pub(crate) fn is_scarce(&self, bodies: u64, memory: u64) -> bool {
+        self.disk.is_some() || bodies.saturating_add(self.all_properties) > share_of(memory)
+    }
+}
+
+impl Batch {
+    /// Refuses a unit of work that takes a queue beyond its share. `memory` is the limit for
+    /// non-persistent messages. An empty queue accepts whatever fits at all.
+    #[cold]
+    pub(super) fn check_shares(
+        &self,
+        index: &Index,
+        unit: &Unit,
+        answers: &[PutAnswer],
+        memory: u64,
+    ) -> Result<(), CommitError> {
+        let mut added: BTreeMap<(&QueueName, bool), u64> = BTreeMap::new();
+        for (put, _) in unit.puts.iter().zip(answers).filter(|(_, it)| !it.repeated) {
+            let bytes = put.body.len() as u64 + property_bytes(&put.header);
+            *added.entry((&put.queue, put.header.persistent)).or_default() += bytes;
+        }
+        let usage = &index.usage;
+        for ((name, is_persistent), bytes) in added {
+            let number = self.number(index, name);
+            let Some((number, queue)) = number.and_then(|it| Some((it, index.queues.get(&it)?)))
+            else {
+                continue;
+            };
+            let (resource, used, room) = match (is_persistent, usage.disk) {
+                (true, None) => continue,
+                (true, Some(disk)) => {
+                    let overhead = unsigned(queue.durable.depth()).saturating_mul(disk.overhead);
+                    let used = unsigned(queue.durable.bytes).saturating_add(overhead);
+                    ("disk space", used, disk.room)
+                }
+                (false, _) => {
+                    let properties = usage.properties.get(&number).copied().unwrap_or(0);
+                    let used = unsigned(queue.counts.bytes - queue.durable.bytes) + properties;
+                    let all = index.non_persistent.bytes + usage.all_properties;
+                    let room = memory.saturating_sub(all + self.non_persistent_bytes);
+                    ("memory for non-persistent messages", used, room)
+                }
+            };
+            let limit = match used {
+                0 => room,
+                used => share_of(used.saturating_add(room)),
+            };
+            if used.saturating_add(bytes) > limit {
+                return Err(CommitError::ShareFull {
+                    queue: name.clone(),
+                    resource,
+                });
+            }
+        }
+        Ok(())
+    }
+}
