@@ -242,3 +242,40 @@ fn a_batch_larger_than_max_depth_is_too_large_and_the_command_splits_it() {
     );
     assert_eq!((ids.lines().count(), host.depth("q")), (50, 150));
 }
+
+#[test]
+fn a_redrive_of_several_queues_skips_what_has_failed_since_it_started() {
+    let (_home, host) = with_queues();
+    host.alter("q", &json!({"backout-threshold": 1, "backout-queue": "r"}));
+    let fail = |body: &[u8]| {
+        host.put("q", body);
+        let got = host.post("/v1/queues/q/get", &[]).expect(200);
+        done(&host, &["lease", "nack", got.header("oncue-lease").unwrap()]);
+    };
+    fail(b"old");
+    let first = host.post("/v1/queues/oncue.dead-letter/redrive", &[]);
+    let filter = json!({"failed-before": first.json()["started"]});
+    fail(b"new");
+    let second = host.send_json("POST", "/v1/queues/r/redrive", &filter);
+    assert_eq!(second.expect(200).json()["redriven"], 1);
+    assert_eq!([host.bodies("q"), host.bodies("r")], [["old"], ["new"]]);
+}
+
+#[test]
+fn redrive_all_moves_a_message_that_fails_again_at_once_only_once() {
+    let desk = crate::replay::Desk::with(&["traps"]);
+    let host = &desk.host;
+    host.define_plain("failed");
+    let fail = |count: u64, holder: &str| {
+        (0..count).for_each(|_| drop(host.put("traps", b"x")));
+        host.wait_for_depth(holder, count);
+    };
+    let backoff = json!({"initial": "1ms", "max": "1ms"});
+    host.alter("traps", &json!({"backout-threshold": 1, "backoff": backoff}));
+    fail(20, "oncue.dead-letter");
+    host.alter("traps", &json!({"backout-queue": "failed"}));
+    fail(1, "failed");
+    let out = done(host, &["redrive", "--all", "-o", "json"]);
+    let result: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert_eq!(result["redriven"], 21);
+}

@@ -317,3 +317,15 @@ fn a_success_is_inconclusive_if_the_failed_version_succeeds_too() {
     says(&desk.replay(&fix, "inconclusive")["notes"], "succeeds too");
     desk.run(&[&["replay"], &fix[..]].concat(), 1);
 }
+
+#[test]
+fn a_failure_that_may_be_luck_is_not_cured_without_the_failed_version() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["echo.out"]}}));
+    let mut recording = desk.recording(&desk.fails("traps", "x"));
+    recording["component"]["digest"] = json!("0".repeat(64));
+    recording["outcome"] = json!("past-deadline");
+    desk.write("late.json", recording.to_string());
+    let fix = ["late.json", "--plugin", sample("echo").component];
+    says(&desk.replay(&fix, "inconclusive")["notes"], "PLUGIN.wasm");
+}

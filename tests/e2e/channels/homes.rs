@@ -251,3 +251,46 @@ fn a_response_from_a_home_is_sandboxed_and_keeps_only_known_headers() {
         assert!(answer.header(name).is_none(), "{name}");
     }
 }
+
+#[test]
+fn a_retry_gets_its_first_result_through_a_manager_where_put_is_disabled() {
+    let (paris, berlin) = pair();
+    let put = |key, body: &[u8]| {
+        let answer = paris.request("POST", MESSAGES, &[("idempotency-key", key)], body);
+        answer.unwrap()
+    };
+    let unit = json!({"puts": [{"queue": "orders", "body": "two", "idempotency-key": "u"}]});
+    let put_unit = || paris.send_json("POST", "/v1/units", &unit);
+    let id = put("k", b"one").expect(201).json()["id"].clone();
+    put_unit().expect(201);
+    berlin.wait_for_depth("orders", 2);
+    paris.says("queue alter orders put=disabled", 0, "");
+
+    assert_eq!(put("k", b"one").expect(200).json()["id"], id);
+    assert!(put_unit().status < 300);
+    assert_eq!(put("k", b"other").json()["code"], "duplicate-key");
+    assert_eq!(put("new", b"one").json()["code"], "put-disabled");
+    assert_eq!(berlin.bodies("orders"), ["one", "two"]);
+}
+
+#[test]
+fn a_token_that_may_only_put_gets_three_guesses_at_a_body_and_a_new_token_can_retry() {
+    let (paris, berlin) = pair();
+    berlin.put_with("orders", &[("idempotency-key", "k")], b"secret");
+    for site in [&berlin, &paris] {
+        let put_as = |name: &str| {
+            let rights = [name, "--role", "application", "--put", "orders"];
+            let bearer = format!("Bearer {}", token(&site.home, &rights));
+            move |body: &str| {
+                let headers = [("authorization", &*bearer), ("idempotency-key", "k")];
+                let answer = site.request("POST", MESSAGES, &headers, body.as_bytes());
+                answer.unwrap().status
+            }
+        };
+        let guess = put_as("guesser");
+        let bodies = ["a", "b", "c", "d", "secret"];
+        assert_eq!(bodies.map(guess), [409, 409, 409, 403, 403]);
+        assert_eq!(["secret"; 5].map(put_as("rotated")), [200; 5]);
+    }
+    assert_eq!(berlin.depth("orders"), 1);
+}

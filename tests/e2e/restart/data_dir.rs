@@ -91,3 +91,42 @@ fn a_restore_is_refused_while_a_host_runs_on_the_store_that_was_moved_aside() {
     host.kill();
     expect(&home, "restore b --data-dir data", 0, "1 message");
 }
+
+fn copy(from: &std::path::Path, to: &std::path::Path) {
+    let mut command = std::process::Command::new("cp");
+    assert!(command.arg("-a").args([from, to]).status().unwrap().success());
+}
+
+fn expect_older_copy(home: &Dirs) {
+    let log = home.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("older copy") && log.contains("[store-corrupt]"));
+    expect(home, "verify --data-dir data", 1, "older copy");
+}
+
+#[test]
+fn a_store_that_was_replaced_by_an_older_copy_starts_only_after_a_repair() {
+    let home = Dirs::new();
+    let [store, older, newer] = ["data/store", "older", "newer"].map(|it| home.path().join(it));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    copy(&store, &older);
+    let host = home.start();
+    host.put("q", b"second");
+    fs::rename(&store, &newer).unwrap();
+    copy(&older, &store);
+    expect_stopped(&host);
+    host.kill();
+    expect_older_copy(&home);
+
+    // The newer store is accepted again, but not with the older log and its high-water file.
+    fs::remove_dir_all(&store).unwrap();
+    fs::rename(&newer, &store).unwrap();
+    expect(&home, "verify --data-dir data", 0, "2 messages");
+    for file in fs::read_dir(&older).unwrap().map(|it| it.unwrap().path()) {
+        if file.ends_with("high-water") || file.extension().is_some_and(|it| it == "wal") {
+            copy(&file, &store);
+        }
+    }
+    expect_older_copy(&home);
+    expect(&home, "repair --accept-loss --data-dir data", 0, "");
+    assert_eq!(home.start().bodies("q"), ["first"]);
+}

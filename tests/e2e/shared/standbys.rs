@@ -8,6 +8,7 @@ use oncue_store::embedded::{Follower, OpenError};
 use super::database::{Database, url_of};
 use super::hosts::{is_owner, join, owner};
 use super::stepped::{Machine, catch_up, commit, units};
+use crate::auth::run;
 use crate::host::{Dirs, Host};
 use crate::wait::until;
 
@@ -184,6 +185,13 @@ fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
     // A copy from before the accepted loss does not stop the store a second time.
     expect_refusal();
     assert_eq!(marks(), "0");
+
+    assert_eq!(c.stop(), 0);
+    let backup = |home| run(home, &["backup", "out", "--data-dir", "data"], &[]).2;
+    let (stale, current) = (backup(&homes[0]), backup(&homes[2]));
+    assert!(stale.contains("has diverged") && stale.contains("no accepted loss"));
+    assert!(!current.contains("has diverged"), "{current}");
+    assert!(current.contains("the loss accepted at"), "{current}");
 }
 
 #[test]

@@ -1,9 +1,13 @@
 //! How the hosts' status appears in the command line, console, metrics, alarms and `oncue doctor`.
 
+use std::time::Duration;
+
+use serde_json::json;
+
 use super::database::Database;
 use super::hosts::{self, join, wait_for_followers};
 use crate::host::{Dirs, Host, oncue};
-use crate::wait::until;
+use crate::wait::{holds_within, until};
 use crate::work::sample;
 
 fn page(host: &Host, path: &str) -> String {
@@ -103,4 +107,38 @@ fn a_restarted_host_tells_the_others_what_it_had_in_hand() {
     a.kill();
     let _a = join(&home, &database.url(), "a", &lease);
     shows(|| database.psql("SELECT notes FROM oncue.hosts"), &[&id]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
+    const ALARM: &str = "database-unreachable";
+    let database = Database::start();
+    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
+    a.define("alarms", json!({"trigger": "none", "receives-alarms": true}));
+    let alarm = || {
+        let view = a.get("/v1/alarms").expect(200).json();
+        let mut alarms = view["alarms"].as_array().unwrap().iter();
+        alarms.find(|it| it["alarm"] == ALARM).cloned()
+    };
+    let check = || oncue(&a, &["check", "alarms"]);
+
+    database.crash();
+    until("the alarm", || alarm().is_some());
+    let since = alarm().unwrap()["since"].clone();
+    let (code, text, _) = check();
+    assert!(code != 0 && text.contains(ALARM), "{code}: {text}");
+    // Several sweeps pass, and the lease expires.
+    let has_changed = || alarm().is_none_or(|it| it["since"] != since);
+    assert!(!holds_within(Duration::from_secs(5), has_changed));
+
+    database.restart();
+    hosts::owner([&a]);
+    until("the alarm to clear", || alarm().is_none());
+    assert!(!check().1.contains(ALARM));
+    until("both notices on the alarm queue", || {
+        let notices = a.bodies("alarms");
+        let has = |state: &str| notices.iter().any(|it| it.contains(ALARM) && it.contains(state));
+        has("\"raised\"") && has("\"cleared\"")
+    });
 }

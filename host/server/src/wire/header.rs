@@ -2,7 +2,6 @@
 
 /// The prefix of the headers for message fields that have no standard HTTP header.
 pub(crate) const PREFIX: &str = "oncue-";
-
 /// Marks a forwarded put that may only repeat an earlier put. An older host refuses the header as
 /// unknown, and so stores nothing.
 pub(crate) const REPEAT_ONLY: &str = "oncue-repeat-only";

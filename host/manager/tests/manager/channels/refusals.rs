@@ -1,9 +1,14 @@
 //! A message that can never be sent becomes a dead letter at the sender.
 
+use oncue_core::message::{DeadLetter, DeadLetterReason};
+use oncue_core::time::Timestamp;
 use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::channel::ResetChoice;
+use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::transfer::Transfer;
 
 use super::groups::{arrived, in_group};
-use super::{DEAD, Site, pair};
+use super::{DEAD, Site, URL, define, pair};
 use crate::values::{name, request};
 
 const LIMIT: usize = 4000;
@@ -91,4 +96,82 @@ fn a_refused_message_is_no_dead_letter_if_an_earlier_copy_arrives_first() {
     paris.send_to(&mut berlin);
     assert_eq!(arrived(&berlin, "orders"), ["first", &large()]);
     assert_eq!((paris.channel().depth, paris.rig.depth(DEAD)), (0, 0));
+}
+
+/// Sends through a proxy that closes the connection on the requests that `closes` selects by size.
+fn send_through(paris: &mut Site, berlin: &mut Site, mut closes: impl FnMut(usize) -> bool) {
+    for _ in 0..120 {
+        match paris.request() {
+            Some((request, _)) if closes(request.len()) => {}
+            Some((request, answer)) => answer.send(berlin.receive(request)).unwrap(),
+            None => paris.rig.advance(600_000),
+        }
+    }
+}
+
+#[test]
+fn a_message_on_which_a_proxy_closes_the_connection_is_set_aside_but_not_in_an_outage() {
+    let (mut paris, mut berlin) = pair();
+    let huge = "x".repeat(100_000);
+    paris.rig.put("orders@berlin", &huge);
+    paris.rig.put("orders@berlin", "small");
+    // Small requests fail too, every other time.
+    let mut small = 0;
+    send_through(&mut paris, &mut berlin, |bytes| {
+        small += usize::from(bytes < LIMIT);
+        bytes >= LIMIT || small % 2 == 0
+    });
+    assert_eq!((paris.channel().depth, paris.rig.depth(DEAD)), (2, 0));
+
+    send_through(&mut paris, &mut berlin, |bytes| bytes >= LIMIT);
+    assert_eq!(arrived(&berlin, "orders"), ["small"]);
+    assert_eq!(arrived(&paris, DEAD), [huge.as_str()]);
+}
+
+/// Has Paris receive a dead letter of its queue `pay`, which is addressed to `target`.
+fn receive_dead_letter(paris: &mut Site, target: &str) {
+    paris.rig.define("pay", &[]);
+    let mut rome = Site::new("rome");
+    define(&mut rome.rig, "paris", &[URL]).unwrap();
+    rome.rig.put("pay@paris", &large());
+    let (question, answer) = rome.request().unwrap();
+    answer.send(paris.receive(question)).unwrap();
+    let mut transfer: Transfer = decode(&rome.cut()).unwrap();
+    let (reason, why) = (DeadLetterReason::Rejected, "no funds".to_owned());
+    let record = DeadLetter::of_channel(reason, name("pay@paris"), why, Timestamp(0));
+    let carried = &mut transfer.batch.as_mut().unwrap().messages[0];
+    (carried.to, carried.dead_letter) = (name(target), Some((record, 1)));
+    paris.receive(encode(&transfer).unwrap());
+}
+
+#[test]
+fn a_relayed_dead_letter_that_the_sender_sets_aside_arrives_with_its_record() {
+    for is_reset in [false, true] {
+        let (mut paris, mut berlin) = pair();
+        define(&mut berlin.rig, "paris", &[URL]).unwrap();
+        receive_dead_letter(&mut paris, "orders@berlin");
+        *paris.wire.limit.lock() = Some((LIMIT, "body-too-large"));
+        if is_reset {
+            paris.send_to(&mut berlin);
+            paris.stop();
+            paris.reset(ResetChoice::SetAside);
+        }
+        keep_sending(&mut paris, &mut berlin);
+        *paris.wire.limit.lock() = None;
+        assert_eq!(paris.redrive(), 1);
+        keep_sending(&mut paris, &mut berlin);
+        let message = berlin.rig.browse("orders").remove(0).message;
+        let record = message.dead_letter.unwrap();
+        assert_eq!(record.queue.local().as_str(), "pay");
+        assert_eq!(record.detail, "no funds");
+        assert_eq!(message.header.properties, []);
+    }
+}
+
+#[test]
+fn a_dead_letter_that_the_receiver_cannot_deliver_is_redriven_to_its_origin() {
+    let (mut paris, _) = pair();
+    receive_dead_letter(&mut paris, "unknown@paris");
+    assert_eq!(paris.redrive(), 1);
+    assert_eq!(paris.rig.depth("pay"), 1);
 }

@@ -1,13 +1,18 @@
 //! No lack of room, at either end or on the way, blocks a channel for good.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
 use oncue_core::code::Code;
+use oncue_manager::ApiError;
 use oncue_manager::contract::link::{decode, encode};
-use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::embedded::EmbeddedOptions;
 
-use super::{options, pair};
-use crate::values::plain;
+use super::{Site, options, pair};
+use crate::values::{plain, request};
 
 #[test]
 fn a_backlog_that_has_filled_the_disk_is_sent() {
@@ -99,4 +104,54 @@ fn a_list_longer_than_any_sender_makes_is_not_read() {
         assert_eq!(error.code, Code::InvalidMessage);
         assert!(error.message.contains("more than 1000"), "{error}");
     }
+}
+
+/// Puts until the queue refuses, and returns the number of messages that it accepted.
+fn fill(site: &mut Site, put: &PutRequest) -> usize {
+    let mut puts = std::iter::repeat_with(|| site.rig.put_all(vec![put.clone()])).take(100);
+    let refusal = |result: Result<_, ApiError>| result.is_err_and(|it| it.code == Code::StoreFull);
+    puts.position(refusal).unwrap()
+}
+
+#[test]
+fn a_queue_leaves_memory_for_the_others_and_raises_an_alarm() {
+    let mut site = Site::new("paris").restart_with(EmbeddedOptions {
+        volatile_bytes_max: 16_000,
+        ..options()
+    });
+    let options = PutOptions {
+        persistent: Some(false),
+        properties: vec![("p".to_owned(), "x".repeat(499))],
+        ..PutOptions::default()
+    };
+    for (queue, accepted) in [("greedy", 12), ("other", 3)] {
+        site.rig.define(queue, &[]);
+        let put = request(queue, &"x".repeat(500), options.clone());
+        assert_eq!(fill(&mut site, &put), accepted);
+    }
+    site.rig.advance(10_000);
+    assert!(site.rig.alarm("share-full").is_some());
+    site.rig.advance(60_000);
+    assert!(site.rig.alarm("share-full").is_none());
+}
+
+#[test]
+fn a_queue_leaves_the_last_disk_space_for_the_others() {
+    const RESERVE: u64 = 1 << 20;
+    let free = Arc::new(AtomicU64::new(100 * RESERVE));
+    let mut site = Site::new("paris").restart_with(EmbeddedOptions {
+        reserve_bytes: RESERVE,
+        free_bytes: Some(free.clone()),
+        guard_interval: Duration::from_millis(1),
+        ..options()
+    });
+    site.rig.define("greedy", &[]);
+    site.rig.define("other", &[]);
+    site.rig.put("greedy", &"x".repeat(4 << 20));
+    free.store(2 * RESERVE, Ordering::Relaxed);
+    // The disk guard measures the space on a thread of its own.
+    let mut puts = (0..100_000).map(|_| site.rig.put_all(vec![plain("greedy", "m")]));
+    assert_eq!(puts.find_map(Result::err).unwrap().code, Code::StoreFull);
+    site.rig.put("other", "one");
+    site.rig.put("other", "two");
 }
