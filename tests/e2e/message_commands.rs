@@ -250,7 +250,10 @@ fn a_redrive_of_several_queues_skips_what_has_failed_since_it_started() {
     let fail = |body: &[u8]| {
         host.put("q", body);
         let got = host.post("/v1/queues/q/get", &[]).expect(200);
-        done(&host, &["lease", "nack", got.header("oncue-lease").unwrap()]);
+        done(
+            &host,
+            &["lease", "nack", got.header("oncue-lease").unwrap()],
+        );
     };
     fail(b"old");
     let first = host.post("/v1/queues/oncue.dead-letter/redrive", &[]);
@@ -271,7 +274,10 @@ fn redrive_all_moves_a_message_that_fails_again_at_once_only_once() {
         host.wait_for_depth(holder, count);
     };
     let backoff = json!({"initial": "1ms", "max": "1ms"});
-    host.alter("traps", &json!({"backout-threshold": 1, "backoff": backoff}));
+    host.alter(
+        "traps",
+        &json!({"backout-threshold": 1, "backoff": backoff}),
+    );
     fail(20, "oncue.dead-letter");
     host.alter("traps", &json!({"backout-queue": "failed"}));
     fail(1, "failed");

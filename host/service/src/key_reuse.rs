@@ -69,7 +69,7 @@ impl Mismatches {
 }
 
 impl Session {
-    /// Returns whether the caller may read the bodies on a queue, and so learns nothing by guessing.
+    /// Returns whether the caller may read the bodies on a queue, and so has no need to guess.
     fn may_read(&self, queue: &QueueName) -> bool {
         let identity = self.identity();
         identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
@@ -94,9 +94,9 @@ impl Session {
             return Ok(());
         }
         let text = format!(
-            "an earlier put to queue \"{queue}\" has this idempotency key; this token has too often \
-             reused a key for another message, so it needs the right browse to learn whether the \
-             two puts are the same; give each message its own key"
+            "an earlier put to queue \"{queue}\" has this idempotency key; this token has too \
+             often reused a key for another message, so it needs the right browse to learn whether \
+             the two puts are the same; give each message its own key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

@@ -94,7 +94,14 @@ fn a_restore_is_refused_while_a_host_runs_on_the_store_that_was_moved_aside() {
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {
     let mut command = std::process::Command::new("cp");
-    assert!(command.arg("-a").args([from, to]).status().unwrap().success());
+    assert!(
+        command
+            .arg("-a")
+            .args([from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 fn expect_older_copy(home: &Dirs) {

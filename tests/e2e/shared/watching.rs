@@ -115,7 +115,10 @@ fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
     const ALARM: &str = "database-unreachable";
     let database = Database::start();
     let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
-    a.define("alarms", json!({"trigger": "none", "receives-alarms": true}));
+    a.define(
+        "alarms",
+        json!({"trigger": "none", "receives-alarms": true}),
+    );
     let alarm = || {
         let view = a.get("/v1/alarms").expect(200).json();
         let mut alarms = view["alarms"].as_array().unwrap().iter();
@@ -138,7 +141,11 @@ fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
     assert!(!check().1.contains(ALARM));
     until("both notices on the alarm queue", || {
         let notices = a.bodies("alarms");
-        let has = |state: &str| notices.iter().any(|it| it.contains(ALARM) && it.contains(state));
+        let has = |state: &str| {
+            notices
+                .iter()
+                .any(|it| it.contains(ALARM) && it.contains(state))
+        };
         has("\"raised\"") && has("\"cleared\"")
     });
 }

@@ -79,7 +79,9 @@ pub fn enclose_record(put: &mut Put, record: String) {
 pub fn record(header: &Header) -> Option<&str> {
     let properties = &header.properties;
     let start = properties.iter().rposition(|(name, _)| name == TARGET)?;
-    let (_, record) = properties[start..].iter().find(|(name, _)| name == RECORD)?;
+    let (_, record) = properties[start..]
+        .iter()
+        .find(|(name, _)| name == RECORD)?;
     Some(record)
 }
 

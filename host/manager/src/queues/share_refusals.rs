@@ -25,7 +25,9 @@ impl ShareRefusals {
         self.0.lock().retain(|queue, (resource, time)| {
             let is_recent = now.since(*time) < ALARM_TIME;
             let detail = is_recent.then(|| {
-                format!("queue \"{queue}\" has used up its share of the {resource}, and refuses puts")
+                format!(
+                    "queue \"{queue}\" has used up its share of the {resource}, and refuses puts"
+                )
             });
             alarms.push((queue.clone(), detail));
             is_recent

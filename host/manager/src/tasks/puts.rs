@@ -324,6 +324,7 @@ impl Task {
                 .map(|at| at.since(now)),
             idempotency_key: None,
             restarts_hops: false,
+            is_repeat_only: false,
         };
         PutRequest {
             queue: queue.clone(),

@@ -127,14 +127,8 @@ pub(crate) async fn put_to(
     let (parts, body) = request.into_parts();
     let mut payload = Payload::read(app, session.holder(), &parts, body).await?;
     if app.service.has_homes()
-        && let Some(answer) = Box::pin(crate::homes::put(
-            app,
-            session,
-            queue,
-            &parts,
-            &payload,
-        ))
-        .await?
+        && let Some(answer) =
+            Box::pin(crate::homes::put(app, session, queue, &parts, &payload)).await?
     {
         return Ok(answer);
     }

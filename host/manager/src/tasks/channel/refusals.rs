@@ -5,8 +5,8 @@
 //! one can commit, so the receiver's answer shows whether it has the message.
 //!
 //! The dead letter keeps its id and envelope. A redrive therefore returns it to its old place on
-//! the transmission queue, ahead of the later members of its group. If the message was a dead letter
-//! already, its envelope preserves the original record.
+//! the transmission queue, ahead of the later members of its group. If the message was a dead
+//! letter already, its envelope preserves the original record.
 
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;

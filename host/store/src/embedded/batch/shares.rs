@@ -58,8 +58,15 @@ fn property_bytes(header: &Header) -> u64 {
 
 impl Usage {
     /// Records the `room` on the disk above its `reserve`, and the bytes that the store has `used`.
-    pub(crate) fn measure_disk(&mut self, room: u64, reserve: u64, used: u64, stored: &StoredTotals) {
-        let overhead = used.saturating_sub(unsigned(stored.bytes)) / unsigned(stored.messages).max(1);
+    pub(crate) fn measure_disk(
+        &mut self,
+        room: u64,
+        reserve: u64,
+        used: u64,
+        stored: &StoredTotals,
+    ) {
+        let overhead =
+            used.saturating_sub(unsigned(stored.bytes)) / unsigned(stored.messages).max(1);
         self.disk = (room < reserve.saturating_mul(SHARED_RESERVES)).then_some(ScarceDisk {
             room,
             overhead: overhead.min(MAX_OVERHEAD),
@@ -111,7 +118,9 @@ impl Batch {
         let mut added: BTreeMap<(&QueueName, bool), u64> = BTreeMap::new();
         for (put, _) in unit.puts.iter().zip(answers).filter(|(_, it)| !it.repeated) {
             let bytes = put.body.len() as u64 + property_bytes(&put.header);
-            *added.entry((&put.queue, put.header.persistent)).or_default() += bytes;
+            *added
+                .entry((&put.queue, put.header.persistent))
+                .or_default() += bytes;
         }
         let usage = &index.usage;
         for ((name, is_persistent), bytes) in added {

@@ -1,4 +1,4 @@
-//! A second record of how far the log has been written, which is kept outside the store's directory.
+//! A second record of how far the log has been written, kept outside the store's directory.
 //!
 //! An older copy of the directory is consistent in itself, so only a file that was not replaced
 //! with it can reveal the lost commits. The record is checksummed with the log's salt. It therefore
@@ -42,8 +42,9 @@ impl Witness {
         let known = HighWater::decode(&bytes, engine.salt()).filter(|known| known.number > end);
         Ok(known.map(|HighWater { number, .. }| {
             format!(
-                "the log ends with batch {end}, but \"{}\" records batch {number}: the store or its \
-                 newest files were replaced by an older copy (if you have the newer one, put it back)",
+                "the log ends with batch {end}, but \"{}\" records batch {number}: the store or \
+                 its newest files were replaced by an older copy (put the newer one back if you \
+                 have it)",
                 path.display()
             )
         }))
@@ -72,7 +73,11 @@ impl Witness {
 fn write(path: &Path, record: &[u8], is_synced: bool) -> io::Result<()> {
     // Overwriting in place works on a full disk.
     let mut options = File::options();
-    let file = options.write(true).create(true).truncate(false).open(path)?;
+    let file = options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
     file.write_all_at(record, 0)?;
     match is_synced {
         true => file.sync_all(),

@@ -123,7 +123,11 @@ pub(crate) fn replay(
     }
     let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
     findings.losses.extend(losses);
-    if let Some(path) = options.witness.as_ref().filter(|_| findings.losses.is_empty()) {
+    if let Some(path) = options
+        .witness
+        .as_ref()
+        .filter(|_| findings.losses.is_empty())
+    {
         let loss = Witness::find_loss(path, &engine).map_err(|error| OpenError::Disk {
             path: path.clone(),
             error,
