@@ -119,22 +119,42 @@ static void report(const oncue_error_t *error, oncue_handler_types_failure_t *fa
     }
 }
 
+static void describe(oncue_message_t *message) {
+    message->id = copy(message->metadata.id);
+    message->correlation_id = copy_if_some(message->metadata.correlation_id);
+    message->reply_to = copy_if_some(message->metadata.reply_to);
+    message->group = copy_if_some(message->metadata.group);
+    message->content_type = copy_if_some(message->metadata.content_type);
+}
+
+// The messages that oncue_get, oncue_request and oncue_browse have returned to the handler.
+static struct received {
+    struct received *next;
+    oncue_message_t message;
+    bool has_handle;
+} *received;
+
+static void release_received(void) {
+    for (; received != NULL; received = received->next) {
+        oncue_handler_types_metadata_free(&received->message.metadata);
+        const oncue_handler_types_own_message_t owned = {received->message.plain.__handle};
+        if (received->has_handle) oncue_handler_types_message_drop_own(owned);
+    }
+}
+
 bool oncue_run(oncue_error_t *(*handle)(const oncue_message_t *),
                oncue_handler_types_borrow_message_t plain, oncue_handler_types_failure_t *failure) {
     // Lines in a buffer would be lost in a crash.
     setvbuf(stdout, NULL, _IONBF, 0);
     oncue_message_t message = {.plain = plain};
     oncue_handler_types_method_message_metadata(plain, &message.metadata);
-    message.id = copy(message.metadata.id);
-    message.correlation_id = copy_if_some(message.metadata.correlation_id);
-    message.reply_to = copy_if_some(message.metadata.reply_to);
-    message.group = copy_if_some(message.metadata.group);
-    message.content_type = copy_if_some(message.metadata.content_type);
+    describe(&message);
 
     const oncue_error_t *error = handle(&message);
     const bool is_done = error == NULL;
     if (!is_done) report(error, failure);
     oncue_handler_types_metadata_free(&message.metadata);
+    release_received();
     while (blocks != NULL) {
         struct block *next = blocks->next;
         free(blocks);
@@ -188,14 +208,22 @@ static message_handler_list_tuple2_string_string_t lend_pairs(const char *const 
     return pairs;
 }
 
-oncue_error_t *oncue_put_message(const oncue_put_t *put) {
+// The arguments of a put, in the layout of the canonical ABI.
+typedef struct {
+    string_t queue;
+    oncue_handler_types_content_t content;
+    oncue_handler_types_put_options_t options;
+} put_arguments_t;
+
+static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
     if (put->body == NULL) return oncue_retry(0, "the body of a put is NULL; use \"\" for none");
-    oncue_handler_types_content_t content = {
+    lent->queue = lend(put->queue);
+    lent->content = (oncue_handler_types_content_t){
         .tag = ONCUE_HANDLER_TYPES_CONTENT_BYTES,
         .val.bytes.ptr = (uint8_t *)put->body,
         .val.bytes.len = put->length.is_some ? put->length.val : strlen(put->body),
     };
-    oncue_handler_types_put_options_t options = {
+    lent->options = (oncue_handler_types_put_options_t){
         .correlation_id = lend_if_some(put->correlation_id),
         .reply_to = lend_if_some(put->reply_to),
         .group = lend_if_some(put->group),
@@ -208,13 +236,107 @@ oncue_error_t *oncue_put_message(const oncue_put_t *put) {
         .expiry = {put->expiry > 0, put->expiry},
         .idempotency_key = lend_if_some(put->idempotency_key),
     };
-    string_t queue = lend(put->queue), id;
+    return NULL;
+}
+
+oncue_error_t *oncue_put_message(const oncue_put_t *put) {
+    put_arguments_t lent;
+    ONCUE_TRY(lend_put(put, &lent));
+    string_t id;
     oncue_handler_types_error_t refused;
-    if (!oncue_handler_queues_put(&queue, &content, &options, &id, &refused)) {
+    if (!oncue_handler_queues_put(&lent.queue, &lent.content, &lent.options, &id, &refused)) {
         return refusal(refused);
     }
     if (put->id != NULL) *put->id = copy(id);
     message_handler_string_free(&id);
+    return NULL;
+}
+
+#define EXTENSION(from, name)                                                                      \
+    __attribute__((import_module("oncue:handler/" from "@0.1.0"), import_name(name)))
+
+EXTENSION("jobs", "put-restarting-hops")
+void oncue_host_put_restarting_hops(put_arguments_t *,
+                                    oncue_handler_queues_result_string_error_t *);
+
+oncue_error_t *oncue_put_message_restarting_hops(const oncue_put_t *put) {
+    put_arguments_t lent;
+    ONCUE_TRY(lend_put(put, &lent));
+    oncue_handler_queues_result_string_error_t result;
+    oncue_host_put_restarting_hops(&lent, &result);
+    if (result.is_err) return refusal(result.val.err);
+    const char *id = take(result.val.ok);
+    if (put->id != NULL) *put->id = id;
+    return NULL;
+}
+
+oncue_error_t *oncue_reply_message(const oncue_message_t *request, oncue_put_t reply) {
+    if (request->reply_to == NULL) return oncue_reject("the message has no reply-to queue");
+    reply.queue = request->reply_to;
+    reply.correlation_id = request->correlation_id != NULL ? request->correlation_id : request->id;
+    return oncue_put_message(&reply);
+}
+
+static oncue_message_t *keep(oncue_handler_types_metadata_t metadata, bool has_handle) {
+    struct received *kept = oncue_alloc(sizeof *kept);
+    *kept = (struct received){received, {.metadata = metadata}, has_handle};
+    describe(&kept->message);
+    received = kept;
+    return &kept->message;
+}
+
+static const oncue_message_t *receive(oncue_handler_types_own_message_t owned) {
+    const oncue_handler_types_borrow_message_t plain = oncue_handler_types_borrow_message(owned);
+    oncue_handler_types_metadata_t metadata;
+    oncue_handler_types_method_message_metadata(plain, &metadata);
+    oncue_message_t *message = keep(metadata, true);
+    message->plain = plain;
+    return message;
+}
+
+oncue_error_t *oncue_request_message(const oncue_put_t *request, uint64_t wait,
+                                     const oncue_message_t **reply) {
+    put_arguments_t lent;
+    ONCUE_TRY(lend_put(request, &lent));
+    oncue_handler_types_own_message_t owned;
+    oncue_handler_types_error_t refused;
+    if (!oncue_handler_queues_request(&lent.queue, &lent.content, &lent.options, wait, &owned,
+                                      &refused)) {
+        return refusal(refused);
+    }
+    *reply = receive(owned);
+    return NULL;
+}
+
+oncue_error_t *oncue_get_message(const oncue_message_t **message, const oncue_get_t *get) {
+    oncue_handler_queues_get_options_t options = {
+        .queue = lend_if_some(get->queue),
+        .wait = {true, get->wait},
+        .id = lend_if_some(get->id),
+        .correlation_id = lend_if_some(get->correlation_id),
+    };
+    oncue_handler_queues_got_t got;
+    oncue_handler_types_error_t refused;
+    if (!oncue_handler_queues_get(&options, &got, &refused)) return refusal(refused);
+    *message = got.tag == ONCUE_HANDLER_QUEUES_GOT_MESSAGE ? receive(got.val.message) : NULL;
+    return NULL;
+}
+
+oncue_error_t *oncue_browse(const char *queue, const char *cursor, uint32_t max,
+                            oncue_page_t *page) {
+    string_t name = lend(queue), from = lend(cursor);
+    oncue_handler_queues_page_t found;
+    oncue_handler_types_error_t refused;
+    if (!oncue_handler_queues_browse(&name, cursor == NULL ? NULL : &from, max, &found, &refused)) {
+        return refusal(refused);
+    }
+    page->count = found.messages.len;
+    page->messages = oncue_alloc(page->count * sizeof *page->messages);
+    for (size_t at = 0; at < page->count; at++) {
+        page->messages[at] = *keep(found.messages.ptr[at], false);
+    }
+    if (page->count > 0) free(found.messages.ptr);
+    page->next = found.next.is_some ? take(found.next.val) : NULL;
     return NULL;
 }
 
@@ -267,6 +389,18 @@ oncue_error_t *oncue_state_set(const char *key, const char *text) {
                              : wasi_keyvalue_store_method_bucket_set(lent, &name, &value, &refused);
     wasi_keyvalue_store_bucket_drop_own(bucket);
     return is_done ? NULL : state_refusal(refused);
+}
+
+// The result has no value, but its error is in the same place as that of a put.
+EXTENSION("state-expiry", "set-expiring")
+void oncue_host_set_expiring(const char *, size_t, const char *, size_t, uint64_t,
+                             oncue_handler_queues_result_string_error_t *);
+
+oncue_error_t *oncue_state_set_expiring(const char *key, const char *text, uint64_t ttl) {
+    if (text == NULL) return oncue_state_set(key, NULL);
+    oncue_handler_queues_result_string_error_t result;
+    oncue_host_set_expiring(key, strlen(key), text, strlen(text), ttl, &result);
+    return result.is_err ? refusal(result.val.err) : NULL;
 }
 
 oncue_error_t *oncue_config(const char *name, const char **value) {

@@ -130,6 +130,51 @@ typedef struct {
 ONCUE_CHECKED oncue_error_t *oncue_put_message(const oncue_put_t *put);
 /// Puts the message on to another queue as it is, without reading its body.
 ONCUE_CHECKED oncue_error_t *oncue_forward(const oncue_message_t *message, const char *queue);
+/// Puts the next step of a long job. The message starts a new hop count, so the queue's `hop-limit`
+/// does not end the chain, and the handler must end it itself.
+#define oncue_put_restarting_hops(to, ...)                                                         \
+    oncue_put_message_restarting_hops(&(oncue_put_t){.queue = (to), .body = __VA_ARGS__})
+ONCUE_CHECKED oncue_error_t *oncue_put_message_restarting_hops(const oncue_put_t *put);
+
+/// Puts a reply on a message's reply-to queue, or returns a rejection if it has none.
+#define oncue_reply(request, ...) oncue_reply_message((request), (oncue_put_t){.body = __VA_ARGS__})
+ONCUE_CHECKED oncue_error_t *oncue_reply_message(const oncue_message_t *request, oncue_put_t reply);
+
+/// Sends a request and waits up to `wait` (at most a minute) for the reply:
+/// `oncue_request(&reply, 5000, "prices", "apple")`. The request is sent immediately, and a later
+/// failure of the handler does not undo it.
+#define oncue_request(reply, wait, to, ...)                                                        \
+    oncue_request_message(&(oncue_put_t){.queue = (to), .body = __VA_ARGS__}, (wait), (reply))
+ONCUE_CHECKED oncue_error_t *oncue_request_message(const oncue_put_t *request, uint64_t wait,
+                                                   const oncue_message_t **reply);
+
+/// Selects the message that oncue_get returns.
+typedef struct {
+    const char *queue;
+    /// How long to wait for a message, up to a minute.
+    uint64_t wait;
+    /// If set, only a message with this id or correlation id matches.
+    const char *id, *correlation_id;
+} oncue_get_t;
+
+/// Gets a message, which leaves its queue when the handler commits:
+/// `oncue_get(&part, "parts", .wait = 1000)`. The message is NULL if none is available, or if the
+/// unit of work already holds `max-unit` messages.
+#define oncue_get(message, ...) oncue_get_message((message), &(oncue_get_t){.queue = __VA_ARGS__})
+ONCUE_CHECKED oncue_error_t *oncue_get_message(const oncue_message_t **message,
+                                               const oncue_get_t *get);
+
+/// One page of a queue's messages. They have metadata only: reading a body or forwarding traps.
+typedef struct {
+    oncue_message_t *messages;
+    size_t count;
+    /// The cursor for the next page, or NULL after the last page.
+    const char *next;
+} oncue_page_t;
+
+/// Lists up to `max` messages without removing them. The cursor of the first page is NULL.
+ONCUE_CHECKED oncue_error_t *oncue_browse(const char *queue, const char *cursor, uint32_t max,
+                                          oncue_page_t *page);
 
 /// The text of a key of the plugin's state, or NULL.
 ONCUE_CHECKED oncue_error_t *oncue_state_text(const char *key, const char **text);
@@ -137,6 +182,9 @@ ONCUE_CHECKED oncue_error_t *oncue_state_text(const char *key, const char **text
 ONCUE_CHECKED oncue_error_t *oncue_state_json(const char *key, const oncue_json_t **value);
 /// Stores a text, JSON or other; NULL removes the key. The change commits with the message.
 ONCUE_CHECKED oncue_error_t *oncue_state_set(const char *key, const char *text);
+/// Stores a text that expires after `ttl`.
+ONCUE_CHECKED oncue_error_t *oncue_state_set_expiring(const char *key, const char *text,
+                                                      uint64_t ttl);
 
 /// A value of the manifest's `[process.config]`, a granted secret, or NULL.
 ONCUE_CHECKED oncue_error_t *oncue_config(const char *name, const char **value);

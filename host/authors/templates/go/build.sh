@@ -6,10 +6,18 @@ cd "$(dirname "$0")"
 export GOOS=wasip1 GOARCH=wasm
 
 # Under WASI, package net simulates a network. Writing to a dialled connection fails there, but the
-# packets of a listening UDP socket are discarded without an error.
+# packets of a listening UDP socket, and those of WriteMsgUDP, are discarded without an error.
+discards_packets() {
+    grep -aqE 'net[.][(][*]sysListener[)][.]listen(Multicast)?UDP' "$1" && return
+    # The linker keeps every method if a program uses reflection, so check the sources too.
+    grep -aq 'net[.][(][*]UDPConn[)][.]writeMsg' "$1" &&
+        go list -deps -f '{{if not .Standard}}{{range .GoFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}' . |
+        grep . | tr '\n' '\0' | xargs -0 grep -l WriteMsgUDP | grep -q .
+}
+
 refuse_udp() {
     [ -z "${ONCUE_ALLOW_UDP:-}" ] || return 0
-    if grep -aqE 'net[.][(][*]sysListener[)][.]listen(Multicast)?UDP' "$1"; then
+    if discards_packets "$1"; then
         echo "error: the program opens a UDP socket, but a handler has no sockets, and Go would" \
             "discard the packets without an error. Put a message on a queue, or use HTTP" \
             '(import _ "oncue/transport"). If that code never runs, set ONCUE_ALLOW_UDP=1.' >&2

@@ -3,6 +3,7 @@
 // of [Reject].
 //
 // Package oncue/state keeps values between messages, and oncue/transport makes net/http work.
+// Package oncue/postgres is a driver for database/sql.
 // What log, log/slog and fmt print goes to the task's log.
 package oncue
 
@@ -108,6 +109,7 @@ func onMessage(handle uint32) (address uint32) {
 		err = awaitUnfinishedWork()
 	}
 	messageDrop(handle)
+	dropReceived()
 
 	var result struct {
 		failed, kind uint64

@@ -75,44 +75,52 @@ func (m *Message) JSON(into any) error {
 
 // Metadata returns everything but the body.
 func (m *Message) Metadata() (about Metadata) {
-	var raw struct {
-		id                            abi.List
-		correlationID, replyTo, group abi.Option[abi.List]
-		groupSequence                 abi.Option[uint32]
-		priority                      uint8
-		persistent                    bool
-		contentType                   abi.Option[abi.List]
-		properties                    abi.List
-		putTime                       int64
-		expires                       abi.Option[int64]
-		backoutCount, attemptsLeft    uint32
-		hopCount                      uint8
-		putBy                         abi.Option[abi.List]
-		size                          uint64
-	}
 	abi.Call(func() {
+		var raw rawMetadata
 		messageMetadata(m.handle, abi.Address(&raw))
-		about = Metadata{
-			ID:            raw.id.String(),
-			CorrelationID: raw.correlationID.Value.String(),
-			ReplyTo:       raw.replyTo.Value.String(),
-			Group:         raw.group.Value.String(),
-			GroupSequence: raw.groupSequence.Value,
-			Priority:      raw.priority,
-			Persistent:    raw.persistent,
-			ContentType:   raw.contentType.Value.String(),
-			Properties:    map[string]string{},
-			PutTime:       time.UnixMilli(raw.putTime),
-			BackoutCount:  raw.backoutCount,
-			AttemptsLeft:  raw.attemptsLeft,
-			HopCount:      raw.hopCount,
-			PutBy:         raw.putBy.Value.String(),
-			Size:          raw.size,
-		}
-		for _, pair := range abi.Items[abi.Pair](raw.properties) {
-			about.Properties[pair.Name.String()] = pair.Value.String()
-		}
+		about = raw.convert()
 	})
+	return about
+}
+
+type rawMetadata struct {
+	id                            abi.List
+	correlationID, replyTo, group abi.Option[abi.List]
+	groupSequence                 abi.Option[uint32]
+	priority                      uint8
+	persistent                    bool
+	contentType                   abi.Option[abi.List]
+	properties                    abi.List
+	putTime                       int64
+	expires                       abi.Option[int64]
+	backoutCount, attemptsLeft    uint32
+	hopCount                      uint8
+	putBy                         abi.Option[abi.List]
+	size                          uint64
+}
+
+// convert must run inside the abi.Call that received the metadata.
+func (raw *rawMetadata) convert() Metadata {
+	about := Metadata{
+		ID:            raw.id.String(),
+		CorrelationID: raw.correlationID.Value.String(),
+		ReplyTo:       raw.replyTo.Value.String(),
+		Group:         raw.group.Value.String(),
+		GroupSequence: raw.groupSequence.Value,
+		Priority:      raw.priority,
+		Persistent:    raw.persistent,
+		ContentType:   raw.contentType.Value.String(),
+		Properties:    map[string]string{},
+		PutTime:       time.UnixMilli(raw.putTime),
+		BackoutCount:  raw.backoutCount,
+		AttemptsLeft:  raw.attemptsLeft,
+		HopCount:      raw.hopCount,
+		PutBy:         raw.putBy.Value.String(),
+		Size:          raw.size,
+	}
+	for _, pair := range abi.Items[abi.Pair](raw.properties) {
+		about.Properties[pair.Name.String()] = pair.Value.String()
+	}
 	if raw.expires.IsSome {
 		about.Expires = time.UnixMilli(raw.expires.Value)
 	}

@@ -54,22 +54,42 @@ func Put(queue string, value any) error {
 
 // PutWith is [Put] with options. It returns the new message's id.
 func PutWith(queue string, value any, options Options) (id string, err error) {
+	return putThrough(put, queue, value, options)
+}
+
+// PutRestartingHops puts the next step of a long job. The message starts a new hop count, so the
+// queue's hop-limit does not end the chain, and the handler must end it itself.
+func PutRestartingHops(queue string, value any, options Options) (id string, err error) {
+	return putThrough(putRestartingHops, queue, value, options)
+}
+
+// encode returns the body for a value, and sets the content type if the body is JSON.
+func encode(queue string, value any, options *Options) (body []byte, err error) {
 	if options.Expiry < 0 {
-		return "", errors.New("the expiry of a put is negative; use 0 for the queue's default")
+		return nil, errors.New("the expiry of a put is negative; use 0 for the queue's default")
 	}
-	var body []byte
 	switch value := value.(type) {
 	case string:
 		body = []byte(value)
 	case []byte:
 		body = value
 	case *Message:
-		return "", errors.New("a message is not a body; use its Forward, or put its Bytes")
+		return nil, errors.New("a message is not a body; use its Forward, or put its Bytes")
 	default:
 		if body, err = json.Marshal(value); err != nil {
-			return "", fmt.Errorf("put to %q: %w", queue, err)
+			return nil, fmt.Errorf("put to %q: %w", queue, err)
 		}
 		options.ContentType = cmp.Or(options.ContentType, "application/json")
+	}
+	return body, nil
+}
+
+func putThrough(
+	call func(arguments, result uint32), queue string, value any, options Options,
+) (id string, err error) {
+	body, err := encode(queue, value, &options)
+	if err != nil {
+		return "", err
 	}
 	abi.Call(func() {
 		arguments := struct {
@@ -78,7 +98,7 @@ func PutWith(queue string, value any, options Options) (id string, err error) {
 			options rawOptions
 		}{abi.Text(queue), abi.Variant{Text: abi.Of(body)}, options.raw()}
 		var result abi.Result[abi.List]
-		put(abi.Address(&arguments), abi.Address(&result))
+		call(abi.Address(&arguments), abi.Address(&result))
 		id, err = idOrRefusal(&result)
 	})
 	return id, err
@@ -91,6 +111,17 @@ func (m *Message) Forward(queue string) (err error) {
 		forward(m.handle, queue, abi.Address(&result))
 		_, err = idOrRefusal(&result)
 	})
+	return err
+}
+
+// Reply puts a reply on the message's reply-to queue. It returns a rejection if there is none.
+func (m *Message) Reply(value any) error {
+	request := m.Metadata()
+	if request.ReplyTo == "" {
+		return Reject("the message has no reply-to queue")
+	}
+	options := Options{CorrelationID: cmp.Or(request.CorrelationID, request.ID)}
+	_, err := PutWith(request.ReplyTo, value, options)
 	return err
 }
 
@@ -138,6 +169,9 @@ func optional[T any](value *T) abi.Option[T] {
 
 //go:wasmimport oncue:handler/queues@0.1.0 put
 func put(arguments, result uint32)
+
+//go:wasmimport oncue:handler/jobs@0.1.0 put-restarting-hops
+func putRestartingHops(arguments, result uint32)
 
 //go:wasmimport oncue:handler/queues@0.1.0 forward
 func forward(message uint32, queue string, result uint32)

@@ -3,13 +3,14 @@
 //
 //	import _ "oncue/transport"
 //
-// Bodies are read whole, and no goroutine runs during a request. The time until a context's
-// deadline applies to connecting, to the first byte and to each pause.
+// Bodies are read whole. The requests of several goroutines overlap, and a request ends when its
+// context is done. An [http.Client] follows redirects, each of which must be granted too.
 package transport
 
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -22,8 +23,8 @@ import (
 	"oncue/internal/abi"
 )
 
-// The most bytes of one blocking write, as WASI has it, and of one read.
-const writeSize, readSize = 4096, 65536
+// The most bytes of one read.
+const readSize = 65536
 
 // Transport is the [http.DefaultTransport] of a handler.
 type Transport struct{}
@@ -55,7 +56,9 @@ func (Transport) RoundTrip(request *http.Request) (response *http.Response, err 
 		return nil, cause(future.value)
 	}
 	defer dropFuture(future.value)
-	writeBody(sink, string(body))
+	if err := writeBody(request.Context(), sink, string(body)); err != nil {
+		return nil, err
+	}
 	return receive(future.value, request)
 }
 
@@ -128,22 +131,40 @@ func timeouts(request *http.Request) uint32 {
 }
 
 // When the other side stops reading, the response, or its error, says why.
-func writeBody(sink uint32, body string) {
+func writeBody(ctx context.Context, sink uint32, body string) error {
 	stream := part(outputStream, sink)
-	abi.Call(func() {
-		var written abi.Result[uint32]
-		for at := 0; at < len(body) && !written.Failed; at += writeSize {
-			write(stream, body[at:min(at+writeSize, len(body))], abi.Address(&written))
+	var written abi.Result[uint32]
+	for body != "" && !written.Failed {
+		if err := await(ctx, subscribeOutput(stream)); err != nil {
+			dropOutputStream(stream)
+			dropOutgoingBody(sink)
+			return err
 		}
+		abi.Call(func() {
+			var room struct {
+				failed bool
+				bytes  uint64
+			}
+			if checkWrite(stream, abi.Address(&room)); room.failed {
+				written.Failed = true
+				return
+			}
+			length := min(room.bytes, uint64(len(body)))
+			write(stream, body[:length], abi.Address(&written))
+			body = body[length:]
+		})
+	}
+	abi.Call(func() {
 		dropOutputStream(stream)
 		finish(sink, false, 0, abi.Address(&httpResult{}))
 	})
+	return nil
 }
 
 func receive(future uint32, request *http.Request) (*http.Response, error) {
-	pollable := subscribe(future)
-	block(pollable)
-	dropPollable(pollable)
+	if err := await(request.Context(), subscribe(future)); err != nil {
+		return nil, err
+	}
 	var awaited struct {
 		_, _ uint64 // It is ready, and was not taken before.
 		httpResult
@@ -153,7 +174,7 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 		return nil, cause(awaited.value)
 	}
 	defer dropResponse(awaited.value)
-	body, err := readBody(awaited.value)
+	body, err := readBody(request.Context(), awaited.value)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +205,7 @@ func readHeader(response uint32) http.Header {
 	return header
 }
 
-func readBody(response uint32) (body []byte, err error) {
+func readBody(ctx context.Context, response uint32) (body []byte, err error) {
 	const closed = 1
 	source := part(responseBody, response)
 	defer dropIncomingBody(source)
@@ -192,6 +213,9 @@ func readBody(response uint32) (body []byte, err error) {
 	defer dropInputStream(stream)
 	var result abi.Result[abi.List]
 	for !result.Failed {
+		if err := await(ctx, subscribeInput(stream)); err != nil {
+			return nil, err
+		}
 		var piece []byte
 		abi.Call(func() {
 			if read(stream, readSize, abi.Address(&result)); !result.Failed {

@@ -104,13 +104,25 @@ func send(request uint32, hasOptions bool, options, result uint32)
 //go:wasmimport wasi:io/poll@0.2.12 [method]pollable.block
 func block(pollable uint32)
 
+//go:wasmimport wasi:io/poll@0.2.12 [method]pollable.ready
+func isReady(pollable uint32) bool
+
 //go:wasmimport wasi:io/poll@0.2.12 [resource-drop]pollable
 func dropPollable(pollable uint32)
 
-//go:wasmimport wasi:io/streams@0.2.12 [method]output-stream.blocking-write-and-flush
+//go:wasmimport wasi:io/streams@0.2.12 [method]output-stream.subscribe
+func subscribeOutput(stream uint32) uint32
+
+//go:wasmimport wasi:io/streams@0.2.12 [method]output-stream.check-write
+func checkWrite(stream, result uint32)
+
+//go:wasmimport wasi:io/streams@0.2.12 [method]output-stream.write
 func write(stream uint32, bytes string, result uint32)
 
-//go:wasmimport wasi:io/streams@0.2.12 [method]input-stream.blocking-read
+//go:wasmimport wasi:io/streams@0.2.12 [method]input-stream.subscribe
+func subscribeInput(stream uint32) uint32
+
+//go:wasmimport wasi:io/streams@0.2.12 [method]input-stream.read
 func read(stream uint32, most uint64, result uint32)
 
 //go:wasmimport wasi:io/streams@0.2.12 [resource-drop]output-stream

@@ -7,11 +7,14 @@ mod failure;
 pub mod http;
 mod message;
 mod queues;
+mod receive;
+pub mod sql;
 pub mod state;
 
 pub use failure::{Failure, Refusal, Result, defer, reject, retry, retry_after};
 pub use message::Message;
-pub use queues::{Body, Json, PutOptions, put, put_with};
+pub use queues::{Body, Json, PutOptions, put, put_restarting_hops, put_with};
+pub use receive::{GetOptions, Received, browse, get, get_with, request, request_with};
 pub use serde_json::{Value, json};
 pub use wit::oncue::handler::types::Metadata;
 
@@ -23,6 +26,7 @@ pub mod wit {
         inline: "package oncue:kit;
             world kit {
                 include oncue:handler/message-handler@0.1.0;
+                include oncue:handler/extensions@0.1.0;
                 import wasi:http/outgoing-handler@0.2.12;
             }",
         generate_all,

@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 
 use crate::wit::oncue::handler::{queues, types};
-use crate::{Metadata, Refusal, Result, reject};
+use crate::{Body, Metadata, PutOptions, Refusal, Result, put_with, reject};
 
 /// The message in hand, around the plain one. Its body stays with the host until it is asked for.
 #[derive(Debug)]
@@ -42,5 +42,19 @@ impl Message<'_> {
     /// Puts it on to another queue as it is, without reading the body. Returns the new id.
     pub fn forward(&self, queue: &str) -> Result<String, Refusal> {
         Ok(queues::forward(self.0, queue)?)
+    }
+
+    /// Puts a reply on the message's reply-to queue, and returns the reply's id. Rejects a message
+    /// that has no reply-to.
+    pub fn reply(&self, body: impl Body) -> Result<String> {
+        let request = self.metadata();
+        let Some(queue) = &request.reply_to else {
+            return Err(reject("the message has no reply-to queue"));
+        };
+        let options = PutOptions {
+            correlation_id: Some(request.correlation_id.as_ref().unwrap_or(&request.id)),
+            ..PutOptions::default()
+        };
+        Ok(put_with(queue, body, options)?)
     }
 }

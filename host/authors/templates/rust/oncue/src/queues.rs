@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::failure::milliseconds;
-use crate::wit::oncue::handler::{queues, types};
+use crate::wit::oncue::handler::{jobs, queues, types};
 use crate::{Refusal, Value};
 
 /// What can be sent: text, bytes, `json!(...)`, or any serializable value in a [`Json`].
@@ -92,6 +92,26 @@ pub fn put(queue: &str, body: impl Body) -> Result<String, Refusal> {
 
 /// A [`put`] with options.
 pub fn put_with<B: Body>(queue: &str, body: B, options: PutOptions) -> Result<String, Refusal> {
+    let (content, options) = encode(body, options)?;
+    Ok(queues::put(queue, &content, &options)?)
+}
+
+/// Puts the next step of a long job. The message starts a new hop count, so the queue's `hop-limit`
+/// does not end the chain, and the handler must end it itself.
+pub fn put_restarting_hops(
+    queue: &str,
+    body: impl Body,
+    options: PutOptions,
+) -> Result<String, Refusal> {
+    let (content, options) = encode(body, options)?;
+    Ok(jobs::put_restarting_hops(queue, &content, &options)?)
+}
+
+/// Converts a body and its options to the types of the low-level interface.
+pub(crate) fn encode<B: Body>(
+    body: B,
+    options: PutOptions,
+) -> Result<(types::Content, types::PutOptions), Refusal> {
     let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
     let options = types::PutOptions {
         correlation_id: options.correlation_id.map(String::from),
@@ -106,6 +126,5 @@ pub fn put_with<B: Body>(queue: &str, body: B, options: PutOptions) -> Result<St
         expiry: options.expiry.map(milliseconds),
         idempotency_key: options.idempotency_key.map(String::from),
     };
-    let content = types::Content::Bytes(body.encode()?);
-    Ok(queues::put(queue, &content, &options)?)
+    Ok((types::Content::Bytes(body.encode()?), options))
 }

@@ -1,8 +1,12 @@
 //! Values kept between messages, for all versions of a plugin. Changes commit with the message.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::failure::milliseconds;
+use crate::wit::oncue::handler::state_expiry::set_expiring;
 use crate::wit::wasi::keyvalue::store::{self, Bucket, Error};
 use crate::{Body as _, Json, Refusal};
 
@@ -37,6 +41,17 @@ pub fn json<T: DeserializeOwned>(key: &str) -> Result<Option<T>, Refusal> {
 pub fn set_json(key: &str, value: impl Serialize) -> Result<(), Refusal> {
     let bytes = Json(value).encode()?;
     with_bucket(|bucket| bucket.set(key, &bytes))
+}
+
+/// Stores a text that expires after `ttl`.
+pub fn set_text_expiring(key: &str, text: &str, ttl: Duration) -> Result<(), Refusal> {
+    Ok(set_expiring(key, text.as_bytes(), milliseconds(ttl))?)
+}
+
+/// Stores a value as JSON that expires after `ttl`.
+pub fn set_json_expiring(key: &str, value: impl Serialize, ttl: Duration) -> Result<(), Refusal> {
+    let bytes = Json(value).encode()?;
+    Ok(set_expiring(key, &bytes, milliseconds(ttl))?)
 }
 
 /// Removes a key, if it is there.

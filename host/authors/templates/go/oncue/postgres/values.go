@@ -1,0 +1,130 @@
+package postgres
+
+import (
+	"database/sql"
+	"database/sql/driver"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+	"unicode/utf8"
+)
+
+// Parameters whose text the host must not treat as plain text.
+type (
+	jsonText        string
+	timestamptzText string
+)
+
+// timeText is a date or a timestamp from a result, with the layout that parses it.
+type timeText struct{ layout, text string }
+
+// parameter converts an argument to a value that lowerValue accepts. In addition to the types of
+// database/sql, it accepts [json.RawMessage], and slices as arrays.
+func parameter(value any) (any, error) {
+	_, isValuer := value.(driver.Valuer)
+	list := reflect.ValueOf(value)
+	if isValuer || list.Kind() != reflect.Slice || list.Type().Elem().Kind() == reflect.Uint8 {
+		return scalarParameter(value)
+	}
+	if list.IsNil() {
+		return nil, nil
+	}
+	items := make([]any, list.Len())
+	for index := range items {
+		item, err := scalarParameter(list.Index(index).Interface())
+		if err != nil {
+			return nil, err
+		}
+		items[index] = item
+	}
+	return items, nil
+}
+
+var errNotText = errors.New("the text is not valid UTF-8; pass a []byte for bytea")
+
+func scalarParameter(value any) (any, error) {
+	if raw, isJSON := value.(json.RawMessage); isJSON && raw != nil {
+		if !utf8.Valid(raw) {
+			return nil, errNotText
+		}
+		return jsonText(raw), nil
+	}
+	converted, err := driver.DefaultParameterConverter.ConvertValue(value)
+	if err != nil {
+		return nil, err
+	}
+	switch converted := converted.(type) {
+	case nil, bool, int64, float64:
+	case string:
+		if !utf8.ValidString(converted) {
+			return nil, errNotText
+		}
+	case []byte:
+		if converted == nil {
+			return nil, nil
+		}
+	case time.Time:
+		return timestamptzText(converted.Format("2006-01-02T15:04:05.999999Z07:00")), nil
+	default:
+		return nil, fmt.Errorf("the type %T is not supported; pass its text form", converted)
+	}
+	return converted, nil
+}
+
+// parseTimes converts dates and timestamps to [time.Time]. A value such as "infinity", which a Time
+// cannot hold, remains a string.
+func parseTimes(field any) any {
+	switch field := field.(type) {
+	case timeText:
+		if parsed, err := time.Parse(field.layout, field.text); err == nil {
+			return parsed
+		}
+		return field.text
+	case []any:
+		for index, item := range field {
+			field[index] = parseTimes(item)
+		}
+	}
+	return field
+}
+
+// Array returns a destination that scans an array column into a slice. An array that contains NULL
+// needs an element type such as *string or [sql.NullString].
+func Array[T any](into *[]T) sql.Scanner { return arrayScanner[T]{into} }
+
+type arrayScanner[T any] struct{ into *[]T }
+
+func (a arrayScanner[T]) Scan(source any) error {
+	if source == nil {
+		*a.into = nil
+		return nil
+	}
+	items, isArray := source.([]any)
+	if !isArray {
+		return fmt.Errorf("the column is a %T, not an array of one dimension", source)
+	}
+	slice := make([]T, len(items))
+	for index, item := range items {
+		if err := scanItem(&slice[index], item); err != nil {
+			return fmt.Errorf("array element %d: %w", index+1, err)
+		}
+	}
+	*a.into = slice
+	return nil
+}
+
+func scanItem[T any](into *T, item any) error {
+	if scanner, isScanner := any(into).(sql.Scanner); isScanner {
+		return scanner.Scan(item)
+	}
+	kind := reflect.TypeFor[T]().Kind()
+	if item == nil && kind != reflect.Pointer && kind != reflect.Interface && kind != reflect.Slice {
+		return fmt.Errorf("NULL does not fit %T", *into)
+	}
+	var converted sql.Null[T]
+	err := converted.Scan(item)
+	*into = converted.V
+	return err
+}

@@ -1,0 +1,192 @@
+//! Deserializes rows with serde. A value that does not fit its Rust type is an error.
+
+use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::forward_to_deserialize_any;
+
+use crate::wit::oncue::sql::postgres::{Column, Scalar, Value};
+
+/// Converts one row to `T`.
+pub(super) fn deserialize<T: DeserializeOwned>(
+    columns: &[Column],
+    values: Vec<Value>,
+) -> Result<T, super::Error> {
+    T::deserialize(Row { columns, values }).map_err(|error| {
+        let names: Vec<&str> = columns.iter().map(|column| &*column.name).collect();
+        let (names, target) = (names.join(", "), std::any::type_name::<T>());
+        super::Error::Conversion(format!("the row ({names}) does not fit {target}: {error}"))
+    })
+}
+
+struct Row<'a> {
+    columns: &'a [Column],
+    values: Vec<Value>,
+}
+
+impl Row<'_> {
+    fn only_field(self) -> Result<Field, Error> {
+        match <[Value; 1]>::try_from(self.values) {
+            Ok([value]) => Ok(Field(value)),
+            Err(_) => Err(Error::custom("use a struct or a tuple for these columns")),
+        }
+    }
+}
+
+/// Implements methods that deserialize a row of one column as that column's value.
+macro_rules! forward_to_only_field {
+    ($($method:ident($($argument:ident: $kind:ty),*))*) => {$(
+        fn $method<V: Visitor<'de>>(
+            self,
+            $($argument: $kind,)*
+            visitor: V,
+        ) -> Result<V::Value, Error> {
+            self.only_field()?.$method($($argument,)* visitor)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Row<'_> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let names = self.columns.iter().map(|column| column.name.as_str());
+        let fields = self.values.into_iter().map(Field);
+        MapDeserializer::new(names.zip(fields)).deserialize_any(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+        SeqDeserializer::new(self.values.into_iter().map(Field)).deserialize_any(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    forward_to_only_field! {
+        deserialize_bool() deserialize_f32() deserialize_f64() deserialize_char()
+        deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
+        deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
+        deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
+        deserialize_option() deserialize_seq() deserialize_unit()
+        deserialize_newtype_struct(name: &'static str)
+        deserialize_enum(name: &'static str, variants: &'static [&'static str])
+    }
+
+    forward_to_deserialize_any! { map struct unit_struct identifier ignored_any }
+}
+
+/// One value of a row.
+struct Field(Value);
+
+impl IntoDeserializer<'_, Error> for Field {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+fn parse_json(text: &str) -> Result<serde_json::Value, Error> {
+    serde_json::from_str(text).map_err(Error::custom)
+}
+
+/// Implements methods that also accept `numeric`, which is the type of `sum` and `avg`.
+macro_rules! numbers {
+    ($($method:ident $visit:ident $kind:ty,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            let Value::Single(Scalar::Numeric(text)) = &self.0 else {
+                return self.deserialize_any(visitor);
+            };
+            let misfit = |_| format!("the numeric {text} is not a valid {}", stringify!($kind));
+            visitor.$visit(text.parse::<$kind>().map_err(misfit).map_err(Error::custom)?)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Field {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let scalar = match self.0 {
+            Value::Single(scalar) => scalar,
+            Value::Array(items) => {
+                let fields = items.into_iter().map(|item| Self(Value::Single(item)));
+                return SeqDeserializer::new(fields).deserialize_any(visitor);
+            }
+        };
+        match scalar {
+            Scalar::Null => visitor.visit_unit(),
+            Scalar::Boolean(value) => visitor.visit_bool(value),
+            Scalar::Integer(value) => visitor.visit_i64(value),
+            Scalar::Float(value) => visitor.visit_f64(value),
+            Scalar::Bytes(bytes) => {
+                SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor)
+            }
+            Scalar::Json(text) => {
+                let value = parse_json(&text)?.deserialize_any(visitor);
+                value.map_err(Error::custom)
+            }
+            Scalar::Numeric(text)
+            | Scalar::Text(text)
+            | Scalar::Date(text)
+            | Scalar::Time(text)
+            | Scalar::Timestamp(text)
+            | Scalar::Timestamptz(text)
+            | Scalar::Uuid(text) => visitor.visit_string(text),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0 {
+            Value::Single(Scalar::Null) => visitor.visit_none(),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        match self.0 {
+            Value::Single(Scalar::Text(text)) => visitor.visit_enum(text.into_deserializer()),
+            Value::Single(Scalar::Json(text)) => {
+                let value = parse_json(&text)?.deserialize_enum(name, variants, visitor);
+                value.map_err(Error::custom)
+            }
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    numbers! {
+        deserialize_i8 visit_i8 i8, deserialize_i16 visit_i16 i16,
+        deserialize_i32 visit_i32 i32, deserialize_i64 visit_i64 i64,
+        deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16,
+        deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64,
+        deserialize_i128 visit_i128 i128, deserialize_u128 visit_u128 u128,
+        deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64,
+    }
+
+    forward_to_deserialize_any! {
+        bool char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
+        identifier
+    }
+}
