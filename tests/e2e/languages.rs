@@ -8,7 +8,7 @@ mod failures;
 mod kits;
 mod matrix;
 mod native;
-mod project;
+pub mod project;
 mod python_imports;
 mod replay;
 mod script;

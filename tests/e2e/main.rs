@@ -30,6 +30,7 @@ mod handler_tests;
 mod host;
 mod hostile;
 mod http;
+mod jobs;
 mod kills;
 mod languages;
 mod ledger;

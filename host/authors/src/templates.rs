@@ -128,7 +128,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/src/queues.rs", "rust/oncue/src/queues.rs"),
             text!("oncue/src/receive.rs", "rust/oncue/src/receive.rs"),
             text!("oncue/src/sql/mod.rs", "rust/oncue/src/sql/mod.rs"),
-            text!("oncue/src/sql/parameter.rs", "rust/oncue/src/sql/parameter.rs"),
+            text!(
+                "oncue/src/sql/parameter.rs",
+                "rust/oncue/src/sql/parameter.rs"
+            ),
             text!("oncue/src/sql/row.rs", "rust/oncue/src/sql/row.rs"),
             text!("oncue/src/state.rs", "rust/oncue/src/state.rs"),
             text!("src/lib.rs", "rust/src/lib.rs"),

@@ -146,7 +146,9 @@ impl<'a> Database<'a> {
 }
 
 fn wrong_row_count(count: usize) -> Error {
-    Error::Conversion(format!("the statement returned {count} rows instead of one"))
+    Error::Conversion(format!(
+        "the statement returned {count} rows instead of one"
+    ))
 }
 
 /// Calls [`Database::execute`] on the default database.
