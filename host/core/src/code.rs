@@ -182,6 +182,8 @@ codes! {
     NoPreviousVersion = "no-previous-version", Conflict;
     /// The plugin has no version in rollout to promote.
     NoRollout = "no-rollout", Conflict;
+    /// The plugin's state has no such key, or the key has expired.
+    UnknownStateKey = "unknown-state-key", Absent;
     /// A plugin file was still being written or compiled when the wait timed out.
     PluginLoading = "plugin-loading", Unavailable;
     // Tasks.
@@ -214,6 +216,13 @@ codes! {
     CommitUnknown = "commit-unknown", Unavailable;
     /// Another host now owns the store, so the task's commit was rejected.
     Fenced = "fenced", Conflict;
+    // Databases.
+    /// No database of that name is defined.
+    UnknownDatabase = "unknown-database", Absent;
+    /// A process has a grant for the database, or messages are in doubt about a commit there.
+    DatabaseInUse = "database-in-use", Conflict;
+    /// The database cannot be reached, refuses the connection, or has no usable inbox table.
+    DatabaseFailed = "database-failed", Refused;
     // Channels.
     /// There is no channel to or from a queue manager of that name.
     UnknownChannel = "unknown-channel", Absent;

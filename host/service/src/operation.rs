@@ -267,6 +267,14 @@ operations! {
     RollBackPlugin => change(Everywhere(Operate), "plugin-rollback"),
     /// Completes a plugin's gradual rollout by sending all messages to the new version.
     PromotePlugin => change(Everywhere(Operate), "plugin-promote"),
+    /// Lists the keys of a plugin's state, which are as confidential as messages.
+    ListState => read(Everywhere(Browse)),
+    /// Reads a value of a plugin's state.
+    ShowState => read(Everywhere(Browse)).audited("state-show"),
+    /// Sets a key of a plugin's state.
+    SetState => change(Everywhere(Operate), "state-set"),
+    /// Deletes a key of a plugin's state.
+    DeleteState => change(Everywhere(Operate), "state-delete"),
     /// Lists tasks.
     ListTasks => read(Identity),
     /// Reads one task.
@@ -456,7 +464,7 @@ mod tests {
         ];
         for operation in Operation::ALL {
             let is_audited = match operation.effect() {
-                Effect::Read => *operation == ShowRecording,
+                Effect::Read => [ShowRecording, ShowState].contains(operation),
                 Effect::Put | Effect::Get | Effect::Settle => false,
                 Effect::Bulk | Effect::Handover | Effect::Change => !exceptions.contains(operation),
             };

@@ -10,7 +10,8 @@ const GROUPS: [(&str, &str); 6] = [
     ("Messages", "put get browse message lease dlq redrive"),
     (
         "Queues and plugins",
-        "queue process plugin schedule channel target trigger pause resume export apply mqsc",
+        "queue process plugin state schedule channel database target trigger pause resume export \
+         apply mqsc",
     ),
     (
         "Monitoring",

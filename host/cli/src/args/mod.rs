@@ -23,6 +23,7 @@ mod network;
 pub(crate) mod operations;
 pub(crate) mod serve;
 pub(crate) mod shell;
+pub(crate) mod state;
 mod synonyms;
 pub(crate) mod target;
 pub(crate) mod tips;
@@ -230,6 +231,9 @@ pub(crate) enum Command {
     /// List, inspect, check, promote and roll back plugins
     #[command(subcommand)]
     Plugin(operations::PluginCommand),
+    /// List, show, set and delete the keys of a plugin's state
+    #[command(subcommand, after_long_help = state::EXAMPLES)]
+    State(state::StateCommand),
     /// Create a handler project from a template
     #[command(after_long_help = oncue_authors::args::new::after_help())]
     New(oncue_authors::args::new::NewArgs),

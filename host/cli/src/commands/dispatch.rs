@@ -9,7 +9,7 @@ use oncue_terminal::render::Screen;
 use super::{
     Context, alarms, audit, backup, browse, channel, check, config, dead_letters, definitions,
     doctor, drain, explain, get, handover, hosts, lease, logs, message, mqsc, plugin, process, put,
-    queue, replay, schedule, shell, status, target, task, token, top, trigger, verify, workers,
+    queue, replay, schedule, shell, state, status, target, task, token, top, trigger, verify, workers,
 };
 use crate::args::{Cli, Command};
 use crate::client::Client;
@@ -49,6 +49,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Apply(args) => definitions::apply(context, args),
         Command::Mqsc(args) => mqsc::run(context, args),
         Command::Plugin(command) => plugin::run(context, command),
+        Command::State(command) => state::run(context, command),
         Command::New(args) => oncue_authors::commands::new::run(&context.screen, args),
         Command::Run(args) => {
             handler_tests::run(&context.screen, args, for_project(&context.config)?)

@@ -41,6 +41,7 @@ mod resend;
 mod rollout;
 mod schedule;
 mod shell;
+mod state;
 mod status;
 mod target;
 mod task;

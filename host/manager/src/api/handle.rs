@@ -317,6 +317,8 @@ resources! {
     processes: Processes,
     /// Inspects plugins, and promotes or rolls back their versions.
     plugins: Plugins,
+    /// Reads and edits the key-value state of plugins.
+    state: State,
     /// Defines and controls channels, and receives other managers' batches.
     channels: Channels,
     /// Reports which queue manager stores each queue, and moves queues between managers.

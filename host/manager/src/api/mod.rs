@@ -34,6 +34,7 @@ mod repeats;
 mod resend;
 mod retry;
 mod search;
+mod state;
 mod targets;
 mod tasks;
 mod workers;
@@ -42,7 +43,7 @@ pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_
 pub use failures::Failure;
 pub use handle::{
     Alarms, Backups, Channels, DeadLetters, Handle, Homes, Leases, Messages, Metrics, Plugins,
-    Processes, Queues, Targets, Tasks, Workers,
+    Processes, Queues, State, Targets, Tasks, Workers,
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};
@@ -55,4 +56,5 @@ pub use queues::QueueFlow;
 pub use repeatable::Repeatable;
 pub use resend::{Edit, OriginalAction, resend_target};
 pub use search::{Search, SearchPage};
+pub use state::NewValue;
 pub use tasks::{MAX_TASKS, TaskFilter};

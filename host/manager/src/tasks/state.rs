@@ -14,6 +14,9 @@ use crate::contract::recording::{Answer, Blob, Call};
 use crate::contract::state_value::{self, Expiry, content, has_expired};
 use crate::queues::state_expiry::MARK;
 
+/// The name of the only bucket that handlers can open.
+pub const BUCKET: &str = "default";
+
 /// The character between the bucket name and the key, when both are stored as one string.
 pub(crate) const SEPARATOR: char = '\u{1f}';
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::port::PortError;
+use oncue_manager::tasks::state::BUCKET;
 use wasmtime::component::{HasSelf, Linker, Resource};
 
 use super::Guest;
@@ -28,9 +29,6 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 /// The fixed overhead in bytes that each key-value pair of a batch counts against the memory limit.
 /// It bounds the number of very small pairs.
 const PAIR: u64 = 64;
-
-/// The name of the only bucket. An empty name opens it too.
-pub(super) const BUCKET: &str = "default";
 
 /// An open bucket.
 #[expect(unreachable_pub, reason = "the generated bindings re-export it")]

@@ -1,12 +1,12 @@
 //! `oncue:handler/state-expiry`: writes keys of the plugin's state that expire.
 
 use bytes::Bytes;
+use oncue_manager::tasks::state::BUCKET;
 use wasmtime::StoreContextMut;
 use wasmtime::component::Linker;
 
 use super::Guest;
 use super::bindings::oncue::handler::types::Error;
-use super::keyvalue::BUCKET;
 use super::types::refusal;
 
 /// The key, the value and the time to live in milliseconds.

@@ -13,7 +13,7 @@ pub use body::Payload;
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use large::{ExchangeBodies, LargeBatches};
 pub(crate) use misplaced::{NoBody, refuse_headers};
-pub(crate) use path::{BackupPath, CheckPath, DigestPath, MachinePath, TokenPath};
+pub(crate) use path::{BackupPath, CheckPath, DigestPath, KeyPath, MachinePath, TokenPath};
 pub use path::{
     ChannelPath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath, TaskPath,
 };

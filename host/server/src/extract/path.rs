@@ -140,6 +140,18 @@ impl<S: Send + Sync> FromRequestParts<S> for DigestPath {
     }
 }
 
+/// The state key in the `{key}` path parameter.
+#[derive(Debug)]
+pub(crate) struct KeyPath(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for KeyPath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        parameter(parts, state, "key").await.map(Self)
+    }
+}
+
 /// The message id in the `{id}` path parameter.
 #[derive(Debug)]
 pub struct IdPath(pub MessageId);

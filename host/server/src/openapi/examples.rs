@@ -13,6 +13,9 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
         "channel" | "sender" => json!("berlin"),
+        "key" => json!("total"),
+        "prefix" => json!("customer-"),
+        "if-revision" => json!(42),
         "accept" => json!("application/json"),
         "choice" => json!("set-aside"),
         "digest" => json!("cc98870281e6"),
@@ -85,6 +88,7 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
             "process": { "route-orders": { "memory": "64MiB" } },
             "queue": { "orders": { "process": "route-orders", "max-tasks": 4 } },
         }),
+        ("PUT", "/v1/plugins/{plugin}/state/{key}") => json!({ "value": "1250", "ttl": "1h" }),
         ("POST", "/v1/queues/{queue}/move") => json!({ "to": "oncue" }),
         ("POST", "/v1/queues/{queue}/trigger") => json!({ "on": true }),
         ("POST", "/v1/queues/{queue}/redrive" | "/v1/queues/{queue}/discard") => {

@@ -33,6 +33,7 @@ mod queues;
 mod repairs;
 pub(crate) mod schedules;
 mod search;
+mod state;
 mod targets;
 mod tasks;
 mod transfers;
@@ -65,6 +66,7 @@ fn all() -> Routes {
     .merge(leases::routes())
     .merge(processes::routes())
     .merge(plugins::routes())
+    .merge(state::routes())
     .merge(triggering::routes())
     .merge(targets::routes())
     .merge(hosts::routes())

@@ -116,7 +116,7 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     // Puts, gets and leases, units; binding; the audit log; backups; channels; work.
     assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 4 + 5 + 3);
     // What is left are looks: at the host, at queues, tasks, processes and plugins.
-    let (backups, components) = (2, 2);
+    let (backups, components, state) = (2, 2, 2);
     let looks = ROUTES
         .iter()
         .filter(|route| route.starts_with("GET "))
@@ -124,7 +124,7 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     let messages_and_audit = 7;
     assert_eq!(
         refused["observer"],
-        ROUTES.len() - looks + messages_and_audit + backups + components
+        ROUTES.len() - looks + messages_and_audit + backups + components + state
     );
     // Its own lists are empty, and a task that is not there is not there.
     let own_lists = [

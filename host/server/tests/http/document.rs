@@ -63,6 +63,10 @@ pub(crate) const ROUTES: [&str; 91] = [
     "GET /v1/plugins/{plugin}",
     "POST /v1/plugins/{plugin}/promote",
     "POST /v1/plugins/{plugin}/rollback",
+    "GET /v1/plugins/{plugin}/state",
+    "GET /v1/plugins/{plugin}/state/{key}",
+    "PUT /v1/plugins/{plugin}/state/{key}",
+    "DELETE /v1/plugins/{plugin}/state/{key}",
     "GET /v1/queues/{queue}/explain",
     "POST /v1/queues/{queue}/trigger",
     "POST /v1/queues/{queue}/pause",
@@ -108,6 +112,7 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{sender}", "nowhere")
         .replace("{process}", "nowhere")
         .replace("{plugin}", "nowhere")
+        .replace("{key}", "nowhere")
         .replace("{target}", "nowhere")
         .replace("{id}", &"0".repeat(24))
         .replace("{token}", &"0".repeat(32))

@@ -1,0 +1,225 @@
+//! Lets operators read and edit a plugin's state.
+//!
+//! An edit is an ordinary commit, so it changes the key's revision. A handler that has already read
+//! the key therefore gets a conflict, and is called again with the new value.
+
+use bytes::Bytes;
+use oncue_api_types::StateEntry;
+use oncue_core::code::Code;
+use oncue_core::definition::cut_text;
+use oncue_core::definition::limits::MAX_AGE;
+use oncue_core::names::PluginName;
+use oncue_core::time::Millis;
+use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
+use oncue_store::CommitError;
+
+use super::handle::State;
+use crate::contract::error::ApiError;
+use crate::contract::state_value::{self, Expiry, has_expired};
+use crate::queues::state_expiry::NAMESPACE;
+use crate::tasks::state::{BUCKET, MAX_KEY, MAX_VALUE, SEPARATOR};
+
+/// The total size of the values read at which a page of keys ends early, in bytes.
+const PAGE_BYTES: usize = 16 << 20;
+
+/// A new value for a state key.
+#[derive(Clone, Debug, Default)]
+pub struct NewValue {
+    pub value: Bytes,
+    /// The time after which the key expires, in milliseconds. `None` never expires.
+    pub ttl: Option<Millis>,
+}
+
+/// Returns the key under which the store keeps a key of the handler.
+fn stored_key(key: &str) -> String {
+    format!("{BUCKET}{SEPARATOR}{key}")
+}
+
+fn check_key(key: &str) -> Result<(), ApiError> {
+    let (length, most) = (key.len(), MAX_KEY - BUCKET.len());
+    if (1..=most).contains(&length) {
+        return Ok(());
+    }
+    let text = format!("the state key has {length} bytes; use 1 to {most}");
+    Err(ApiError::new(Code::InvalidParameter, text))
+}
+
+fn unknown_key(plugin: &PluginName, key: &str) -> ApiError {
+    let text = format!(
+        "plugin \"{plugin}\" has no state key \"{}\"; list its keys with \"oncue state list\"",
+        cut_text(key)
+    );
+    ApiError::new(Code::UnknownStateKey, text)
+}
+
+fn changed(plugin: &PluginName, key: &str) -> ApiError {
+    let text = format!(
+        "state key \"{}\" of plugin \"{plugin}\" does not have that revision, so nothing was \
+         changed; read the key again",
+        cut_text(key)
+    );
+    ApiError::new(Code::StateConflict, text)
+}
+
+impl State<'_> {
+    /// Checks that the name is that of a plugin or a process, or still has state from one.
+    ///
+    /// # Errors
+    /// `unknown-plugin`.
+    pub async fn check_known(self, plugin: &PluginName) -> Result<(), ApiError> {
+        self.handle.check_owner()?;
+        let keys = self.shared.store.state_keys(plugin.as_str(), None, 1)?;
+        if !keys.is_empty() || self.handle.processes().get(plugin.into()).await.is_ok() {
+            return Ok(());
+        }
+        self.handle.plugins().get(plugin.clone()).await.map(drop)
+    }
+
+    /// Returns the keys that start with `prefix` and sort after `after`, reading at most `max`. If
+    /// more may follow, also returns the key after which the next page begins.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn list(
+        self,
+        plugin: &PluginName,
+        prefix: &str,
+        after: Option<&str>,
+        max: usize,
+    ) -> Result<(Vec<StateEntry>, Option<String>), ApiError> {
+        let start = after.unwrap_or(prefix);
+        if !start.is_empty() {
+            check_key(start)?;
+        }
+        let (store, start) = (&self.shared.store, stored_key(start));
+        let mut keys = store.state_keys(plugin.as_str(), Some(&start), max + 1)?;
+        if after.is_none() && store.state(plugin.as_str(), &start)?.is_some() {
+            keys.insert(0, start);
+        }
+        let bucket = stored_key("");
+        let keys = keys.iter().map_while(|key| key.strip_prefix(&bucket));
+        let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
+        for (index, key) in keys.take_while(|key| key.starts_with(prefix)).enumerate() {
+            if index == max || bytes >= PAGE_BYTES {
+                return Ok((page, last.map(str::to_owned)));
+            }
+            last = Some(key);
+            if let Some((stored, revision)) = store.state(plugin.as_str(), &stored_key(key))? {
+                bytes += stored.len();
+                let is_live = !has_expired(&stored, || self.shared.now());
+                page.extend(is_live.then(|| self.entry(key, &stored, revision)));
+            }
+        }
+        Ok((page, None))
+    }
+
+    /// Returns one key with its value.
+    ///
+    /// # Errors
+    /// `unknown-state-key`, or a failed read.
+    pub fn get(self, plugin: &PluginName, key: &str) -> Result<StateEntry, ApiError> {
+        check_key(key)?;
+        let found = self.shared.store.state(plugin.as_str(), &stored_key(key))?;
+        let found = found.filter(|(stored, _)| !has_expired(stored, || self.shared.now()));
+        let (stored, revision) = found.ok_or_else(|| unknown_key(plugin, key))?;
+        let entry = self.entry(key, &stored, revision);
+        Ok(entry.with_value(&state_value::content(stored)))
+    }
+
+    /// Sets a key. With `if_revision`, the key must have that revision, or be absent if it is 0.
+    ///
+    /// # Errors
+    /// `too-large`, `state-conflict`, or a failed write.
+    pub async fn set(
+        self,
+        plugin: &PluginName,
+        key: &str,
+        new: NewValue,
+        if_revision: Option<u64>,
+    ) -> Result<StateEntry, ApiError> {
+        let size = new.value.len();
+        if size > MAX_VALUE {
+            let text = format!("the value has {size} bytes; use at most {MAX_VALUE}");
+            return Err(ApiError::new(Code::TooLarge, text));
+        }
+        let deadline = new.ttl.map(|ttl| self.shared.now().after(ttl.min(MAX_AGE)));
+        let stored = state_value::encode(new.value, deadline.map_or(Expiry::Never, Expiry::At));
+        let written = self.write(plugin, key, Some(stored.clone()), if_revision);
+        Ok(self.entry(key, &stored, written.await?))
+    }
+
+    /// Deletes a key. `if_revision` is as for [`Self::set`].
+    ///
+    /// # Errors
+    /// `unknown-state-key`, `state-conflict`, or a failed write.
+    pub async fn delete(
+        self,
+        plugin: &PluginName,
+        key: &str,
+        if_revision: Option<u64>,
+    ) -> Result<(), ApiError> {
+        self.write(plugin, key, None, if_revision).await.map(drop)
+    }
+
+    /// Commits the stored form of a value, or a deletion, and returns the new revision.
+    async fn write(
+        self,
+        plugin: &PluginName,
+        key: &str,
+        value: Option<Bytes>,
+        if_revision: Option<u64>,
+    ) -> Result<Revision, ApiError> {
+        check_key(key)?;
+        let (shared, namespace, stored_key) = (self.shared, plugin.as_str(), stored_key(key));
+        // A handler that has had repeated conflicts holds this lock until it has committed.
+        let _guard = match shared.existing_exclusive_lock(namespace) {
+            Some(lock) => Some(lock.read_owned().await),
+            None => None,
+        };
+        let (old, revision) = shared.store.state(namespace, &stored_key)?.unzip();
+        let is_live = old.as_ref().is_some_and(|old| !has_expired(old, || shared.now()));
+        if value.is_none() && !is_live {
+            return Err(unknown_key(plugin, key));
+        }
+        let mut unit = Unit {
+            refuse_when_busy: true,
+            ..Unit::default()
+        };
+        if let Some(wanted) = if_revision {
+            if wanted != revision.filter(|_| is_live).map_or(0, |revision| revision.0) {
+                return Err(changed(plugin, key));
+            }
+            unit.reads.push(StateRead {
+                namespace: namespace.to_owned(),
+                key: stored_key.clone(),
+                revision,
+            });
+        }
+        let deadline = value.as_deref().and_then(state_value::deadline);
+        let rows = shared.expiry_rows((namespace, stored_key.as_str()), deadline, Some(old))?;
+        let rows = rows.into_iter().map(|row| (NAMESPACE, row));
+        for (namespace, (key, value)) in rows.chain([(namespace, (stored_key, value))]) {
+            unit.writes.push(StateWrite {
+                namespace: namespace.to_owned(),
+                key,
+                value,
+            });
+        }
+        match shared.store.commit(unit).await {
+            Ok(receipt) => Ok(Revision(receipt.commit)),
+            Err(CommitError::Conflict(_)) => Err(changed(plugin, key)),
+            Err(error) => Err(self.refusal(error)),
+        }
+    }
+
+    fn entry(self, key: &str, stored: &[u8], revision: Revision) -> StateEntry {
+        StateEntry {
+            key: key.to_owned(),
+            size: state_value::content_length(stored) as u64,
+            revision: revision.0,
+            expires: self.shared.to_wall(state_value::deadline(stored)),
+            value: None,
+            value_base64: None,
+        }
+    }
+}
