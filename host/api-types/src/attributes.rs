@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use oncue_core::definition::{
-    AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
+    AttributeInfo, CHANNEL_ATTRIBUTES, DATABASE_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
 };
 use serde_json::Value;
 use utoipa::openapi::schema::AdditionalProperties;
@@ -94,5 +94,12 @@ attribute_schema!(
     ChannelAttributesJson = "ChannelAttributes",
     CHANNEL_ATTRIBUTES,
     "Attributes of a channel. In a request, omitted attributes are unchanged, and null \
+     restores the default."
+);
+attribute_schema!(
+    /// Attributes of a database.
+    DatabaseAttributesJson = "DatabaseAttributes",
+    DATABASE_ATTRIBUTES,
+    "Attributes of a database. In a request, omitted attributes are unchanged, and null \
      restores the default."
 );

@@ -18,9 +18,9 @@ api_types! {
     pub struct DefinitionChange {
         /// The kind of change: `+` for added, `~` for changed, `-` for removed.
         pub change: &'static str as String,
-        /// The kind of definition: `process`, `queue` or `channel`.
+        /// The kind of definition: `process`, `queue`, `channel` or `database`.
         pub what: Defined as String,
-        /// The name of the process, queue or channel.
+        /// The name of the process, queue, channel or database.
         pub name: String,
         /// The attribute that changes. Absent if the definition itself is new.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,6 +42,7 @@ pub enum Defined {
     Process,
     Queue,
     Channel,
+    Database,
 }
 
 impl Defined {
@@ -52,6 +53,7 @@ impl Defined {
             Self::Process => "process",
             Self::Queue => "queue",
             Self::Channel => "channel",
+            Self::Database => "database",
         }
     }
 }

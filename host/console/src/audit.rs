@@ -76,6 +76,7 @@ fn page_of(action: &str, object: &str) -> Option<String> {
     let section = match what {
         "queue" | "message" => "queues",
         "channel" | "sender" => return Some("/channels".to_owned()),
+        "database" => return Some("/databases".to_owned()),
         "process" | "plugin" => "plugins",
         _ => return None,
     };

@@ -27,6 +27,7 @@ const SECTIONS: &[(&str, &str, Operation)] = &[
     ),
     ("/schedules", "Schedules", Operation::ListSchedules),
     ("/channels", "Channels", Operation::ListChannels),
+    ("/databases", "Databases", Operation::ListDatabases),
     ("/ledger", "Ledger", Operation::ShowLedger),
     ("/workers", "Workers", Operation::ListWorkers),
     ("/hosts", "Hosts", Operation::ListHosts),

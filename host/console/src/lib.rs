@@ -11,6 +11,7 @@
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | one page each |
 //! | `search` | searches the messages of all queues |
 //! | `channels` | lists channels and senders; stops, starts and pings a channel |
+//! | `databases` | lists and pings the databases that handlers use |
 //! | `targets` | probes or closes a circuit breaker |
 //! | `failures` | the failure summary that several pages show |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
@@ -35,6 +36,7 @@ mod body;
 mod channels;
 mod control_characters;
 mod csrf;
+mod databases;
 mod dead_letters;
 mod define;
 mod editor;

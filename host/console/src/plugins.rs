@@ -119,8 +119,8 @@ impl PluginRow {
     }
 }
 
-/// Returns a one-line summary of what a handler is permitted to access: queues, HTTP hosts and
-/// environment variables.
+/// Returns a one-line summary of what a handler is permitted to access: queues, HTTP hosts,
+/// databases, sockets and environment variables.
 fn grants(process: &ProcessView) -> String {
     let grants = &process.attributes.grants;
     let mut parts = Vec::new();
@@ -138,6 +138,14 @@ fn grants(process: &ProcessView) -> String {
     add(
         "http",
         grants.http.iter().map(ToString::to_string).collect(),
+    );
+    add(
+        "database",
+        grants.databases().map(ToString::to_string).collect(),
+    );
+    add(
+        "sockets",
+        grants.sockets.iter().map(ToString::to_string).collect(),
     );
     add("environment", grants.environment.keys().cloned().collect());
     parts.join("; ")

@@ -11,9 +11,9 @@ use super::page::secured;
 use super::session::LOGIN;
 use super::state::ConsoleState;
 use super::{
-    assets, audit, channels, dead_letters, define, find, hosts, ledger, lineage, live, login,
-    message, messages, overview, plugins, put_form, queue, queue_actions, queues, resend, rollout,
-    schedules, search, session, targets, tasks, token_form, tokens, workers,
+    assets, audit, channels, databases, dead_letters, define, find, hosts, ledger, lineage, live,
+    login, message, messages, overview, plugins, put_form, queue, queue_actions, queues, resend,
+    rollout, schedules, search, session, targets, tasks, token_form, tokens, workers,
 };
 
 pub(crate) fn all(state: Arc<ConsoleState>) -> Routes {
@@ -119,6 +119,8 @@ fn of_host() -> Routes {
         .form("/channels/{channel}/stop", StopChannel, channels::stop)
         .form("/channels/{channel}/start", StartChannel, channels::start)
         .form("/channels/{channel}/ping", PingChannel, channels::ping)
+        .page("/databases", ListDatabases, databases::list)
+        .form("/databases/{database}/ping", PingDatabase, databases::ping)
         .form("/targets/{target}/probe", ProbeTarget, targets::probe)
         .form("/targets/{target}/close", CloseTarget, targets::close)
         .page("/ledger", ShowLedger, ledger::show)

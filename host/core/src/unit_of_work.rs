@@ -269,6 +269,9 @@ pub enum RecordKind {
     Host,
 }
 
+/// The prefix of the name of a [`RecordKind::Host`] record that holds a database's definition.
+pub const DATABASE_ROW: &str = "database/";
+
 /// A change that writes or deletes one definition record in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordChange {

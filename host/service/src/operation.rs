@@ -308,6 +308,19 @@ operations! {
     PingChannel => change(Everywhere(Operate), "channel-ping"),
     /// Unbinds a sending queue manager's name from its token.
     ReleaseSender => change(Everywhere(Admin), "sender-release"),
+    /// Lists the databases that handlers use.
+    ListDatabases => read(Everywhere(Observe)),
+    /// Reads one database.
+    ShowDatabase => read(Everywhere(Observe)),
+    /// Creates or alters a database. This needs the right `admin`, because a definition can send
+    /// any of the host's secrets to any server.
+    DefineDatabase => change(Everywhere(Admin), "database-define"),
+    /// Alters a database.
+    AlterDatabase => change(Everywhere(Admin), "database-alter"),
+    /// Deletes a database's definition.
+    DeleteDatabase => change(Everywhere(Admin), "database-delete"),
+    /// Tests a database.
+    PingDatabase => change(Everywhere(Operate), "database-ping"),
     /// Lists targets, which are the external services that handlers call.
     ListTargets => read(Everywhere(Observe)),
     /// Lets the next message test a target whose circuit breaker is open.

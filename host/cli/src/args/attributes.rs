@@ -1,4 +1,4 @@
-//! Parses queue, process and channel attributes, given as `NAME=VALUE` or as individual flags.
+//! Parses the attributes of definitions, given as `NAME=VALUE` or as individual flags.
 //!
 //! The flags and their help are generated from the attribute tables in `oncue_core`, so a new
 //! attribute needs no change here. The parser in `oncue_core` reports all invalid values together.
@@ -8,8 +8,8 @@ use std::marker::PhantomData;
 use clap::{Arg, ArgAction, ArgMatches};
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    AttributeInfo, CHANNEL_ATTRIBUTES, ChannelPatch, Fault, PROCESS_ATTRIBUTES, ProcessPatch,
-    QUEUE_ATTRIBUTES, QueuePatch,
+    AttributeInfo, CHANNEL_ATTRIBUTES, ChannelPatch, DATABASE_ATTRIBUTES, DatabasePatch, Fault,
+    PROCESS_ATTRIBUTES, ProcessPatch, QUEUE_ATTRIBUTES, QueuePatch,
 };
 use oncue_terminal::exit::Failure;
 use oncue_terminal::fields::pair;
@@ -21,7 +21,7 @@ const PAIRS_ONLY: &[&str] = &["config", "output", "url", "ca-file", "timeout"];
 /// The clap id of the positional `NAME=VALUE` argument.
 pub(super) const PAIRS: &str = "NAME=VALUE";
 
-/// A kind of object that has attributes: a queue, a process or a channel.
+/// A kind of object that has attributes: a queue, a process, a channel or a database.
 pub(crate) trait AttributeOwner {
     /// The attributes that this kind of object supports.
     const TABLE: &'static [AttributeInfo];
@@ -42,6 +42,10 @@ pub(crate) struct OfProcess;
 /// Marker type that selects the channel attributes.
 #[derive(Debug)]
 pub(crate) struct OfChannel;
+
+/// Marker type that selects the database attributes.
+#[derive(Debug)]
+pub(crate) struct OfDatabase;
 
 /// The attributes given on the command line.
 #[derive(Debug)]
@@ -114,6 +118,7 @@ macro_rules! owner {
 
 owner!(OfQueue, QueuePatch, QUEUE_ATTRIBUTES);
 owner!(OfChannel, ChannelPatch, CHANNEL_ATTRIBUTES);
+owner!(OfDatabase, DatabasePatch, DATABASE_ATTRIBUTES);
 owner!(OfProcess, ProcessPatch, PROCESS_ATTRIBUTES);
 
 impl<O: AttributeOwner> clap::Args for Attributes<O> {

@@ -8,6 +8,7 @@ pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod channel;
 pub(crate) mod check;
+pub(crate) mod database;
 pub(crate) mod dead_letters;
 pub(crate) mod definitions;
 #[cfg(feature = "demo")]
@@ -222,7 +223,10 @@ pub(crate) enum Command {
     /// Define, monitor and control channels to other queue managers
     #[command(subcommand, after_long_help = channel::EXAMPLES)]
     Channel(channel::ChannelCommand),
-    /// Export queue, process and channel definitions
+    /// Define, test and monitor the PostgreSQL databases that handlers use
+    #[command(subcommand, after_long_help = database::EXAMPLES)]
+    Database(database::DatabaseCommand),
+    /// Export queue, process, channel and database definitions
     Export(files::ExportArgs),
     /// Apply a definitions file and show what changed
     Apply(files::ApplyArgs),

@@ -12,7 +12,7 @@ const PAGE: usize = 1_000;
 
 /// The API collections that the host returns in a single response. They do not accept a `max`
 /// parameter.
-const UNPAGED: [&str; 1] = ["channels"];
+const UNPAGED: [&str; 2] = ["channels", "databases"];
 
 /// The maximum number of entries fetched for one list.
 const MAX_ENTRIES: usize = 1_000_000;

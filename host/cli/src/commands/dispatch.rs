@@ -7,9 +7,10 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 
 use super::{
-    Context, alarms, audit, backup, browse, channel, check, config, dead_letters, definitions,
-    doctor, drain, explain, get, handover, hosts, lease, logs, message, mqsc, plugin, process, put,
-    queue, replay, schedule, shell, state, status, target, task, token, top, trigger, verify, workers,
+    Context, alarms, audit, backup, browse, channel, check, config, database, dead_letters,
+    definitions, doctor, drain, explain, get, handover, hosts, lease, logs, message, mqsc, plugin,
+    process, put, queue, replay, schedule, shell, state, status, target, task, token, top, trigger,
+    verify, workers,
 };
 use crate::args::{Cli, Command};
 use crate::client::Client;
@@ -45,6 +46,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Schedule(command) => schedule::run(context, command),
         Command::Process(command) => process::run(context, command),
         Command::Channel(command) => channel::run(context, command),
+        Command::Database(command) => database::run(context, command),
         Command::Export(args) => definitions::export(context, args),
         Command::Apply(args) => definitions::apply(context, args),
         Command::Mqsc(args) => mqsc::run(context, args),

@@ -13,6 +13,7 @@ mod bulk;
 mod channel;
 pub(crate) mod check;
 mod config;
+mod database;
 mod dead_letters;
 pub(crate) mod definitions;
 pub(crate) mod dispatch;

@@ -65,7 +65,9 @@ fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         }
         context.screen.table(&table, "no key was found")?;
         if page.next.is_some() {
-            context.screen.say("more keys follow; raise --max, or narrow the list with --prefix");
+            context
+                .screen
+                .say("more keys follow; raise --max, or narrow the list with --prefix");
         }
         Ok(())
     })
@@ -83,7 +85,9 @@ fn show(context: &Context, args: &KeyArgs) -> Result<(), Failure> {
         match std::str::from_utf8(&value) {
             Ok(text) => context.screen.text(text),
             Err(_) => {
-                context.screen.say("the value is not text, so it is shown in base64");
+                context
+                    .screen
+                    .say("the value is not text, so it is shown in base64");
                 context.screen.line(&to_base64(&value))
             }
         }

@@ -97,6 +97,7 @@ fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
         ("QUEUE", _) | (_, Some("backout-queue")) => Some("queues"),
         ("PROCESS", _) | (_, Some("process")) => Some("processes"),
         ("CHANNEL", _) => Some("channels"),
+        ("DATABASE", _) | (_, Some("grants.database")) => Some("databases"),
         ("PLUGIN", _) => Some("plugins"),
         _ => None,
     }

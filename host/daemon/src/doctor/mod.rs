@@ -5,6 +5,7 @@
 
 mod channels;
 mod clock;
+mod databases;
 mod disk;
 mod line;
 mod machine;
@@ -64,6 +65,7 @@ pub(crate) fn within(
         let pool = machine::pool_of(config.number("slots"), limits);
         let mut lines = process(&config, pool, handle.as_ref());
         lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
+        lines.extend(handle.iter().flat_map(databases::check));
         if let Some(member) = &member {
             lines.extend(shared::hosts(&hosts_view(member)));
         }

@@ -36,8 +36,8 @@ const MAX_SECRETS: usize = 256;
 /// interval is used instead if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The number of health checks between two updates of the list of secrets that processes and
-/// channels need. Only the host that owns the store updates the list.
+/// The number of health checks between two updates of the list of secrets that definitions need.
+/// Only the host that owns the store updates the list.
 const CHECKS_PER_READ: usize = 3;
 
 /// How long a host may be unreachable before it is considered unfit to own the store, in multiples
@@ -89,8 +89,9 @@ impl Fitness {
     }
 
     async fn publish_needed(&mut self, handle: &Handle) {
-        let (Ok(processes), Ok(channels)) = (
+        let (Ok(processes), Ok(databases), Ok(channels)) = (
             handle.processes().list(None, usize::MAX).await,
+            handle.databases().list().await,
             handle.channels().list(),
         ) else {
             return;
@@ -102,7 +103,9 @@ impl Fitness {
             .channels
             .iter()
             .map(|it| &it.attributes.token_secret);
+        let databases = databases.databases.iter();
         let names: BTreeSet<_> = of_processes
+            .chain(databases.map(|it| &it.attributes.password_secret))
             .chain(of_channels)
             .map(String::as_str)
             .collect();

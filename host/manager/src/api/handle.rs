@@ -321,6 +321,8 @@ resources! {
     state: State,
     /// Defines and controls channels, and receives other managers' batches.
     channels: Channels,
+    /// Defines, inspects and tests the databases that handlers use.
+    databases: Databases,
     /// Reports which queue manager stores each queue, and moves queues between managers.
     homes: Homes,
     /// Backs up the running host.

@@ -8,6 +8,7 @@ mod arrivals;
 mod backups;
 mod bulk;
 mod channels;
+mod databases;
 mod dead_letter_counts;
 mod dead_letters;
 mod exchange;
@@ -42,8 +43,8 @@ mod workers;
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
 pub use handle::{
-    Alarms, Backups, Channels, DeadLetters, Handle, Homes, Leases, Messages, Metrics, Plugins,
-    Processes, Queues, State, Targets, Tasks, Workers,
+    Alarms, Backups, Channels, Databases, DeadLetters, Handle, Homes, Leases, Messages, Metrics,
+    Plugins, Processes, Queues, State, Targets, Tasks, Workers,
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};

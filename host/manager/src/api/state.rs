@@ -177,7 +177,9 @@ impl State<'_> {
             None => None,
         };
         let (old, revision) = shared.store.state(namespace, &stored_key)?.unzip();
-        let is_live = old.as_ref().is_some_and(|old| !has_expired(old, || shared.now()));
+        let is_live = old
+            .as_ref()
+            .is_some_and(|old| !has_expired(old, || shared.now()));
         if value.is_none() && !is_live {
             return Err(unknown_key(plugin, key));
         }
@@ -186,7 +188,11 @@ impl State<'_> {
             ..Unit::default()
         };
         if let Some(wanted) = if_revision {
-            if wanted != revision.filter(|_| is_live).map_or(0, |revision| revision.0) {
+            if wanted
+                != revision
+                    .filter(|_| is_live)
+                    .map_or(0, |revision| revision.0)
+            {
                 return Err(changed(plugin, key));
             }
             unit.reads.push(StateRead {

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::message::MessageId;
-use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
+use oncue_core::names::{
+    DatabaseName, ManagerName, PluginName, ProcessName, QueueName, TargetName,
+};
 use tokio::sync::oneshot;
 
 use super::channel::ChannelOrder;
+use super::database_command::{DatabaseCommand, DatabaseView};
 use super::definition_set::{DefinitionChange, DefinitionSet};
 use super::error::ApiError;
 use super::numbers::{LoopView, QueuesView, QueuesWanted};
@@ -61,6 +64,12 @@ pub enum Command {
     ),
     /// Defines, deletes, stops, starts or resets a channel.
     Channel(ManagerName, ChannelOrder),
+    /// Defines, alters or deletes a database.
+    Database(DatabaseName, DatabaseCommand),
+    /// Lists the databases.
+    Databases(Answer<Vec<DatabaseView>>),
+    /// Returns one database.
+    DatabaseOne(DatabaseName, Answer<Result<DatabaseView, ApiError>>),
     /// Performs one step of moving a queue to another queue manager, or checks which manager stores
     /// a queue.
     Home(super::home::HomeOrder),
@@ -138,6 +147,7 @@ impl Command {
                 | Self::Apply(..)
                 | Self::Home(..)
                 | Self::Channel(..)
+                | Self::Database(..)
                 | Self::Pause(..)
                 | Self::Drain(..)
                 | Self::Trigger(..)

@@ -1,14 +1,14 @@
 //! A set of definitions that is applied in one command, and the changes that result.
 
 pub use oncue_api_types::{Defined, DefinitionChange};
-use oncue_core::definition::{ChannelPatch, ProcessPatch, QueuePatch};
-use oncue_core::names::{ManagerName, ProcessName, QueueName};
+use oncue_core::definition::{ChannelPatch, DatabasePatch, ProcessPatch, QueuePatch};
+use oncue_core::names::{DatabaseName, ManagerName, ProcessName, QueueName};
 
 /// The maximum number of definitions in one command.
 pub const MAX_DEFINITIONS: usize = 10_000;
 
-/// The operator-defined attributes to set on processes, queues and channels. Objects that are not
-/// listed stay unchanged.
+/// The operator-defined attributes to set on processes, queues, channels and databases. Objects
+/// that are not listed stay unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct DefinitionSet {
     /// The process definitions. Each name occurs once.
@@ -17,4 +17,6 @@ pub struct DefinitionSet {
     pub queues: Vec<(QueueName, QueuePatch)>,
     /// The channel definitions. Each name occurs once.
     pub channels: Vec<(ManagerName, ChannelPatch)>,
+    /// The database definitions. Each name occurs once.
+    pub databases: Vec<(DatabaseName, DatabasePatch)>,
 }

@@ -6,6 +6,7 @@
 pub mod channel;
 pub mod command;
 pub mod database;
+pub mod database_command;
 pub mod definition_set;
 pub mod error;
 pub mod exchange;

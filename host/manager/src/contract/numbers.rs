@@ -10,6 +10,7 @@ use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Millis;
 
+use super::database_command::DatabaseView;
 use super::rollout::RolloutView;
 use super::status::{LedgerView, StatusView};
 use super::target::TargetView;
@@ -47,6 +48,8 @@ pub struct LoopView {
     pub workers: Vec<WorkerView>,
     /// The external services that handlers call.
     pub targets: Vec<TargetView>,
+    /// The databases that handlers use.
+    pub databases: Vec<DatabaseView>,
     /// How often a task could not start for lack of capacity, by the resource that was exhausted.
     pub refused: RefusalCounts,
     /// The number of messages on all queues, by state.

@@ -58,6 +58,19 @@ impl DatabaseDefinitions {
         }
     }
 
+    /// Returns the first of these secrets that is a database's password, with that database.
+    pub(crate) fn password_among<'a>(
+        &self,
+        secrets: &'a [String],
+    ) -> Option<(&'a String, DatabaseName)> {
+        secrets.iter().find_map(|secret| {
+            let by_name = self.by_name.read();
+            let mut all = by_name.iter();
+            let (name, _) = all.find(|(_, (_, it))| is_same_secret(&it.password_secret, secret))?;
+            Some((secret, name.clone()))
+        })
+    }
+
     /// Replaces a database's definition, or removes the database for `None`.
     pub(crate) fn set(&self, name: &DatabaseName, definition: Option<DatabaseDefinition>) {
         let mut by_name = self.by_name.write();
@@ -69,4 +82,14 @@ impl DatabaseDefinitions {
             None => by_name.remove(name),
         };
     }
+}
+
+/// Returns whether two names can refer to one secret. A secret may be an environment variable,
+/// whose name has neither case nor punctuation.
+fn is_same_secret(one: &str, other: &str) -> bool {
+    let folded = |byte: u8| {
+        byte.is_ascii_alphanumeric()
+            .then(|| byte.to_ascii_uppercase())
+    };
+    one.bytes().map(folded).eq(other.bytes().map(folded))
 }

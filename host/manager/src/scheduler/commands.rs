@@ -10,6 +10,7 @@ use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
 
 use super::alarms::Subject;
+use super::definitions::databases::database_command;
 use super::definitions::processes::delete_process;
 use super::definitions::{pause, set_trigger};
 use super::machines::draining::drain_machine;
@@ -89,6 +90,7 @@ impl Manager {
             }
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
             Command::Channel(name, order) => self.channel_command(name, order, now),
+            Command::Database(name, command) => database_command(&cx.catalog, name, command),
             Command::Home(order) => self.home_command(order, now),
             Command::Pause(target, paused, answer) => answering(pause(cx, target, paused), answer),
             Command::Drain(name, on, answer) => {

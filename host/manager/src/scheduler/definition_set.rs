@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    CHANNEL_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch, ProcessDefinition,
-    QUEUE_ATTRIBUTES, QueueDefinition, Raw,
+    CHANNEL_ATTRIBUTES, DATABASE_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch,
+    ProcessDefinition, QUEUE_ATTRIBUTES, QueueDefinition, Raw,
 };
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
@@ -19,6 +19,7 @@ use super::context::Context;
 use super::definitions::channels::{
     add_transmission_queues, channel_definition, check_channels, with_channels,
 };
+use super::definitions::databases::{PlannedDatabase, check_databases, with_databases};
 use super::homes::holds::home_fault;
 use super::machines::Machines;
 use super::main_loop::Manager;
@@ -32,6 +33,7 @@ struct Plan {
     processes: Vec<(ProcessName, ProcessDefinition)>,
     queues: Vec<(QueueName, QueueDefinition)>,
     channels: Vec<PlannedChannel>,
+    databases: Vec<PlannedDatabase>,
     changes: Vec<DefinitionChange>,
 }
 
@@ -65,6 +67,7 @@ impl Manager {
         let processes = Vec::from_iter(plan.processes.iter().map(|(name, _)| name.clone()));
         let queues: Vec<_> = plan.queues.iter().map(|(name, _)| name.clone()).collect();
         let staged = self.stage_definitions(plan.processes, plan.queues, now);
+        let staged = with_databases(staged, plan.databases);
         with_channels(staged, plan.channels).then(|manager, now| {
             for name in processes {
                 manager.cx.announce("process", name.as_str(), now);
@@ -121,6 +124,15 @@ fn plan(catalog: &Catalog, set: DefinitionSet) -> Plan {
             plan.channels.push((name, wanted));
         }
     }
+    for (name, layer) in set.databases {
+        let known = catalog.shared.database_definitions.definition(&name);
+        let wanted = Layered::from_operator(&layer);
+        if known.as_ref() != Some(&wanted) {
+            let (before, after) = (known.map(|it| it.overlay.to_raw()), wanted.overlay.to_raw());
+            plan.compare(Defined::Database, name.as_str(), before, after);
+            plan.databases.push((name, wanted));
+        }
+    }
     add_transmission_queues(catalog, &plan.channels, &mut plan.queues);
     plan
 }
@@ -165,6 +177,9 @@ fn check_plan(
     for (name, fault) in check_channels(&cx.catalog, channels, &plan.channels, &plan.queues) {
         faults.push(under(Defined::Channel, name.as_str(), fault));
     }
+    for (name, fault) in check_databases(&cx.shared, &plan.databases) {
+        faults.push(under(Defined::Database, name.as_str(), fault));
+    }
     if faults.is_empty() {
         return Ok(());
     }
@@ -193,6 +208,7 @@ impl Plan {
             Defined::Process => PROCESS_ATTRIBUTES,
             Defined::Queue => QUEUE_ATTRIBUTES,
             Defined::Channel => CHANNEL_ATTRIBUTES,
+            Defined::Database => DATABASE_ATTRIBUTES,
         };
         let changes = &mut self.changes;
         let change = |change, attribute, from, to| DefinitionChange {

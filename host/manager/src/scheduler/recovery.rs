@@ -12,6 +12,7 @@ use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
+use super::definitions::databases::recover_databases;
 use super::expired_state::GUARD_ROW;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
@@ -33,6 +34,7 @@ impl Manager {
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
+        recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
         self.shared.recover_expiring_plugins()?;

@@ -14,6 +14,7 @@ use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
 
 use super::catalog::Catalog;
 use super::context::Context;
+use super::definitions::databases::{database_view, database_views};
 use super::failure_views::{Urgency, queue_failures, urgency, with_failures};
 use super::homes::holds::explain_home;
 use super::main_loop::Manager;
@@ -65,6 +66,8 @@ impl Manager {
             Command::QueueMetrics(wanted, answer) => reply(answer, queues_view(catalog, &wanted)),
             Command::Alarms(answer) => reply(answer, cx.alarms.view(&self.shared)),
             Command::Targets(answer) => reply(answer, self.targets.view(&self.shared, now)),
+            Command::Databases(answer) => reply(answer, database_views(catalog)),
+            Command::DatabaseOne(name, answer) => reply(answer, database_view(catalog, &name)),
             Command::Workers(answer) => reply(answer, machines.workers_view(&cx.tasks, now)),
             Command::WorkerComponent(rights, digest, answer) => {
                 reply(answer, machines.worker_component(catalog, &rights, &digest))
@@ -304,6 +307,7 @@ impl Manager {
             ledger: self.machines.ledger_view(tasks),
             workers: self.machines.workers_view(tasks, self.now()).workers,
             targets: self.targets.view(&self.shared, self.now()).targets,
+            databases: database_views(&self.cx.catalog),
             refused: self.machines.refusals(),
             counts: Counts::NOTHING,
             counted: 0,
@@ -420,7 +424,7 @@ fn word(verdict: &Verdict) -> &'static str {
     }
 }
 
-fn origins<P: Patch>(
+pub(super) fn origins<P: Patch>(
     definition: &Layered<P>,
     names: impl Iterator<Item = &'static str>,
 ) -> BTreeMap<String, Origin> {

@@ -60,6 +60,7 @@ impl Collector for HostPage {
         self.ledger(&mut page)?;
         super::workers::encode(&mut page, &self.view.state.workers)?;
         self.targets(&mut page)?;
+        super::databases::encode(&mut page, &self.view.state.databases)?;
         self.store(&mut page)?;
         self.membership.encode(&mut page)?;
         self.machine.encode(&mut page)

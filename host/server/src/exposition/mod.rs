@@ -16,6 +16,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 mod channels;
+mod databases;
 mod host;
 mod hosts;
 pub(crate) mod machine;

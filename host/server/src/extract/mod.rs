@@ -15,6 +15,7 @@ pub(crate) use large::{ExchangeBodies, LargeBatches};
 pub(crate) use misplaced::{NoBody, refuse_headers};
 pub(crate) use path::{BackupPath, CheckPath, DigestPath, KeyPath, MachinePath, TokenPath};
 pub use path::{
-    ChannelPath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath, TaskPath,
+    ChannelPath, DatabasePath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath,
+    TaskPath,
 };
 pub(crate) use query::{NoQuery, Query};

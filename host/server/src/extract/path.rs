@@ -7,7 +7,9 @@ use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::message::MessageId;
-use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
+use oncue_core::names::{
+    DatabaseName, ManagerName, PluginName, ProcessName, QueueName, TargetName,
+};
 use oncue_core::unit_of_work::LeaseToken;
 use oncue_manager::contract::task::TaskId;
 use oncue_service::operations::Check;
@@ -63,6 +65,10 @@ name_path!(
 name_path!(
     /// The sending queue manager's name in the `{sender}` path parameter.
     SenderPath(ManagerName) = "sender"
+);
+name_path!(
+    /// The database name in the `{database}` path parameter.
+    DatabasePath(DatabaseName) = "database"
 );
 name_path!(
     /// The process name in the `{process}` path parameter.

@@ -16,6 +16,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "key" => json!("total"),
         "prefix" => json!("customer-"),
         "if-revision" => json!(42),
+        "database" => json!("ledger"),
         "accept" => json!("application/json"),
         "choice" => json!("set-aside"),
         "digest" => json!("cc98870281e6"),
@@ -84,6 +85,10 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
             json!({ "url": ["https://berlin.example:7373"], "token-secret": "berlin" })
         }
         ("PATCH", "/v1/channels/{channel}") => json!({ "batch": 500, "timeout": null }),
+        ("PUT", "/v1/databases/{database}") => {
+            json!({ "url": "postgres://app@db.example/ledger", "password-secret": "ledger" })
+        }
+        ("PATCH", "/v1/databases/{database}") => json!({ "pool-size": 16, "max-rows": null }),
         ("POST", "/v1/definitions" | "/v1/definitions/changes") => json!({
             "process": { "route-orders": { "memory": "64MiB" } },
             "queue": { "orders": { "process": "route-orders", "max-tasks": 4 } },

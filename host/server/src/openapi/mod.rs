@@ -49,6 +49,7 @@ use crate::wire::header::REQUEST_ID;
         (name = "messages", description = "Put, browse, show and remove messages"),
         (name = "leases", description = "Get messages under a lease, and settle them"),
         (name = "channels", description = "Send messages to other queue managers"),
+        (name = "databases", description = "PostgreSQL databases that handlers use"),
         (name = "processes",
             description = "Process definitions, which configure the handler that runs for a queue"),
         (name = "plugins", description = "Components in the plugins directory"),
@@ -73,7 +74,7 @@ fn meaning(status: u16) -> &'static str {
             "The operation is disabled, the token lacks the right, or the request came from a \
              web page of another origin"
         }
-        404 => "The queue, message, lease, process, plugin, channel or task does not exist",
+        404 => "The queue, message, lease, process, plugin, task or other object does not exist",
         408 => "The body did not arrive in time",
         409 => "The request conflicts with the object's current state",
         413 => "The body or the unit of work is too large",

@@ -39,7 +39,7 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
         // Here the parameter is a list of patterns, not a name.
         "queue" if path.starts_with("/metrics") => return None,
         "queue" | "oncue-reply-to" => text(QUEUE),
-        "process" | "plugin" | "target" | "channel" | "sender" => text(NAME),
+        "process" | "plugin" | "target" | "channel" | "sender" | "database" => text(NAME),
         // Generated clients send the default, so that they get the one form that they can parse.
         "accept" => ObjectBuilder::new()
             .schema_type(Type::String)

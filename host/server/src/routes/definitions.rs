@@ -3,11 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use oncue_api_types::{Changes, ChannelAttributesJson, ProcessAttributesJson, QueueAttributesJson};
+use oncue_api_types::{
+    Changes, ChannelAttributesJson, DatabaseAttributesJson, ProcessAttributesJson,
+    QueueAttributesJson,
+};
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
-use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw, cut_text};
-use oncue_core::names::{ManagerName, ProcessName, QueueName};
+use oncue_core::definition::{
+    ChannelPatch, DatabasePatch, Fault, ProcessPatch, QueuePatch, Raw, cut_text,
+};
+use oncue_core::names::{DatabaseName, ManagerName, ProcessName, QueueName};
 use oncue_manager::contract::definition_set::{DefinitionSet, MAX_DEFINITIONS};
 use oncue_service::{Operation, Session};
 use utoipa::ToSchema;
@@ -26,7 +31,7 @@ pub(super) fn routes() -> Routes {
         .api(Operation::LookAtDefinitions, routes!(look_at_definitions))
 }
 
-/// The complete set of operator-defined attributes for each named process, queue and channel.
+/// The complete set of operator-defined attributes for each named object.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Definitions)]
@@ -38,6 +43,8 @@ pub(super) struct DefinitionsSchema {
     queue: Option<BTreeMap<String, QueueAttributesJson>>,
     /// The channel definitions, by name. They need the right `admin`.
     channel: Option<BTreeMap<String, ChannelAttributesJson>>,
+    /// The database definitions, by name. They need the right `admin`.
+    database: Option<BTreeMap<String, DatabaseAttributesJson>>,
 }
 
 /// Applies a set of definitions atomically.
@@ -132,9 +139,14 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
                 &mut set.channels,
                 &mut faults,
             ),
+            "database" => {
+                let (name, parse) = (DatabaseName::new, DatabasePatch::parse);
+                read(kind, table, name, parse, &mut set.databases, &mut faults);
+            }
             other => faults.push(Fault::new(
                 &cut_text(other),
-                "is not a kind of definition; use \"process\", \"queue\" or \"channel\"",
+                "is not a kind of definition; use \"process\", \"queue\", \"channel\" or \
+                 \"database\"",
             )),
         }
     }

@@ -14,6 +14,7 @@ use crate::routing::{Routes, Site};
 mod audit;
 mod backups;
 mod channels;
+mod databases;
 mod dead_letters;
 mod definitions;
 pub(crate) mod doctor;
@@ -63,6 +64,7 @@ fn all() -> Routes {
     .merge(units::routes())
     .merge(channels::routes())
     .merge(transfers::routes())
+    .merge(databases::routes())
     .merge(leases::routes())
     .merge(processes::routes())
     .merge(plugins::routes())

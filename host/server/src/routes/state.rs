@@ -105,7 +105,9 @@ async fn list_state(
     })?;
     let list = ["state", plugin.as_str(), prefix.as_str()];
     let after = paging.after(&list, |key| Some(key.to_owned()))?;
-    let page = session.state().list(&plugin, prefix.clone(), after, paging.max);
+    let page = session
+        .state()
+        .list(&plugin, prefix.clone(), after, paging.max);
     let (keys, last) = page.await?;
     let next = last.map(|key| cursor::seal(&list, &key));
     Ok(Json(StatePage { keys, next }))
@@ -152,7 +154,9 @@ async fn set_state(
     fields: Fields,
 ) -> RouteResult<Json<StateEntry>> {
     query.nothing()?;
-    let request: SetRequest = fields.read(query, SetRequest::FIELDS, SetRequest::read).await?;
+    let request: SetRequest = fields
+        .read(query, SetRequest::FIELDS, SetRequest::read)
+        .await?;
     let Some(value) = request.value else {
         let fault = Fault::new("value", "is missing; give \"value\" or \"value-base64\"");
         return Err(Problem::with_faults(Code::InvalidJson, vec![fault]));

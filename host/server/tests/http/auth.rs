@@ -113,8 +113,8 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
         refused.insert(who, count);
     }
     assert_eq!(refused["admin"], 0);
-    // Puts, gets and leases, units; binding; the audit log; backups; channels; work.
-    assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 4 + 5 + 3);
+    // Puts, gets and leases, units; binding; the audit log; backups; channels; databases; work.
+    assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 4 + 5 + 3 + 3);
     // What is left are looks: at the host, at queues, tasks, processes and plugins.
     let (backups, components, state) = (2, 2, 2);
     let looks = ROUTES

@@ -98,7 +98,7 @@ pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
 }
 
 /// Every page that needs no object.
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 14] = [
     "/schedules",
     "/tokens",
     "/define",
@@ -110,6 +110,7 @@ const PAGES: [&str; 13] = [
     "/plugins",
     "/ledger",
     "/channels",
+    "/databases",
     "/workers",
     "/hosts",
 ];

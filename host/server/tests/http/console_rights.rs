@@ -236,6 +236,7 @@ async fn an_application_sees_its_queues_and_tasks_and_nothing_else() {
         "/plugins",
         "/ledger",
         "/channels",
+        "/databases",
         "/workers",
         "/hosts",
         "/dead-letters",

@@ -49,6 +49,12 @@ pub(crate) const ROUTES: [&str; 91] = [
     "POST /v1/channels/{channel}/reset",
     "POST /v1/channels/{channel}/ping",
     "POST /v1/senders/{sender}/release",
+    "GET /v1/databases",
+    "PUT /v1/databases/{database}",
+    "GET /v1/databases/{database}",
+    "PATCH /v1/databases/{database}",
+    "DELETE /v1/databases/{database}",
+    "POST /v1/databases/{database}/ping",
     "GET /v1/processes",
     "PUT /v1/processes/{process}",
     "GET /v1/processes/{process}",
@@ -109,6 +115,7 @@ pub(crate) fn filled(template: &str) -> String {
     template
         .replace("{queue}", "nowhere")
         .replace("{channel}", "nowhere")
+        .replace("{database}", "nowhere")
         .replace("{sender}", "nowhere")
         .replace("{process}", "nowhere")
         .replace("{plugin}", "nowhere")

@@ -48,6 +48,9 @@ async fn server() -> Server {
         .json("PUT", "/v1/channels/berlin", channel)
         .await
         .is(201);
+    let database = json!({"url": "postgres://app@127.0.0.1:1/ledger"});
+    let defined = server.json("PUT", "/v1/databases/ledger", database);
+    defined.await.is(201);
     // Whoever waits for a message has one.
     server.put("orders", &[], "an order").await;
     server

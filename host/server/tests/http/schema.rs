@@ -172,7 +172,7 @@ fn check_client_type(schema: &str, value: &Value) -> serde_json::Result<()> {
         LineageJson ManualRun MessageJson PageJson PingView PluginView PluginsPage ProcessView
         ProcessesPage Promoted PutAnswerJson QueueView QueuesPage Redriven Resent ResetView Retried
         RolledBack SchedulesPage SenderView StatusView TargetView TargetsView TaskRecord
-        UnitAnswerJson WorkersView StateEntry StatePage
+        UnitAnswerJson WorkersView StateEntry StatePage DatabasePing DatabaseView DatabasesView
     }
     Ok(())
 }

@@ -72,6 +72,7 @@ async fn words_of_handlers_are_for_those_who_may_browse_on_every_page_and_route(
     for path in [
         "/ledger",
         "/channels",
+        "/databases",
         "/workers",
         "/hosts",
         "/v1/queues/work/explain",

@@ -100,7 +100,7 @@ impl Definitions<'_> {
             if !set.processes.is_empty() {
                 self.require_everywhere(Right::Bind)?;
             }
-            if !set.channels.is_empty() {
+            if !(set.channels.is_empty() && set.databases.is_empty()) {
                 self.require_everywhere(Right::Admin)?;
             }
             let changes = self.handle().look_at_definitions(set).await?;

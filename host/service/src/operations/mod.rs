@@ -5,6 +5,7 @@
 
 mod backups;
 mod channels;
+mod databases;
 mod dead_letters;
 mod definitions;
 mod facet;
@@ -22,6 +23,7 @@ mod workers;
 
 pub use backups::Backups;
 pub use channels::Channels;
+pub use databases::Databases;
 pub use dead_letters::{DeadLetterReader, DeadLetters};
 pub use definitions::Definitions;
 pub use health::{Check, Health};

@@ -4,6 +4,7 @@ use std::io::BufRead;
 
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::MAX_PRIORITY;
+use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind};
 
 use super::frame::Frames;
 use super::{FileError, Record, Summary};
@@ -20,6 +21,8 @@ pub struct Reader<R> {
     messages: u64,
     /// The number of bytes of the current message's body that have not been read yet.
     body_bytes_left: u64,
+    /// The number of database definitions read so far.
+    databases: u64,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -40,6 +43,7 @@ impl<R: BufRead> Reader<R> {
             summary,
             messages: 0,
             body_bytes_left: 0,
+            databases: 0,
         })
     }
 
@@ -55,6 +59,11 @@ impl<R: BufRead> Reader<R> {
     /// Returns the number of messages read so far.
     pub fn messages(&self) -> u64 {
         self.messages
+    }
+
+    /// Returns the number of database definitions read so far.
+    pub fn databases(&self) -> u64 {
+        self.databases
     }
 
     /// Returns the next record and its data, or `None` at the end of the backup.
@@ -89,6 +98,13 @@ impl<R: BufRead> Reader<R> {
                 }
                 self.messages += 1;
                 message.size
+            }
+            Record::Definition {
+                kind: RecordKind::Host,
+                name,
+            } if name.starts_with(DATABASE_ROW) => {
+                self.databases += 1;
+                return Ok(());
             }
             Record::Begin(_) => return Err("the backup has two header records"),
             Record::End {} if self.messages != contents.messages => {

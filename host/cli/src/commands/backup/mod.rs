@@ -62,6 +62,18 @@ impl BackupInfo {
     }
 }
 
+/// Explains what a restore means for the databases of handlers, if the backup defines any.
+fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
+    if reader.databases() > 0 {
+        screen.say(&format!(
+            "the backup defines {}, whose contents are not restored; a restored message that was \
+             already committed there is recognised only while the inbox table still has its row \
+             (see inbox-retention), and a message that is put again counts as a new one",
+            number_of(reader.databases(), "database")
+        ));
+    }
+}
+
 fn show_progress<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     screen.progress(|| {
         let all = number_of(reader.summary().contents.messages, "message");

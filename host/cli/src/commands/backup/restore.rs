@@ -70,6 +70,7 @@ pub(in crate::commands) fn run(
         "backups do not include plugins, tokens or settings; restore those separately, then start \
          the host",
     );
+    super::note_databases(screen, &reader);
     Ok(())
 }
 

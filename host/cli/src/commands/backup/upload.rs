@@ -49,6 +49,7 @@ pub(super) fn run(
         "backups do not include plugins, tokens or settings; the first host that you start with \
          --store must be one that has those files",
     );
+    super::note_databases(&context.screen, reader);
     Ok(())
 }
 

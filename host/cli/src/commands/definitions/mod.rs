@@ -10,7 +10,7 @@ mod reading;
 mod writing;
 
 use oncue_core::definition::{
-    AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
+    AttributeInfo, CHANNEL_ATTRIBUTES, DATABASE_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
 };
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, items, plain};
@@ -27,11 +27,15 @@ pub(super) enum ObjectKind {
     Process,
     Queue,
     Channel,
+    Database,
 }
 
 impl ObjectKind {
     /// All kinds, in export and apply order. Processes come first because queues refer to them.
-    const ALL: [Self; 3] = [Self::Process, Self::Queue, Self::Channel];
+    const ALL: [Self; 4] = [Self::Process, Self::Queue, Self::Channel, Self::Database];
+
+    /// The kinds that older hosts do not have.
+    const NEWER: [Self; 2] = [Self::Channel, Self::Database];
 
     /// Returns the name of the TOML table that holds this kind of definition, such as `queue`.
     pub(super) fn word(self) -> &'static str {
@@ -39,6 +43,7 @@ impl ObjectKind {
             Self::Process => "process",
             Self::Queue => "queue",
             Self::Channel => "channel",
+            Self::Database => "database",
         }
     }
 
@@ -48,6 +53,7 @@ impl ObjectKind {
             Self::Process => "processes",
             Self::Queue => "queues",
             Self::Channel => "channels",
+            Self::Database => "databases",
         }
     }
 
@@ -56,6 +62,7 @@ impl ObjectKind {
             Self::Process => PROCESS_ATTRIBUTES,
             Self::Queue => QUEUE_ATTRIBUTES,
             Self::Channel => CHANNEL_ATTRIBUTES,
+            Self::Database => DATABASE_ATTRIBUTES,
         }
     }
 }
@@ -113,7 +120,9 @@ fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
     let mut all = Vec::new();
     for what in ObjectKind::ALL {
         let views = match context.client.list(what.path(), &[], None) {
-            Err(failure) if what == ObjectKind::Channel && is_unknown_route(&failure) => continue,
+            Err(failure) if ObjectKind::NEWER.contains(&what) && is_unknown_route(&failure) => {
+                continue;
+            }
             views => views?,
         };
         let mut of_kind: Vec<HostDefinition> = items(&views)
@@ -135,11 +144,12 @@ fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }
 
-/// Builds the JSON form of a definitions file. An empty channel table is omitted, because older
-/// hosts reject it.
+/// Builds the JSON form of a definitions file. An empty table of a newer kind is omitted, because
+/// older hosts reject it.
 fn document(mut tables: Map<String, Value>) -> Value {
     tables.retain(|word, table| {
-        word != ObjectKind::Channel.word() || *table != Value::Object(Map::new())
+        ObjectKind::NEWER.iter().all(|what| word != what.word())
+            || *table != Value::Object(Map::new())
     });
     Value::Object(tables)
 }

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    ChannelPatch, Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits, nearest,
+    ChannelPatch, DatabasePatch, Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw,
+    limits, nearest,
 };
-use oncue_core::names::{ManagerName, ProcessName, QueueName};
+use oncue_core::names::{DatabaseName, ManagerName, ProcessName, QueueName};
 use oncue_core::text::decode;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::input;
@@ -17,7 +18,10 @@ use super::{AttributeEntry, ObjectKind};
 /// The maximum size of a definitions file, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
-/// One queue, process or channel definition from a definitions file.
+/// The hint that lists the tables of a definitions file.
+const TABLES: &str = "write [queue.NAME], [process.NAME], [channel.NAME] or [database.NAME]";
+
+/// One definition from a definitions file.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FileDefinition {
     pub(super) what: ObjectKind,
@@ -46,10 +50,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
     };
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     let Raw::Table(tables) = raw else {
-        return Err(vec![
-            "the file has no tables; write [queue.NAME], [process.NAME] or [channel.NAME]"
-                .to_owned(),
-        ]);
+        return Err(vec![format!("the file has no tables; {TABLES}")]);
     };
     let mut wanted = Vec::new();
     let mut faults = Vec::new();
@@ -87,7 +88,7 @@ fn unknown(word: &str) -> Fault {
     let known = ObjectKind::ALL.map(ObjectKind::word);
     let cure = match nearest(word, known) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
-        None => "write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
+        None => TABLES.to_owned(),
     };
     Fault::new(word, format!("is not a kind of definition; {cure}"))
 }
@@ -160,6 +161,10 @@ fn read_one(what: ObjectKind, name: &str, raw: &Raw) -> Result<Vec<AttributeEntr
         ObjectKind::Channel => {
             ManagerName::new(name).map_err(|error| bad_name(error.to_string()))?;
             without_resets(ChannelPatch::parse(raw)?, ChannelPatch::merge).to_raw()
+        }
+        ObjectKind::Database => {
+            DatabaseName::new(name).map_err(|error| bad_name(error.to_string()))?;
+            without_resets(DatabasePatch::parse(raw)?, DatabasePatch::merge).to_raw()
         }
         ObjectKind::Process => {
             ProcessName::new(name).map_err(|error| bad_name(error.to_string()))?;

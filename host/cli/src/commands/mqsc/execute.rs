@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch};
+use oncue_core::definition::{ChannelPatch, DatabasePatch, Fault, ProcessPatch, QueuePatch};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
@@ -339,6 +339,7 @@ fn layer(what: ObjectKind, pairs: &[(String, String)]) -> Result<Vec<AttributeEn
     let raw = match what {
         ObjectKind::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
         ObjectKind::Channel => ChannelPatch::parse_flags(pairs)?.to_raw(),
+        ObjectKind::Database => DatabasePatch::parse_flags(pairs)?.to_raw(),
         ObjectKind::Process => ProcessPatch::parse_flags(pairs)?.to_raw(),
     };
     let value = serde_json::to_value(&raw).expect("a patch is plain data");

@@ -62,6 +62,14 @@ impl Starter<'_> {
         session: Arc<TaskSession>,
         rollouts: &Rollouts,
     ) -> Result<(), StartError> {
+        let (definitions, spec) = (&session.shared.database_definitions, &session.spec);
+        let secrets = &spec.attributes.grants.secrets;
+        if let Some((secret, database)) = definitions.password_among(secrets) {
+            return Err(StartError(format!(
+                "secret \"{secret}\" is the password of database \"{database}\", which no handler \
+                 may read; remove it from grants.secrets [start-failed]"
+            )));
+        }
         let Some((seat, terms)) = self.worker else {
             rollouts.enrol(&session);
             return self.task_host.start(session);

@@ -1,0 +1,62 @@
+//! The databases that handlers use.
+
+use std::collections::BTreeMap;
+
+use oncue_core::definition::{DatabaseAttributes, Origin};
+use oncue_core::names::{DatabaseName, ProcessName};
+
+use crate::DatabaseAttributesJson;
+
+api_types! {
+    /// The databases that handlers can use.
+    pub struct DatabasesView as Databases {
+        /// The databases, sorted by name.
+        pub databases: Vec<DatabaseView>,
+    }
+
+    /// A PostgreSQL database that handlers can use.
+    pub struct DatabaseView as Database {
+        /// The name by which grants refer to the database.
+        pub name: DatabaseName as String,
+        /// The processes that have a grant for the database, up to 100.
+        pub used_by: Vec<ProcessName> as Vec<String>,
+        /// The number of open connections.
+        pub connections: u32,
+        /// The number of connections that are in a transaction.
+        pub in_use: u32,
+        /// The number of transactions that wait for a connection.
+        pub waiting: u32,
+        /// The number of messages for which it is not yet known whether their transaction
+        /// committed.
+        pub in_doubt: u64,
+        /// The number of transactions committed since the host started.
+        pub commits: u64,
+        /// The number of transactions that ended without a confirmed commit since the host started.
+        pub rollbacks: u64,
+        /// The number of messages that were settled from the inbox table, without calling their
+        /// handler again, since the host started.
+        pub recovered: u64,
+        /// The database's attributes.
+        pub attributes: DatabaseAttributes as DatabaseAttributesJson,
+        /// Where each attribute's value came from, by attribute name. Only attributes that an
+        /// operator has set are listed.
+        pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
+    }
+    internal {
+        /// Whether some process commits its messages with the database, and so needs the inbox.
+        pub needs_inbox: bool,
+    }
+
+    /// The result of a successful ping of a database.
+    pub struct DatabasePing {
+        /// The name of the database.
+        pub name: DatabaseName as String,
+        /// The server's version.
+        pub version: String,
+        /// Whether the inbox table was checked too. It is checked if a process names the database
+        /// in `grants.database`.
+        pub inbox: bool,
+        /// How long the check took, in milliseconds.
+        pub round_trip: u64,
+    }
+}

@@ -1,0 +1,87 @@
+//! Arguments of `database`.
+
+use clap::{Args, Subcommand};
+use oncue_core::names::DatabaseName;
+
+use super::attributes::{Attributes, OfDatabase, PAIRS};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  oncue database define ledger url=postgres://app@db.example/ledger password-secret=ledger
+  oncue database ping ledger
+  oncue database alter ledger pool-size=16
+  oncue database list
+
+A handler asks for a database with grants.database in its manifest.";
+
+const DEFINE: &str = "\
+Examples:
+  oncue database define ledger url=postgres://app@db.example/ledger password-secret=ledger
+  oncue database alter ledger 'url=postgres://app@db.example/ledger?sslmode=verify-full'
+
+The attribute \"url\" can only be given as NAME=VALUE, because the option --url is this command's \
+own connection to the host. It is a PostgreSQL URL without a password.";
+
+/// The subcommands of `database`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DatabaseCommand {
+    /// List databases with their connections and messages in doubt
+    List,
+    /// Show a database's use and attributes
+    Show(DatabaseArg),
+    /// Define a PostgreSQL database that handlers can use
+    #[command(after_long_help = DEFINE)]
+    Define(DefineArgs),
+    /// Change a database's attributes
+    #[command(after_long_help = DEFINE)]
+    Alter(AlterArgs),
+    /// Delete a database's definition; its tables are not changed
+    Delete(DeleteArgs),
+    /// Test a database's address, certificate, password, version and inbox table
+    Ping(DatabaseArg),
+}
+
+/// The argument of commands that act on one database.
+#[derive(Args, Debug)]
+pub(crate) struct DatabaseArg {
+    /// Name of the database
+    #[arg(value_name = "DATABASE")]
+    pub(crate) database: DatabaseName,
+}
+
+/// Arguments of `database define`.
+#[derive(Args, Debug)]
+#[command(mut_arg(PAIRS, |pairs| pairs.help("Attributes as NAME=VALUE, such as pool-size=16")))]
+pub(crate) struct DefineArgs {
+    /// Name of the database, as grants refer to it
+    #[arg(value_name = "DATABASE")]
+    pub(crate) database: DatabaseName,
+    /// The database's attributes.
+    #[command(flatten)]
+    pub(crate) attributes: Attributes<OfDatabase>,
+}
+
+/// Arguments of `database alter`.
+#[derive(Args, Debug)]
+pub(crate) struct AlterArgs {
+    /// The database and its new attributes.
+    #[command(flatten)]
+    pub(crate) definition: DefineArgs,
+    /// Reset this attribute to its default; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) reset: Vec<String>,
+}
+
+/// Arguments of `database delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// Name of the database
+    #[arg(value_name = "DATABASE")]
+    pub(crate) database: DatabaseName,
+    /// Delete it even if it is in use; messages in doubt become dead letters
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+}

@@ -1,0 +1,57 @@
+//! The databases page, which lists the databases that handlers use.
+
+use askama::Template;
+use oncue_access::identity::Right;
+use oncue_manager::contract::database_command::DatabaseView;
+use oncue_server::web::{DatabasePath, Problem};
+
+use super::form::{Form, back};
+use super::format;
+use super::frame::Frame;
+use super::page::{PageResult, page};
+use super::params::Params;
+use super::viewer::Viewer;
+
+const PATH: &str = "/databases";
+
+#[derive(Template)]
+#[template(path = "databases.html")]
+struct DatabasesPage {
+    frame: Frame,
+    databases: Vec<DatabaseView>,
+    operates: bool,
+}
+
+impl DatabasesPage {
+    fn figures(database: &DatabaseView) -> [(&'static str, String); 4] {
+        let (in_use, size) = (database.in_use, database.attributes.pool_size);
+        [
+            ("Connections in use", format!("{in_use} of {size}")),
+            ("In doubt", format::number(database.in_doubt)),
+            ("Commits", format::number(database.commits)),
+            ("Rollbacks", format::number(database.rollbacks)),
+        ]
+    }
+}
+
+pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
+    page(&DatabasesPage {
+        databases: viewer.databases().list().await?.databases,
+        frame: Frame::new(&viewer, PATH, &params).await?,
+        operates: viewer.may(Right::Operate),
+    })
+}
+
+pub(super) async fn ping(
+    viewer: Viewer,
+    name: Result<DatabasePath, Problem>,
+    _form: Form,
+) -> PageResult {
+    let notice = viewer.databases().ping(&name?.0).await.map(|ping| {
+        format!(
+            "Database \"{}\" responded in {} ms, with version {}.",
+            ping.name, ping.round_trip, ping.version
+        )
+    });
+    Ok(back(&viewer, PATH, notice.map_err(Into::into)))
+}

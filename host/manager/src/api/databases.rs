@@ -1,0 +1,91 @@
+//! Defines, inspects and tests the databases that handlers use.
+
+use oncue_core::code::Code;
+use oncue_core::definition::DatabasePatch;
+use oncue_core::names::DatabaseName;
+
+use super::handle::Databases;
+use crate::contract::command::Command;
+use crate::contract::database_command::{
+    DatabaseCommand, DatabasePing, DatabaseView, DatabasesView,
+};
+use crate::contract::error::ApiError;
+
+impl Databases<'_> {
+    /// Returns all databases.
+    ///
+    /// # Errors
+    /// The manager is stopping.
+    pub async fn list(self) -> Result<DatabasesView, ApiError> {
+        let databases = self.ask(Command::Databases).await?;
+        Ok(DatabasesView { databases })
+    }
+
+    /// Returns one database.
+    ///
+    /// # Errors
+    /// `unknown-database`.
+    pub async fn get(self, name: DatabaseName) -> Result<DatabaseView, ApiError> {
+        self.try_ask(|answer| Command::DatabaseOne(name, answer))
+            .await
+    }
+
+    /// Creates a database or alters an existing one. The flag is true if it was created. The
+    /// database need not be reachable.
+    ///
+    /// # Errors
+    /// `invalid-definition` with all validation errors, or a failed write.
+    pub async fn define(
+        self,
+        name: DatabaseName,
+        patch: DatabasePatch,
+    ) -> Result<(DatabaseView, bool), ApiError> {
+        let command = |answer| DatabaseCommand::Define(Box::new(patch), answer);
+        self.try_ask(|answer| Command::Database(name, command(answer)))
+            .await
+    }
+
+    /// Alters a database.
+    ///
+    /// # Errors
+    /// Same as [`Self::define`], or `unknown-database`.
+    pub async fn alter(
+        self,
+        name: DatabaseName,
+        patch: DatabasePatch,
+    ) -> Result<DatabaseView, ApiError> {
+        let command = |answer| DatabaseCommand::Alter(Box::new(patch), answer);
+        let altered = self.try_ask(|answer| Command::Database(name, command(answer)));
+        Ok(altered.await?.0)
+    }
+
+    /// Deletes a database's definition. Nothing in the database itself is changed.
+    ///
+    /// # Errors
+    /// `unknown-database`, or `database-in-use` unless `force` is set.
+    pub async fn delete(self, name: DatabaseName, force: bool) -> Result<(), ApiError> {
+        self.try_ask(|answer| Command::Database(name, DatabaseCommand::Delete(force, answer)))
+            .await
+    }
+
+    /// Connects to a database, and checks its version and, if a process needs it, its inbox table.
+    ///
+    /// # Errors
+    /// `unknown-database`, or `database-failed` with the reason.
+    pub async fn ping(self, name: DatabaseName) -> Result<DatabasePing, ApiError> {
+        let inbox = self.get(name.clone()).await?.needs_inbox;
+        let Some(pools) = &self.shared.databases.pools else {
+            let text = "this host cannot connect to databases";
+            return Err(ApiError::new(Code::NotSupported, text));
+        };
+        let began = self.shared.now();
+        let version = pools.check(&name, inbox).await;
+        let version = version.map_err(|error| ApiError::new(Code::DatabaseFailed, error))?;
+        Ok(DatabasePing {
+            name,
+            version,
+            inbox,
+            round_trip: self.shared.now().since(began),
+        })
+    }
+}

@@ -1,0 +1,206 @@
+//! Defines, alters, deletes and describes the databases that handlers use.
+
+use std::collections::BTreeSet;
+
+use oncue_core::code::Code;
+use oncue_core::definition::{DATABASE_ATTRIBUTES, DatabaseDefinition, DatabasePatch, Fault};
+use oncue_core::names::{DatabaseName, ProcessName};
+use oncue_core::quantity::number_of;
+use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind};
+use oncue_store::Recovered;
+
+use super::invalid;
+use crate::contract::database_command::{DatabaseCommand, DatabaseView, MAX_DATABASES};
+use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::rows::{delete_row, host_rows, read, row};
+use crate::scheduler::staged::{Staged, answering};
+use crate::scheduler::views::origins;
+
+pub(crate) type PlannedDatabase = (DatabaseName, DatabaseDefinition);
+
+/// The maximum number of processes that a view names.
+const MAX_NAMED: usize = 100;
+
+pub(crate) fn database_command(
+    catalog: &Catalog,
+    name: DatabaseName,
+    command: DatabaseCommand,
+) -> Staged<()> {
+    match command {
+        DatabaseCommand::Define(patch, answer) => answering(define(catalog, name, &patch), answer),
+        DatabaseCommand::Alter(patch, answer) => {
+            let known = database_view(catalog, &name);
+            answering(known.and_then(|_| define(catalog, name, &patch)), answer)
+        }
+        DatabaseCommand::Delete(force, answer) => answering(delete(catalog, name, force), answer),
+    }
+}
+
+fn define(
+    catalog: &Catalog,
+    name: DatabaseName,
+    patch: &DatabasePatch,
+) -> Result<Staged<(DatabaseView, bool)>, ApiError> {
+    let known = catalog.shared.database_definitions.definition(&name);
+    let is_new = known.is_none();
+    let mut definition = known.unwrap_or_default();
+    definition.alter(patch);
+    let planned = vec![(name.clone(), definition)];
+    let faults = check_databases(&catalog.shared, &planned);
+    if !faults.is_empty() {
+        let faults = faults.into_iter().map(|(_, fault)| fault).collect();
+        return Err(invalid(format!("database \"{name}\" is not valid"), faults));
+    }
+    let staged = with_databases(Staged::nothing(), planned);
+    Ok(staged.then(move |manager, _| Ok((database_view(&manager.cx.catalog, &name)?, is_new))))
+}
+
+fn delete(catalog: &Catalog, name: DatabaseName, force: bool) -> Result<Staged<()>, ApiError> {
+    let view = database_view(catalog, &name)?;
+    if let Some(reason) = in_use(&view).filter(|_| !force) {
+        let text = format!("database \"{name}\" {reason}");
+        return Err(ApiError::new(Code::DatabaseInUse, text));
+    }
+    let change = delete_row(RecordKind::Host, format!("{DATABASE_ROW}{name}"));
+    Ok(Staged::write(vec![change]).after(move |manager, now| {
+        install(&mut manager.cx, &name, None);
+        manager.cx.announce("database", name.as_str(), now);
+    }))
+}
+
+/// Returns why a database may not be deleted, with the fix, or `None` if it may.
+fn in_use(view: &DatabaseView) -> Option<String> {
+    if view.in_doubt > 0 {
+        return Some(format!(
+            "has {} in doubt; make it reachable so that they are settled, or use --force to move \
+             them to the dead-letter queue",
+            number_of(view.in_doubt, "message")
+        ));
+    }
+    if let Some(process) = view.used_by.first() {
+        return Some(format!(
+            "is used by process \"{process}\"; remove its grant first"
+        ));
+    }
+    (view.in_use > 0).then(|| "has open transactions; wait until their tasks end".to_owned())
+}
+
+/// Validates databases against their own rules and the limit on their number.
+pub(crate) fn check_databases<'a>(
+    shared: &ManagerState,
+    planned: &'a [PlannedDatabase],
+) -> Vec<(&'a DatabaseName, Fault)> {
+    let known = shared.database_definitions.all().into_iter();
+    let mut names: BTreeSet<_> = known.map(|(name, _)| name).collect();
+    let mut faults = Vec::new();
+    for (name, definition) in planned {
+        let mut found = definition.check();
+        if names.insert(name.clone()) && names.len() > MAX_DATABASES {
+            found.push(Fault {
+                path: Vec::new(),
+                message: format!("exceeds the maximum of {MAX_DATABASES} databases; delete one"),
+            });
+        }
+        faults.extend(found.into_iter().map(|fault| (name, fault)));
+    }
+    faults
+}
+
+/// Adds validated database definitions to a write.
+pub(crate) fn with_databases(mut staged: Staged<()>, planned: Vec<PlannedDatabase>) -> Staged<()> {
+    for (name, definition) in &planned {
+        let change = row(
+            RecordKind::Host,
+            &format!("{DATABASE_ROW}{name}"),
+            definition,
+        );
+        staged.unit.records.push(change);
+    }
+    staged.after(|manager, now| {
+        for (name, definition) in planned {
+            install(&mut manager.cx, &name, Some(definition));
+            manager.cx.announce("database", name.as_str(), now);
+        }
+    })
+}
+
+/// Restores the stored database definitions.
+pub(crate) fn recover_databases(cx: &mut Context, recovered: &Recovered) -> Result<(), ApiError> {
+    for (name, row, bytes) in host_rows::<DatabaseName>(recovered, DATABASE_ROW) {
+        install(cx, &name, Some(read(RecordKind::Host, row, bytes)?));
+    }
+    Ok(())
+}
+
+/// Puts a durable definition into effect, or removes the database for `None`.
+fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDefinition>) {
+    let definitions = &cx.shared.database_definitions;
+    let before = definitions.get(name);
+    definitions.set(name, definition);
+    let after = definitions.get(name);
+    if before == after {
+        return;
+    }
+    if let Some(pools) = &cx.shared.databases.pools {
+        pools.define(name, after);
+    }
+    // Tasks end after their unit of work, and their successors start under the new definition.
+    let users: BTreeSet<_> = users(&cx.catalog, name).map(|(it, _)| it.clone()).collect();
+    cx.tasks.stop_where(|task| users.contains(&task.process));
+    cx.clear_holds_where(|process| users.contains(process));
+}
+
+/// Returns each process with a grant for the database, and whether it commits its messages there.
+fn users<'a>(
+    catalog: &'a Catalog,
+    name: &'a DatabaseName,
+) -> impl Iterator<Item = (&'a ProcessName, bool)> {
+    catalog
+        .processes
+        .iter()
+        .filter_map(move |(process, entry)| {
+            let grants = &entry.attributes.grants;
+            let is_granted = grants.databases().any(|granted| granted == name);
+            is_granted.then(|| (process, grants.database.as_ref() == Some(name)))
+        })
+}
+
+/// Returns the view of a database, or `unknown-database`.
+pub(crate) fn database_view(
+    catalog: &Catalog,
+    name: &DatabaseName,
+) -> Result<DatabaseView, ApiError> {
+    let shared = &catalog.shared;
+    let Some(definition) = shared.database_definitions.definition(name) else {
+        let text = format!("database \"{name}\" is not defined; see \"oncue database list\"");
+        return Err(ApiError::new(Code::UnknownDatabase, text));
+    };
+    let pools = shared.databases.pools.as_ref();
+    let pool = pools.map(|pools| pools.pool(name)).unwrap_or_default();
+    let counts = shared.databases.counts(name);
+    let named = users(catalog, name).take(MAX_NAMED);
+    Ok(DatabaseView {
+        name: name.clone(),
+        used_by: named.map(|(process, _)| process.clone()).collect(),
+        connections: pool.open,
+        in_use: pool.in_use,
+        waiting: pool.waiting,
+        in_doubt: counts.in_doubt,
+        commits: counts.commits,
+        rollbacks: counts.rollbacks,
+        recovered: counts.recovered,
+        attributes: definition.resolve(),
+        origins: origins(&definition, DATABASE_ATTRIBUTES.iter().map(|it| it.name)),
+        needs_inbox: users(catalog, name).any(|(_, commits)| commits),
+    })
+}
+
+/// Returns the views of all databases, sorted by name.
+pub(crate) fn database_views(catalog: &Catalog) -> Vec<DatabaseView> {
+    let all = catalog.shared.database_definitions.all();
+    let views = all.iter().map(|(name, _)| database_view(catalog, name));
+    views.flatten().collect()
+}
