@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 typedef int32_t handle_t;
 
@@ -42,8 +43,19 @@ typedef struct {
     size_t length;
 } stream_result_t;
 
+// list<list<u8>>
+typedef struct {
+    struct {
+        char *bytes;
+        size_t length;
+    } *items;
+    size_t count;
+} values_t;
+
+enum { MAX_REDIRECTS = 10 };
+
 // Cases of `method` and `error-code`; the most bytes of one blocking write, and of one read.
-enum { METHOD_OTHER = 9, REFUSED = 6, DENIED = 15, WRITE = 4096, READ = 65536 };
+enum { METHOD_OTHER = 9, REFUSED = 6, CERTIFICATE = 13, DENIED = 15, WRITE = 4096, READ = 65536 };
 
 #define WASI(from, name) __attribute__((import_module("wasi:" from "@0.2.12"), import_name(name)))
 #define HTTP(name) WASI("http/types", name)
@@ -51,6 +63,8 @@ enum { METHOD_OTHER = 9, REFUSED = 6, DENIED = 15, WRITE = 4096, READ = 65536 };
 HTTP("[constructor]fields") handle_t wasi_fields(void);
 HTTP("[method]fields.append")
 void wasi_append(handle_t, const char *, size_t, const char *, size_t, result_t *);
+HTTP("[method]fields.get") void wasi_values(handle_t, const char *, size_t, values_t *);
+HTTP("[resource-drop]fields") void wasi_drop_fields(handle_t);
 HTTP("[constructor]outgoing-request") handle_t wasi_request(handle_t);
 HTTP("[method]outgoing-request.set-method") int wasi_method(handle_t, int, const char *, size_t);
 HTTP("[method]outgoing-request.set-scheme") int wasi_scheme(handle_t, bool, int, char *, size_t);
@@ -64,6 +78,7 @@ HTTP("[static]outgoing-body.finish") void wasi_finish(handle_t, bool, handle_t, 
 HTTP("[method]future-incoming-response.subscribe") handle_t wasi_subscribe(handle_t);
 HTTP("[method]future-incoming-response.get") void wasi_response(handle_t, awaited_t *);
 HTTP("[method]incoming-response.status") int wasi_status(handle_t);
+HTTP("[method]incoming-response.headers") handle_t wasi_headers(handle_t);
 HTTP("[method]incoming-response.consume") void wasi_response_body(handle_t, result_t *);
 HTTP("[method]incoming-body.stream") void wasi_input(handle_t, result_t *);
 HTTP("[resource-drop]outgoing-request") void wasi_drop_request(handle_t);
@@ -93,6 +108,8 @@ static const char *reason(uint8_t code) {
     switch (code) {
     case DENIED:
         return "the request is denied; add its origin to grants.http";
+    case CERTIFICATE:
+        return "the request failed: TLS-certificate-error";
     case REFUSED:
         return "the connection is refused";
     default:
@@ -108,14 +125,32 @@ static bool append(handle_t fields, const char *name, const char *value) {
     return !appended.failed;
 }
 
+// A request as redirects have changed it.
+typedef struct {
+    http_request_t request;
+    bool left_origin, lost_body;
+} hop_t;
+
+static bool starts_with(const char *text, const char *start) {
+    return strncasecmp(text, start, strlen(start)) == 0;
+}
+
+// Returns whether a header is sent. Another origin gets only those that cannot be credentials.
+static bool is_sent(const hop_t *hop, const char *name) {
+    if (starts_with(name, "content-")) return !hop->lost_body;
+    return !hop->left_origin || starts_with(name, "accept") || starts_with(name, "range") ||
+           starts_with(name, "idempotency-key") || starts_with(name, "user-agent");
+}
+
 // Makes the request in any case; false when a part of it is not valid.
-static bool make(const http_request_t *request, handle_t *made) {
+static bool make(const hop_t *hop, handle_t *made) {
+    const http_request_t *request = &hop->request;
     const handle_t fields = wasi_fields();
     char length[16];
     snprintf(length, sizeof length, "%zu", request->length);
     bool is_valid = request->body == NULL || append(fields, "content-length", length);
     for (const char *const *pair = request->headers; pair != NULL && *pair != NULL; pair += 2) {
-        is_valid &= append(fields, pair[0], pair[1]);
+        is_valid &= !is_sent(hop, pair[0]) || append(fields, pair[0], pair[1]);
     }
     *made = wasi_request(fields);
     const bool is_secure = strncmp(request->url, "https://", 8) == 0;
@@ -165,14 +200,100 @@ static const char *read_body(handle_t incoming, http_response_t *response) {
     return read.is_closed ? NULL : "the body of the response broke off";
 }
 
-const char *http_send(const http_request_t *request, http_response_t *response) {
+static size_t origin_length(const char *url) {
+    const size_t scheme = strcspn(url, "/");
+    const size_t host = scheme + strspn(url + scheme, "/");
+    return host + strcspn(url + host, "/?#");
+}
+
+// Removes the segments "." and ".." from a path, which may be followed by a query.
+static void remove_dots(char *path) {
+    char *to = path;
+    const char *from = path;
+    while (*from == '/') {
+        const size_t length = 1 + strcspn(from + 1, "/?");
+        if (length > 1 && strncmp(from, "/..", length) == 0) {
+            while (length == 3 && to > path && *--to != '/') continue;
+            if (from[length] != '/') *to++ = '/';
+        } else {
+            memmove(to, from, length);
+            to += length;
+        }
+        from += length;
+    }
+    memmove(to, from, strlen(from) + 1);
+}
+
+// Resolves a reference against the URL `base`, as in RFC 3986. The caller frees the result.
+static char *resolve(const char *base, const char *reference) {
+    const size_t origin = origin_length(base);
+    size_t kept = origin + strcspn(base + origin, "?#");
+    const char *separator = kept == origin ? "/" : "";
+    if (reference[strcspn(reference, ":/?")] == ':' || reference[0] == '/') {
+        separator = "";
+        kept = reference[0] != '/' ? 0 : reference[1] == '/' ? strcspn(base, "/") : origin;
+    } else if (reference[0] == '\0') {
+        kept = strlen(base);
+        separator = "";
+    } else if (reference[0] != '?') {
+        while (kept > origin && base[kept - 1] != '/') kept--;
+    }
+    const size_t size = kept + strlen(reference) + 2;
+    char *url = malloc(size);
+    if (url == NULL) abort();
+    snprintf(url, size, "%.*s%s%s", (int)kept, base, separator, reference);
+    remove_dots(url + origin_length(url));
+    return url;
+}
+
+// Returns the URL that a response to `url` redirects to, or NULL. The caller frees it.
+static char *redirect_target(handle_t incoming, const char *url) {
+    const int status = wasi_status(incoming);
+    if ((status < 301 || status > 303) && status != 307 && status != 308) return NULL;
+    const handle_t headers = wasi_headers(incoming);
+    values_t values;
+    wasi_values(headers, "location", strlen("location"), &values);
+    wasi_drop_fields(headers);
+    if (values.count == 0) return NULL;
+    char *reference = calloc(values.items[0].length + 1, 1);
+    if (reference == NULL) abort();
+    memcpy(reference, values.items[0].bytes, values.items[0].length);
+    reference[strcspn(reference, "#")] = '\0';
+    for (size_t index = 0; index < values.count; index++) {
+        if (values.items[index].length > 0) free(values.items[index].bytes);
+    }
+    free(values.items);
+    char *target = resolve(url, reference);
+    free(reference);
+    return target;
+}
+
+// Points the request at `target`, and changes its method and body as browsers do.
+static void follow(hop_t *hop, int status, const char *target) {
+    http_request_t *request = &hop->request;
+    const size_t origin = origin_length(request->url);
+    hop->left_origin |=
+        origin != origin_length(target) || strncasecmp(request->url, target, origin) != 0;
+    request->url = target;
+    if (status == 303 ? strcmp(request->method, "HEAD") != 0
+                      : status < 303 && strcmp(request->method, "POST") == 0) {
+        request->method = "GET";
+        request->body = NULL;
+        request->length = 0;
+        hop->lost_body = true;
+    }
+}
+
+// Sends one request. If it is redirected, sets `target` to a URL that the caller frees.
+static const char *exchange(const hop_t *hop, http_response_t *response, char **target) {
+    const http_request_t *request = &hop->request;
     *response = (http_response_t){0};
     // A forgotten length would otherwise send an empty body without any error.
     if (request->body != NULL && request->length == 0 && *(const char *)request->body != '\0') {
         return "the request has a body but its length is 0; set .length, or use \"\" for none";
     }
     handle_t outgoing;
-    if (!make(request, &outgoing)) {
+    if (!make(hop, &outgoing)) {
         wasi_drop_request(outgoing);
         return "the method, the URL or a header of the request is not valid";
     }
@@ -196,6 +317,30 @@ const char *http_send(const http_request_t *request, http_response_t *response) 
     }
     response->status = wasi_status(awaited.result.handle);
     const char *fault = read_body(awaited.result.handle, response);
+    if (fault == NULL && !request->without_redirects) {
+        *target = redirect_target(awaited.result.handle, request->url);
+    }
     wasi_drop_response(awaited.result.handle);
+    return fault;
+}
+
+const char *http_send(const http_request_t *request, http_response_t *response) {
+    hop_t hop = {.request = *request};
+    char *url = NULL;
+    const char *fault = "the request was redirected more than 10 times";
+    for (int redirects = 0; redirects <= MAX_REDIRECTS; redirects++) {
+        char *target = NULL;
+        const char *failed = exchange(&hop, response, &target);
+        if (target == NULL) {
+            fault = failed;
+            break;
+        }
+        follow(&hop, response->status, target);
+        free(url);
+        url = target;
+        free(response->body);
+        *response = (http_response_t){0};
+    }
+    free(url);
     return fault;
 }

@@ -3,6 +3,7 @@
 #ifndef ONCUE_HTTP_H
 #define ONCUE_HTTP_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 typedef struct {
@@ -14,6 +15,8 @@ typedef struct {
     const void *body;
     // The size of the body in bytes. It is required for text too, unless the body is "".
     size_t length;
+    // Return a redirect as the response, instead of following it.
+    bool without_redirects;
 } http_request_t;
 
 typedef struct {
@@ -23,8 +26,8 @@ typedef struct {
     size_t length;
 } http_response_t;
 
-// Sends a request and waits for the whole response; no redirect is followed. Answers NULL, or why
-// there is no response: a text that holds until the next call.
+// Sends a request and waits for the whole response, following redirects to granted origins. Answers
+// NULL, or why there is no response: a text that holds until the next call.
 __attribute__((warn_unused_result)) const char *http_send(const http_request_t *request,
                                                           http_response_t *response);
 

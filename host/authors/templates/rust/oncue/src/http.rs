@@ -1,4 +1,6 @@
-//! Requests to the origins of the manifest's `grants.http`: whole bodies, no redirect followed.
+//! Requests to the origins of the manifest's `grants.http`, with whole bodies. Redirects are
+//! followed if their targets are granted too.
+//!
 //! A failure does not undo a request, so send the message's id as an idempotency key.
 
 use std::time::Duration;
@@ -8,11 +10,16 @@ use serde::de::DeserializeOwned;
 use crate::wit::oncue::handler::types::Error;
 use crate::wit::wasi::http::outgoing_handler;
 use crate::wit::wasi::http::types::{
-    ErrorCode, Fields, IncomingResponse, Method, OutgoingBody, OutgoingRequest, RequestOptions,
-    Scheme,
+    ErrorCode, Fields, FutureIncomingResponse, IncomingResponse, Method, OutgoingBody,
+    OutgoingRequest, RequestOptions, Scheme,
 };
 use crate::wit::wasi::io::streams::StreamError;
 use crate::{Body, Refusal};
+
+mod redirect;
+
+/// The maximum number of redirects that one request follows.
+const MAX_REDIRECTS: usize = 10;
 
 /// The most bytes of one blocking write, as WASI has it, and of one read.
 const WRITE: usize = 4096;
@@ -35,6 +42,7 @@ pub struct Request {
     url: String,
     headers: Vec<(String, Vec<u8>)>,
     timeout: Option<Duration>,
+    follows_redirects: bool,
 }
 
 impl Request {
@@ -45,6 +53,7 @@ impl Request {
             url: url.to_owned(),
             headers: Vec::new(),
             timeout: None,
+            follows_redirects: true,
         }
     }
 
@@ -60,8 +69,19 @@ impl Request {
         self
     }
 
+    /// Returns a redirect as the response, instead of following it.
+    pub fn without_redirects(mut self) -> Self {
+        self.follows_redirects = false;
+        self
+    }
+
     /// Sends it with a body, `""` for none, and waits for the response, whatever its status.
-    pub fn send<B: Body>(mut self, body: B) -> Result<Response, Refusal> {
+    pub fn send(self, body: impl Body) -> Result<Response, Refusal> {
+        self.start(body)?.wait()
+    }
+
+    /// Sends it without waiting for the response, so that up to eight requests can overlap.
+    pub fn start<B: Body>(mut self, body: B) -> Result<Pending, Refusal> {
         let bytes = body.encode()?;
         if let Some(content_type) = B::CONTENT_TYPE {
             self.default_header("content-type", content_type);
@@ -69,6 +89,14 @@ impl Request {
         if !bytes.is_empty() || ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) {
             self.default_header("content-length", &bytes.len().to_string());
         }
+        Ok(Pending {
+            future: self.transmit(&bytes)?,
+            request: self,
+            body: bytes,
+        })
+    }
+
+    fn transmit(&self, bytes: &[u8]) -> Result<FutureIncomingResponse, Refusal> {
         let invalid = |()| Refusal::other("the request's method, URL or a header is not valid");
         let (request, options) = self.prepare().map_err(invalid)?;
         let body = request.body().expect("taken once");
@@ -79,9 +107,7 @@ impl Request {
         let _ = pieces.try_for_each(|piece| stream.blocking_write_and_flush(piece));
         drop(stream);
         let _ = OutgoingBody::finish(body, None);
-        future.subscribe().block();
-        let response = future.get().expect("ready").expect("taken once");
-        Response::read(&response.map_err(refusal)?)
+        Ok(future)
     }
 
     fn default_header(&mut self, name: &str, value: &str) {
@@ -90,7 +116,7 @@ impl Request {
         }
     }
 
-    fn prepare(self) -> Result<(OutgoingRequest, RequestOptions), ()> {
+    fn prepare(&self) -> Result<(OutgoingRequest, RequestOptions), ()> {
         let url = self.url.split('#').next().unwrap_or_default();
         let (scheme, rest) = match url.split_once("://") {
             Some(("http", rest)) => (Scheme::Http, rest),
@@ -100,7 +126,7 @@ impl Request {
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let path = format!("/{}", path.strip_prefix('/').unwrap_or(path));
         let request = OutgoingRequest::new(Fields::from_list(&self.headers).map_err(drop)?);
-        request.set_method(&Method::Other(self.method))?;
+        request.set_method(&Method::Other(self.method.clone()))?;
         request.set_scheme(Some(&scheme))?;
         request.set_authority(Some(authority))?;
         request.set_path_with_query(Some(&path))?;
@@ -110,6 +136,37 @@ impl Request {
         options.set_first_byte_timeout(nanoseconds)?;
         options.set_between_bytes_timeout(nanoseconds)?;
         Ok((request, options))
+    }
+}
+
+/// A request that has been sent.
+#[must_use = "call `wait`; dropping it cancels the request"]
+pub struct Pending {
+    future: FutureIncomingResponse,
+    request: Request,
+    body: Vec<u8>,
+}
+
+impl Pending {
+    /// Waits for the response, whatever its status.
+    pub fn wait(mut self) -> Result<Response, Refusal> {
+        let mut redirects = 0;
+        loop {
+            self.future.subscribe().block();
+            let incoming = self.future.get().expect("ready").expect("taken once");
+            let response = Response::read(&incoming.map_err(refusal)?)?;
+            let location = redirect::location(&response);
+            let Some(location) = location.filter(|_| self.request.follows_redirects) else {
+                return Ok(response);
+            };
+            if redirects == MAX_REDIRECTS {
+                let reason = format!("the request was redirected more than {MAX_REDIRECTS} times");
+                return Err(Refusal::other(reason));
+            }
+            redirects += 1;
+            redirect::follow(&mut self.request, &mut self.body, response.status, location);
+            self.future = self.request.transmit(&self.body)?;
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 mod failure;
 pub mod http;
 mod message;
+pub mod net;
 mod queues;
 mod receive;
 pub mod sql;
@@ -28,6 +29,10 @@ pub mod wit {
                 include oncue:handler/message-handler@0.1.0;
                 include oncue:handler/extensions@0.1.0;
                 import wasi:http/outgoing-handler@0.2.12;
+                import wasi:sockets/instance-network@0.2.12;
+                import wasi:sockets/ip-name-lookup@0.2.12;
+                import wasi:sockets/tcp-create-socket@0.2.12;
+                import wasi:tls/types@0.2.0-draft;
             }",
         generate_all,
         pub_export_macro: true,
