@@ -69,6 +69,9 @@ fn main() {
         "cargo::rerun-if-changed={}",
         root.join("rust-toolchain.toml").display()
     );
+    // The sample `socket-client` uses this file of the Rust kit.
+    let kit = root.join("host/authors/templates/rust/oncue/src/net.rs");
+    println!("cargo::rerun-if-changed={}", kit.display());
     println!("cargo::rerun-if-changed=build.rs");
 
     set_up(root);

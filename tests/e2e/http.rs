@@ -309,6 +309,16 @@ fn a_message_is_a_request() {
 }
 
 #[test]
+fn a_request_has_the_path_that_the_process_names() {
+    let (_home, host) = echo(&[("[process]\n", "[process]\npath = '/hooks/a%20b?v=2'\n")]);
+    host.define_plain("shown");
+    host.put_with("http-echo", &[("oncue-reply-to", "shown")], b"!shows");
+    host.wait_for_depth("shown", 1);
+    let shown = host.bodies("shown").remove(0);
+    assert!(shown.starts_with("path: /hooks/a%20b?v=2\n"), "{shown}");
+}
+
+#[test]
 fn retry_after_says_when_a_message_comes_again() {
     let more = [("backout-threshold = 1", "backout-threshold = 9")];
     let (_home, host) = echo(&more);

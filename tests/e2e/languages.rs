@@ -10,6 +10,7 @@ mod matrix;
 mod native;
 pub mod project;
 mod python_imports;
+mod redirects;
 mod replay;
 mod script;
 mod templates;

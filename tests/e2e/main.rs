@@ -42,6 +42,7 @@ mod message_commands;
 mod metrics;
 mod mount;
 mod mqsc;
+mod network;
 mod operate;
 mod packaging;
 mod plugins;

@@ -123,7 +123,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/Cargo.toml", "rust/oncue/Cargo.toml.template"),
             text!("oncue/src/failure.rs", "rust/oncue/src/failure.rs"),
             text!("oncue/src/http.rs", "rust/oncue/src/http.rs"),
-            text!("oncue/src/http/redirect.rs", "rust/oncue/src/http/redirect.rs"),
+            text!(
+                "oncue/src/http/redirect.rs",
+                "rust/oncue/src/http/redirect.rs"
+            ),
             text!("oncue/src/lib.rs", "rust/oncue/src/lib.rs"),
             text!("oncue/src/message.rs", "rust/oncue/src/message.rs"),
             text!("oncue/src/net.rs", "rust/oncue/src/net.rs"),

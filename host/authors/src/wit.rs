@@ -24,9 +24,11 @@ macro_rules! files {
 pub(crate) const FILES: &[(&str, &str)] = files![
     "host/docs/handlers" => [
         "README.md",
+        "http.md",
         "kits.md",
         "languages.md",
         "replay.md",
+        "sockets.md",
         "testing.md",
         "toolchains.md",
         "what-a-call-costs.md",

@@ -109,6 +109,7 @@ impl Kit {
 fn the_rust_kit_does_a_handlers_usual_work() {
     require(&["cargo"]);
     let kit = Kit::check("rust", "src/lib.rs");
+    super::redirects::check(&kit.project);
     kit.fails("add", "{}", "not the expected JSON: missing field `name`");
     kit.puts("fraction", "985.6906946328695", "985.6906946328695");
     kit.fails("forward", "kit out", "[invalid-name]");
@@ -215,6 +216,7 @@ fn a_go_program_that_opens_a_udp_socket_is_not_built() {
 fn the_c_kit_does_a_handlers_usual_work() {
     require(&["clang-19"]);
     let kit = Kit::check("c", "handler.c");
+    super::redirects::check(&kit.project);
     kit.fails(
         "add",
         r#"{"name":"","amount":1.5}"#,

@@ -245,6 +245,16 @@ pub(super) fn http_client() {
     );
 }
 
+pub(super) fn socket_client() {
+    let (_home, host) = host_with("socket-client", "message");
+    host.define_plain("socket-client.out");
+    // Its manifest grants another host than this one.
+    let id = host.put("socket-client", b"connect partner.test 25");
+    let record = host.record_of("socket-client", &id);
+    assert_eq!(record["cost"]["refused"][0]["what"], "resolve partner.test");
+    assert!(host.bodies("socket-client.out")[0].contains("grants.sockets"));
+}
+
 pub(super) fn spin_sqs() {
     let home = Dirs::new();
     home.drop_sample(sample("spin-sqs"));

@@ -141,5 +141,8 @@ fn socket_error(code: ErrorCode, host: &str, port: u16) -> io::Error {
         _ => (ErrorKind::Other, ""),
     };
     let cause = code.name();
-    io::Error::new(kind, format!("cannot connect to {host}:{port}: {cause}{fix}"))
+    io::Error::new(
+        kind,
+        format!("cannot connect to {host}:{port}: {cause}{fix}"),
+    )
 }

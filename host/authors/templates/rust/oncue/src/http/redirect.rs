@@ -3,7 +3,13 @@
 use super::{Request, Response};
 
 /// Prefixes of the headers that are passed on to another origin. Any other may be a credential.
-const PORTABLE: [&str; 5] = ["accept", "content-", "idempotency-key", "range", "user-agent"];
+const PORTABLE: [&str; 5] = [
+    "accept",
+    "content-",
+    "idempotency-key",
+    "range",
+    "user-agent",
+];
 
 /// Returns the target of a response that is a redirect.
 pub(super) fn location(response: &Response) -> Option<&str> {
