@@ -59,6 +59,16 @@ fn the_queues_example_defines_applies_and_clears() {
 }
 
 #[test]
+fn the_databases_example_defines_and_exports_a_database() {
+    check(page!("databases"), &[]);
+}
+
+#[test]
+fn the_state_example_edits_keys() {
+    check(page!("state"), &["running-total"]);
+}
+
+#[test]
 fn the_mqsc_example_defines_a_queue() {
     check(page!("mqsc"), &[]);
 }

@@ -183,6 +183,27 @@ fn outputs_keep_their_order_across_workers_and_state_is_never_stale() {
 }
 
 #[test]
+fn a_counter_on_a_worker_keeps_its_expiry() {
+    let mut world = World::new(|call| async move {
+        if call.body == "first" {
+            let set = call.task.state_set_expiring("", "n", Bytes::from_static(b"10"), 5_000);
+            set.await.expect("a write");
+        }
+        let count = call.task.state_increment_async("", "n", 1).await;
+        call.put(&count.expect("a count").to_string()).await;
+        CallEnd::Ok
+    });
+    world.serve(&[], &[]);
+    world.worker("a");
+    for (body, then) in [("first", 10), ("second", 5_000), ("third", 0)] {
+        world.rig.put("in", body);
+        world.until(|world| world.rig.depth("in") == 0);
+        world.pass(then);
+    }
+    assert_eq!(world.finish(), ["11", "12", "1"]);
+}
+
+#[test]
 fn a_call_that_runs_out_of_ids_is_not_overtaken_by_the_next() {
     let mut world = World::new(|call| async move {
         for _ in 0..if call.body == "2" { 100 } else { 1 } {
