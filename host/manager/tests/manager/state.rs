@@ -145,7 +145,11 @@ fn a_handler_that_read_a_key_before_an_operator_changed_it_runs_again() {
 #[test]
 fn a_put_that_restarts_the_hop_count_passes_the_hop_limit() {
     let mut rig = Rig::new();
-    rig.plugin("p", &[("grants.put", "in")], &[("in", &[("hop-limit", "2")])]);
+    rig.plugin(
+        "p",
+        &[("grants.put", "in")],
+        &[("in", &[("hop-limit", "2")])],
+    );
     for (restarts_hops, calls, dead_letters) in [(true, 10, 0), (false, 3, 1)] {
         rig.put("in", "step");
         let mut count = 0;
@@ -163,6 +167,9 @@ fn a_put_that_restarts_the_hop_count_passes_the_hop_limit() {
                 CallEnd::Ok
             });
         }
-        assert_eq!((count, rig.depth("oncue.dead-letter")), (calls, dead_letters));
+        assert_eq!(
+            (count, rig.depth("oncue.dead-letter")),
+            (calls, dead_letters)
+        );
     }
 }

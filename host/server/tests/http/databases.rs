@@ -48,10 +48,18 @@ async fn a_password_is_refused_and_a_database_in_use_is_deleted_only_by_force() 
     missing.problem(404, "unknown-database");
     host.json(&admin, "PUT", LEDGER, attributes()).await.is(201);
     let process = json!({"grants": {"database": "ledger"}});
-    host.json(&admin, "PUT", "/v1/processes/p", process).await.is(201);
+    host.json(&admin, "PUT", "/v1/processes/p", process)
+        .await
+        .is(201);
     let view = host.call(&admin, "GET", LEDGER).await.is(200).json();
     assert_eq!(view["used-by"], json!(["p"]));
-    host.call(&admin, "DELETE", LEDGER).await.problem(409, "database-in-use");
-    host.call(&admin, "DELETE", &format!("{LEDGER}?force=true")).await.is(204);
-    host.call(&admin, "GET", LEDGER).await.problem(404, "unknown-database");
+    host.call(&admin, "DELETE", LEDGER)
+        .await
+        .problem(409, "database-in-use");
+    host.call(&admin, "DELETE", &format!("{LEDGER}?force=true"))
+        .await
+        .is(204);
+    host.call(&admin, "GET", LEDGER)
+        .await
+        .problem(404, "unknown-database");
 }

@@ -8,16 +8,28 @@ const STATE: &str = "/v1/plugins/p/state";
 
 async fn server() -> Server {
     let server = Server::start().await;
-    server.json("PUT", "/v1/processes/p", json!({})).await.is(201);
+    server
+        .json("PUT", "/v1/processes/p", json!({}))
+        .await
+        .is(201);
     server
 }
 
 #[tokio::test]
 async fn keys_are_listed_by_prefix_across_pages_without_the_expired_ones() {
     let server = server().await;
-    for (key, ttl) in [("a", "1h"), ("b", "never"), ("b%2F1", "0s"), ("b%2F2", "1h"), ("c", "1h")] {
+    for (key, ttl) in [
+        ("a", "1h"),
+        ("b", "never"),
+        ("b%2F1", "0s"),
+        ("b%2F2", "1h"),
+        ("c", "1h"),
+    ] {
         let body = json!({"value": "x", "ttl": ttl});
-        server.json("PUT", &format!("{STATE}/{key}"), body).await.is(200);
+        server
+            .json("PUT", &format!("{STATE}/{key}"), body)
+            .await
+            .is(200);
     }
     let (mut keys, mut query) = (Vec::new(), String::new());
     loop {
@@ -30,9 +42,18 @@ async fn keys_are_listed_by_prefix_across_pages_without_the_expired_ones() {
         };
         query = format!("&cursor={next}");
     }
-    assert_eq!(Value::from(keys), json!([["b", 1, false], ["b/2", 1, true]]));
-    server.get(&format!("{STATE}/b%2F1")).await.problem(404, "unknown-state-key");
-    server.get("/v1/plugins/q/state").await.problem(404, "unknown-plugin");
+    assert_eq!(
+        Value::from(keys),
+        json!([["b", 1, false], ["b/2", 1, true]])
+    );
+    server
+        .get(&format!("{STATE}/b%2F1"))
+        .await
+        .problem(404, "unknown-state-key");
+    server
+        .get("/v1/plugins/q/state")
+        .await
+        .problem(404, "unknown-plugin");
 }
 
 #[tokio::test]
@@ -44,17 +65,30 @@ async fn a_key_is_changed_only_by_a_valid_request_with_the_right_revision() {
         json!({"value-base64": "?"}),
         json!({"value": "x", "ttl": "soon"}),
     ] {
-        server.json("PUT", &key, body).await.problem(400, "invalid-json");
+        server
+            .json("PUT", &key, body)
+            .await
+            .problem(400, "invalid-json");
     }
     let body = json!({"value-base64": "/wA=", "if-revision": 0});
     let long = format!("{STATE}/{}", "k".repeat(1_018));
-    server.json("PUT", &long, body.clone()).await.problem(400, "invalid-parameter");
+    server
+        .json("PUT", &long, body.clone())
+        .await
+        .problem(400, "invalid-parameter");
     server.json("PUT", &key, body.clone()).await.is(200);
-    server.json("PUT", &key, body).await.problem(409, "state-conflict");
+    server
+        .json("PUT", &key, body)
+        .await
+        .problem(409, "state-conflict");
     let entry = server.get(&key).await.is(200).json();
     assert_eq!(entry["value-base64"], "/wA=");
     let revision = entry["revision"].as_u64().expect("a revision");
-    let delete = async |revision| server.delete(&format!("{key}?if-revision={revision}")).await;
+    let delete = async |revision| {
+        server
+            .delete(&format!("{key}?if-revision={revision}"))
+            .await
+    };
     delete(revision + 1).await.problem(409, "state-conflict");
     delete(revision).await.is(204);
     delete(revision).await.problem(404, "unknown-state-key");

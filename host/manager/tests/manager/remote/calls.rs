@@ -186,7 +186,9 @@ fn outputs_keep_their_order_across_workers_and_state_is_never_stale() {
 fn a_counter_on_a_worker_keeps_its_expiry() {
     let mut world = World::new(|call| async move {
         if call.body == "first" {
-            let set = call.task.state_set_expiring("", "n", Bytes::from_static(b"10"), 5_000);
+            let set = call
+                .task
+                .state_set_expiring("", "n", Bytes::from_static(b"10"), 5_000);
             set.await.expect("a write");
         }
         let count = call.task.state_increment_async("", "n", 1).await;
