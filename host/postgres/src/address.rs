@@ -87,16 +87,35 @@ pub(crate) struct Address {
     pub(crate) shown: String,
 }
 
+/// A problem with a connection string, as a phrase that follows the name of the string.
+#[derive(Debug, thiserror::Error)]
+#[error("the store's URL {0}")]
+pub(crate) struct InvalidUrl(pub(crate) String);
+
 pub(crate) fn invalid(what: impl std::fmt::Display) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidInput,
-        format!("the store's URL {what}"),
-    )
+    io::Error::new(io::ErrorKind::InvalidInput, InvalidUrl(what.to_string()))
 }
 
 impl Address {
     pub(crate) fn parse(text: &str) -> io::Result<Self> {
         Self::parse_in(text, |name| std::env::var(name).ok())
+    }
+
+    /// Parses the connection string of a handlers' database. The environment and the home directory
+    /// are not read, because the credentials there are meant for the store's database.
+    pub(crate) fn parse_isolated(text: &str) -> io::Result<Self> {
+        let text = text.trim();
+        let mut parameters = Parameters::parse(text)?;
+        for (key, fix) in [
+            ("password_file", "put the password in a secret"),
+            ("passfile", "put the password in a secret"),
+            ("schema", "set the user's search_path"),
+        ] {
+            if parameters.take(key).is_some() {
+                return Err(invalid(format!("has {key}, which is not supported; {fix}")));
+            }
+        }
+        Self::of_parameters(text, parameters, None)
     }
 
     /// Parses a connection string, using `variable` to read environment variables.

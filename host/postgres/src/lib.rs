@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `address`, `tls` | the connection string and the TLS settings |
 //! | `session`, `errors` | one connection to the primary; error messages with hints |
+//! | `endpoint` | logs in to a handlers' database, for the crate `databases` |
 //! | `primaries` | finds the newest of the listed servers |
 //! | `schema`, `checks` | creates the tables; checks the server's settings |
 //! | `statements`, `roster` | the SQL that implements [`Connection`] |
@@ -18,6 +19,7 @@
 
 mod address;
 mod checks;
+mod endpoint;
 mod errors;
 mod files;
 mod primaries;
@@ -38,10 +40,12 @@ pub use tokio_postgres::types::ToSql;
 
 use self::address::Address;
 pub use self::checks::Check;
+pub use self::endpoint::{Canceller, ConnectError, Endpoint, Login};
 pub use self::files::{Document, Files};
 use self::primaries::Ranking;
 pub use self::primaries::Survey;
 pub use self::session::Session;
+pub use self::tls::Duplex;
 pub use self::vacuum::Vacuum;
 
 /// The PostgreSQL database of a shared store. It is displayed as its URL without the password.

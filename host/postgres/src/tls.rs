@@ -19,6 +19,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ClientConfig, SupportedProtocolVersion};
 
+pub use self::connector::Duplex;
 pub(crate) use self::connector::{Connector, Stream};
 use self::required_auth::RequiredAuth;
 use self::verifier::Verifier;
@@ -139,6 +140,18 @@ impl TlsSettings {
             config.ssl_negotiation(SslNegotiation::Direct);
         }
         Ok(())
+    }
+
+    /// Builds a connector that also negotiates TLS, for a socket that the caller has opened.
+    pub(crate) fn negotiating_connector(&self, is_socket: bool) -> io::Result<Connector> {
+        let negotiate = match is_socket {
+            true => Some(Mode::Disable),
+            false => (!self.is_direct).then_some(self.mode),
+        };
+        Ok(Connector {
+            negotiate,
+            ..self.connector()?
+        })
     }
 
     /// Builds the TLS connector for a new connection. The certificate files are read each time, so

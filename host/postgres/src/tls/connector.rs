@@ -21,7 +21,7 @@ use super::required_auth::RequiredAuth;
 /// PostgreSQL's `SSLRequest` message: its length, followed by the request code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
+type Encrypted<S> = <MakeRustlsConnect as MakeTlsConnect<S>>::Stream;
 
 #[derive(Clone)]
 pub(crate) struct Connector {
@@ -50,30 +50,39 @@ impl TlsConnect<Socket> for HostConnector {
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
 
-    fn connect(self, mut socket: Socket) -> Self::Future {
-        let Self(mut connector, host) = self;
-        Box::pin(async move {
-            let uses_tls = match connector.negotiate {
-                Some(mode) => negotiate(&mut socket, mode).await?,
-                None => true,
-            };
-            let transport = if uses_tls {
-                let tls = MakeTlsConnect::<Socket>::make_tls_connect(&mut connector.tls, &host);
-                let stream = tls.map_err(io::Error::other)?.connect(socket).await?;
-                Transport::Encrypted(Box::new(stream))
-            } else {
-                Transport::Plain(socket)
-            };
-            Ok(Stream {
-                transport,
-                required_auth: connector.required_auth,
-            })
+    fn connect(self, socket: Socket) -> Self::Future {
+        let Self(connector, host) = self;
+        Box::pin(async move { connector.secure(socket, &host).await })
+    }
+}
+
+impl Connector {
+    /// Sets up the stream on a socket that is connected to `host`.
+    pub(crate) async fn secure<S: Duplex>(
+        mut self,
+        mut socket: S,
+        host: &str,
+    ) -> io::Result<Stream<S>> {
+        let uses_tls = match self.negotiate {
+            Some(mode) => negotiate(&mut socket, mode).await?,
+            None => true,
+        };
+        let transport = if uses_tls {
+            let tls = MakeTlsConnect::<S>::make_tls_connect(&mut self.tls, host);
+            let stream = tls.map_err(io::Error::other)?.connect(socket).await?;
+            Transport::Encrypted(Box::new(stream))
+        } else {
+            Transport::Plain(socket)
+        };
+        Ok(Stream {
+            transport,
+            required_auth: self.required_auth,
         })
     }
 }
 
 /// Asks the server for TLS unless `mode` forbids it, and returns whether to use it.
-async fn negotiate(socket: &mut Socket, mode: Mode) -> io::Result<bool> {
+async fn negotiate(socket: &mut impl Duplex, mode: Mode) -> io::Result<bool> {
     if mode == Mode::Disable {
         return Ok(false);
     }
@@ -85,22 +94,23 @@ async fn negotiate(socket: &mut Socket, mode: Mode) -> io::Result<bool> {
     }
 }
 
-enum Transport {
-    Plain(Socket),
-    Encrypted(Box<Encrypted>),
+enum Transport<S: Duplex> {
+    Plain(S),
+    Encrypted(Box<Encrypted<S>>),
 }
 
-trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+/// A stream of bytes in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 
-pub(crate) struct Stream {
-    transport: Transport,
+pub(crate) struct Stream<S: Duplex = Socket> {
+    transport: Transport<S>,
     /// The pending check of the server's authentication method, or `None` once it is complete.
     required_auth: Option<RequiredAuth>,
 }
 
-impl Stream {
+impl<S: Duplex> Stream<S> {
     fn inner(&mut self) -> Pin<&mut dyn Duplex> {
         let inner: &mut dyn Duplex = match &mut self.transport {
             Transport::Plain(socket) => socket,
@@ -110,7 +120,7 @@ impl Stream {
     }
 }
 
-impl TlsStream for Stream {
+impl<S: Duplex> TlsStream for Stream<S> {
     fn channel_binding(&self) -> ChannelBinding {
         match &self.transport {
             Transport::Plain(_) => ChannelBinding::none(),
@@ -119,7 +129,7 @@ impl TlsStream for Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl<S: Duplex> AsyncRead for Stream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -136,7 +146,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl<S: Duplex> AsyncWrite for Stream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
