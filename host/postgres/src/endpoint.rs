@@ -16,11 +16,11 @@ use tokio_postgres::tls::TlsConnect;
 use tokio_postgres::{CancelToken, Config};
 use tokio_rustls::rustls;
 
-use self::socket::Lent;
+use self::socket::{Lent, Socket};
 use crate::address::{Address, InvalidUrl};
 use crate::tls::{Duplex, Stream};
 
-type Secured = Stream<Box<dyn Duplex>>;
+type Secured = Stream<Socket>;
 
 /// The reason why a login failed. It never contains the password.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +130,7 @@ impl Endpoint {
         })
     }
 
-    async fn secure(&self, socket: Box<dyn Duplex>, config: &Config) -> io::Result<Secured> {
+    async fn secure(&self, socket: Socket, config: &Config) -> io::Result<Secured> {
         let host = match config.get_hosts() {
             [Host::Tcp(host)] => Some(host.as_str()),
             _ => None,

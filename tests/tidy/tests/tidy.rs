@@ -119,6 +119,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("store", &["core"]),
     ("postgres", &["core", "store"]),
     ("manager", &["core", "api-types", "store"]),
+    ("databases", &["core", "manager", "postgres"]),
     ("runtime", &["core", "manager", "store"]),
     ("access", &["core", "api-types", "manager"]),
     ("net", &["core", "manager", "access"]),
@@ -158,7 +159,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
         "daemon",
         &[
             "core", "store", "postgres", "manager", "runtime", "access", "service", "console",
-            "net", "server", "terminal",
+            "net", "server", "terminal", "databases",
         ],
     ),
     (

@@ -14,9 +14,11 @@ use tokio::sync::oneshot;
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 use tokio_postgres::tls::{ChannelBinding, TlsStream};
+use tokio_util::either::Either;
 
 use super::Secured;
-use crate::tls::Duplex;
+
+pub(super) type Socket = Either<TcpStream, UnixStream>;
 
 /// The time allowed for each address of a host name, unless the URL sets `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,7 +31,7 @@ pub(super) enum Peer {
 }
 
 /// Connects to the first address of the configured server that accepts.
-pub(super) async fn open(config: &Config) -> io::Result<(Box<dyn Duplex>, Peer)> {
+pub(super) async fn open(config: &Config) -> io::Result<(Socket, Peer)> {
     let port = config.get_ports().first().copied().unwrap_or(5432);
     let peers: Vec<_> = match (config.get_hostaddrs(), config.get_hosts()) {
         ([address], _) => vec![Peer::Tcp(SocketAddr::new(*address, port))],
@@ -53,9 +55,9 @@ pub(super) async fn open(config: &Config) -> io::Result<(Box<dyn Duplex>, Peer)>
 }
 
 impl Peer {
-    pub(super) async fn connect(&self, config: &Config) -> io::Result<Box<dyn Duplex>> {
+    pub(super) async fn connect(&self, config: &Config) -> io::Result<Socket> {
         let address = match self {
-            Self::Unix(path) => return Ok(Box::new(UnixStream::connect(path).await?)),
+            Self::Unix(path) => return Ok(Socket::Right(UnixStream::connect(path).await?)),
             Self::Tcp(address) => *address,
         };
         let timeout = *config.get_connect_timeout().unwrap_or(&CONNECT_TIMEOUT);
@@ -74,7 +76,7 @@ impl Peer {
             }
             socket.set_tcp_keepalive(&keepalive)?;
         }
-        Ok(Box::new(stream))
+        Ok(Socket::Left(stream))
     }
 }
 

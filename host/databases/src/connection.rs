@@ -1,0 +1,232 @@
+//! One connection, on which groups of statements are sent in a single round trip each.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use oncue_core::sql::{Rows, Scalar, Value};
+use oncue_postgres::{Canceller, Login};
+use tokio::time::{Instant, Sleep};
+
+use crate::fault::Fault;
+use crate::reply::Reply;
+use crate::wire::{Parameter, Wire};
+
+/// The time limit for the host's own statements, other than those that wait for a handler's work.
+pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time that the server has to act on a cancel request.
+const CANCEL_GRACE: Duration = Duration::from_secs(2);
+
+/// How long the rest of an oversized result is read before the statement is cancelled.
+const DISCARD_TIME: Duration = Duration::from_millis(200);
+
+/// The maximum size of the results of the host's own statements. The largest is an inbox value.
+const HOST_RESULT_BYTES: usize = 1 << 30;
+
+/// What a server reported about itself and the user's defaults after the login.
+#[derive(Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) version: String,
+    /// The value of `synchronous_commit` for commits. It is never `off`.
+    pub(crate) synchronous_commit: String,
+    pub(crate) is_serializable: bool,
+    /// The qualified name of the inbox table, once it has been found.
+    pub(crate) inbox: Option<String>,
+}
+
+pub(crate) struct Connection {
+    wire: Wire,
+    canceller: Canceller,
+    /// One timer is reused, because it belongs to the reactor and so works on any thread.
+    timer: Pin<Box<Sleep>>,
+    /// The number of statements in the group that has not been sent yet.
+    queued: usize,
+    /// The number of groups whose response has not been read to its end.
+    unanswered: usize,
+    /// The transaction status that the server reported last: idle, in a transaction, or failed.
+    status: u8,
+    /// The index of the server in the URL.
+    pub(crate) server: usize,
+    pub(crate) opened: Instant,
+    pub(crate) facts: Facts,
+}
+
+impl Connection {
+    /// Wraps a login. This must be called on the reactor.
+    pub(crate) fn new(login: Login, server: usize) -> Self {
+        Self {
+            wire: Wire::new(login.stream),
+            canceller: login.canceller,
+            timer: Box::pin(tokio::time::sleep(HOST_TIMEOUT)),
+            queued: 0,
+            unanswered: 0,
+            status: b'I',
+            server,
+            opened: Instant::now(),
+            facts: Facts::default(),
+        }
+    }
+
+    /// Queues a statement that has no parameters and returns no rows.
+    pub(crate) fn command(&mut self, statement: &str) -> Result<(), Fault> {
+        self.queued += 1;
+        Ok(self.wire.queue(statement, &[], None)?)
+    }
+
+    /// Queues a statement. The server stops after `max_rows` rows, unless that is 0.
+    pub(crate) fn query(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        max_rows: i32,
+    ) -> Result<(), Fault> {
+        self.queued += 1;
+        Ok(self.wire.queue(statement, parameters, Some(max_rows))?)
+    }
+
+    pub(crate) fn queued(&self) -> usize {
+        self.queued
+    }
+
+    /// Returns whether a response is outstanding, because its reader failed or gave up.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.status != b'I'
+    }
+
+    /// Returns whether an idle connection still looks usable.
+    pub(crate) fn is_usable(&mut self) -> bool {
+        self.wire.shrink();
+        !self.is_interrupted() && !self.is_in_transaction() && self.wire.is_quiet()
+    }
+
+    /// Ends the current group. The next group runs even if this one fails.
+    pub(crate) fn end_group(&mut self) {
+        self.wire.sync();
+        (self.queued, self.unanswered) = (0, self.unanswered + 1);
+    }
+
+    /// Sends the host's queued statements, and returns their results or the first error.
+    pub(crate) async fn run(&mut self, timeout: Duration) -> Result<Vec<Rows>, Fault> {
+        let mut reply = Self::host_reply();
+        self.send(&mut reply, timeout).await?;
+        match (reply.error, reply.violation) {
+            (Some(error), _) => Err(error.into()),
+            (None, Some(_)) => Err(Fault::Unexpected),
+            (None, None) => Ok(reply.results),
+        }
+    }
+
+    /// Creates a reply for the host's own statements.
+    pub(crate) fn host_reply() -> Reply {
+        let mut reply = Reply::new(usize::MAX, HOST_RESULT_BYTES);
+        reply.is_handlers = false;
+        reply
+    }
+
+    /// Sends the queued statements and reads the response. A statement is never cancelled, because
+    /// a commit that waits for a standby would then succeed without it.
+    pub(crate) async fn send(&mut self, reply: &mut Reply, limit: Duration) -> Result<(), Fault> {
+        self.end_group();
+        self.timer.as_mut().reset(Instant::now() + limit);
+        let is_complete = self.read(reply).await?;
+        is_complete.then_some(()).ok_or(Fault::Timeout(limit))
+    }
+
+    /// Like [`Self::send`], but cancels a statement that takes too long or returns too much. Fails
+    /// with [`Fault::Timeout`] if it does not end even then.
+    pub(crate) async fn send_cancellable(
+        &mut self,
+        reply: &mut Reply,
+        limit: Duration,
+    ) -> Result<(), Fault> {
+        match self.send(reply, limit).await {
+            Err(Fault::Timeout(_)) => {}
+            done => return done,
+        }
+        let canceller = self.canceller.clone();
+        let cancelled = crate::reactor::run(async move {
+            let sent = tokio::time::timeout(CANCEL_GRACE, canceller.cancel()).await;
+            Ok(matches!(sent, Ok(Ok(()))))
+        });
+        // An unconfirmed request might still arrive, and would then cancel a later statement.
+        if !cancelled.await? {
+            return Err(Fault::Timeout(limit));
+        }
+        self.timer.as_mut().reset(Instant::now() + CANCEL_GRACE);
+        let is_complete = self.read(reply).await?;
+        is_complete.then_some(()).ok_or(Fault::Timeout(limit))
+    }
+
+    /// Reads until every group is answered. Returns `false` if the timer fires first.
+    async fn read(&mut self, reply: &mut Reply) -> Result<bool, Fault> {
+        tokio::select! {
+            biased;
+            flushed = self.wire.flush() => flushed?,
+            () = &mut self.timer => return Ok(false),
+        }
+        while self.unanswered > 0 {
+            let message = tokio::select! {
+                biased;
+                () = &mut self.timer => return Ok(false),
+                message = self.wire.next(reply.row_bytes()) => message,
+            };
+            // The server's last error explains why it closed the connection.
+            let message = message.map_err(|error| match &reply.error {
+                Some(last) => std::io::Error::other(last.to_string()),
+                None => error,
+            })?;
+            if let (b'Z', Some(status)) = (message.kind, message.body.first()) {
+                (self.status, self.unanswered) = (*status, self.unanswered - 1);
+                continue;
+            }
+            let was_acceptable = reply.violation.is_none();
+            reply.accept(message)?;
+            if was_acceptable && reply.violation.is_some() && reply.is_handlers {
+                let deadline = self.timer.deadline().min(Instant::now() + DISCARD_TIME);
+                self.timer.as_mut().reset(deadline);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Rolls back any transaction, and removes everything that its statements left in the session.
+    /// Both are in one group, so that a pooler sends them to the same server connection.
+    pub(crate) async fn reset(&mut self) -> Result<(), Fault> {
+        self.wire.clear();
+        if self.is_in_transaction() {
+            self.command("ROLLBACK")?;
+        }
+        self.command("DISCARD ALL")?;
+        self.run(HOST_TIMEOUT).await.map(drop)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // After an interrupted write, the server would take these bytes for part of a statement.
+        if !self.is_interrupted() {
+            self.wire.terminate();
+        }
+    }
+}
+
+/// Returns a field of the first row of one of the host's own results.
+pub(crate) fn field(result: Option<&Rows>, column: usize) -> Result<&Scalar, Fault> {
+    match result.and_then(|it| it.rows.first()?.get(column)) {
+        Some(Value::Single(scalar)) => Ok(scalar),
+        _ => Err(Fault::Unexpected),
+    }
+}
+
+/// Returns a text field of the first row of one of the host's own results, or `None` for NULL.
+pub(crate) fn text(result: Option<&Rows>, column: usize) -> Result<Option<String>, Fault> {
+    match field(result, column)? {
+        Scalar::Text(text) => Ok(Some(text.clone())),
+        Scalar::Null => Ok(None),
+        _ => Err(Fault::Unexpected),
+    }
+}

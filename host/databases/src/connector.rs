@@ -1,0 +1,106 @@
+//! Opens connections to a database's servers, and ends sessions that the host has given up.
+
+use std::sync::Arc;
+
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::sql::Scalar;
+use oncue_postgres::{ConnectError, Endpoint};
+
+use crate::Passwords;
+use crate::connection::{Connection, Facts, HOST_TIMEOUT, field, text};
+use crate::fault::{Fault, VERSION_MIN};
+use crate::values::parameter;
+
+const FACTS: &str = "SELECT current_setting('server_version'),
+    current_setting('server_version_num')::integer / 10000,
+    current_setting('synchronous_commit'),
+    current_setting('default_transaction_isolation') = 'serializable',
+    current_setting('transaction_read_only')::boolean";
+
+/// Ends a session if it is still in the same transaction, and returns whether it was computing or
+/// waiting for a lock. A commit that waits for a standby is left alone, because ending that wait
+/// would make it visible before it is replicated.
+const TERMINATE: &str = "SELECT state = 'active' AND wait_event_type IS DISTINCT FROM 'Client',
+    pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE pid = $1 AND extract(epoch FROM xact_start) = $2::numeric
+    AND wait_event IS DISTINCT FROM 'SyncRep'";
+
+/// Identifies the server's session that runs one transaction, even behind a pooler.
+#[derive(Clone, Debug)]
+pub(crate) struct Backend {
+    pub(crate) server: usize,
+    pub(crate) process: i64,
+    /// The start of the transaction, in seconds since 1970.
+    pub(crate) started: String,
+}
+
+#[derive(Clone)]
+pub(crate) struct Connector {
+    endpoint: Result<Endpoint, String>,
+    secret: Arc<str>,
+    passwords: Passwords,
+}
+
+impl Connector {
+    pub(crate) fn new(attributes: &DatabaseAttributes, passwords: Passwords) -> Self {
+        Self {
+            endpoint: Endpoint::parse(&attributes.url).map_err(|error| error.to_string()),
+            secret: attributes.password_secret.as_str().into(),
+            passwords,
+        }
+    }
+
+    /// Connects to the only server, or else to the first listed server that accepts writes.
+    pub(crate) async fn connect(self) -> Result<Connection, Fault> {
+        let count = self.endpoint.clone().map_err(Fault::Url)?.servers().len();
+        let mut fault = Fault::ReadOnly;
+        for server in 0..count {
+            match self.open(server).await {
+                Ok((_, true)) if count > 1 => {}
+                Ok((connection, _)) => return Ok(connection),
+                Err(failed) => fault = failed,
+            }
+        }
+        Err(fault)
+    }
+
+    /// Connects to one server, and also returns whether it is read-only.
+    async fn open(&self, server: usize) -> Result<(Connection, bool), Fault> {
+        let endpoint = self.endpoint.clone().map_err(Fault::Url)?;
+        let password = (!self.secret.is_empty()).then(|| (self.passwords)(&self.secret));
+        let password = password.transpose().map_err(Fault::Secret)?;
+        let login = endpoint.log_in(server, password.as_deref());
+        let login = tokio::time::timeout(HOST_TIMEOUT, login).await;
+        let login = login.unwrap_or_else(|_| Err(ConnectError::Network("timed out".to_owned())));
+        let login = login.map_err(|error| Fault::Connect {
+            server: endpoint.servers().nth(server).unwrap_or_default().to_owned(),
+            error,
+        })?;
+        let mut connection = Connection::new(login, server);
+        connection.query(FACTS, &[], 0)?;
+        let results = connection.run(HOST_TIMEOUT).await?;
+        let facts = results.first();
+        let version = text(facts, 0)?.unwrap_or_default();
+        if !matches!(field(facts, 1)?, Scalar::Integer(VERSION_MIN..)) {
+            return Err(Fault::TooOld(version));
+        }
+        let durability = text(facts, 2)?.filter(|value| value != "off");
+        connection.facts = Facts {
+            version,
+            synchronous_commit: durability.unwrap_or_else(|| "on".to_owned()),
+            is_serializable: *field(facts, 3)? == Scalar::Boolean(true),
+            inbox: None,
+        };
+        Ok((connection, *field(facts, 4)? == Scalar::Boolean(true)))
+    }
+
+    /// Ends a session whose connection the host has closed or lost. The server would otherwise keep
+    /// its locks until it notices. Returns whether a statement was still running.
+    pub(crate) async fn terminate(self, backend: Backend) -> Result<bool, Fault> {
+        let (mut connection, _) = self.open(backend.server).await?;
+        let parameters = [parameter(backend.process), parameter(&backend.started)];
+        connection.query(TERMINATE, &parameters, 0)?;
+        let results = connection.run(HOST_TIMEOUT).await?;
+        Ok(matches!(field(results.first(), 0), Ok(Scalar::Boolean(true))))
+    }
+}

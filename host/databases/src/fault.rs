@@ -1,0 +1,99 @@
+//! The failures that are not a message's fault, and how to recognise them among the server's errors.
+
+use std::io;
+use std::time::Duration;
+
+use oncue_core::names::DatabaseName;
+use oncue_core::sql::ServerError;
+use oncue_manager::contract::database::DatabaseError;
+use oncue_postgres::ConnectError;
+
+/// The oldest supported major version of PostgreSQL.
+pub(crate) const VERSION_MIN: i64 = 14;
+
+/// A failure of the database, the network or the configuration. It never contains the password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("it is not defined; define it with \"oncue database define\"")]
+    Undefined,
+    #[error("{0}")]
+    Url(String),
+    #[error("{0}")]
+    Secret(String),
+    #[error("cannot connect to {server}: {error}{}", hint(.error))]
+    Connect { server: String, error: ConnectError },
+    #[error("PostgreSQL {0} is too old; use version {VERSION_MIN} or later")]
+    TooOld(String),
+    #[error("the server is a standby or read-only; name the primary in the URL")]
+    ReadOnly,
+    #[error("the connection was lost: {0}")]
+    Lost(#[from] io::Error),
+    #[error(
+        "no response within {:.1} s; check the network, the server and its synchronous standby",
+        .0.as_secs_f64()
+    )]
+    Timeout(Duration),
+    #[error("all {0} connections stayed in use; raise pool-size")]
+    PoolEmpty(u32),
+    #[error("{0}")]
+    Server(Box<ServerError>),
+    #[error(
+        "the inbox table cannot be used: {cause}; let an administrator run the following, or \
+         grant the database with databases-at-least-once, which needs no table: {fix}"
+    )]
+    Inbox { cause: String, fix: String },
+    #[error("the server's response has an unexpected form")]
+    Unexpected,
+    #[error("the thread for databases cannot run: {0}")]
+    Thread(String),
+}
+
+fn hint(error: &ConnectError) -> &'static str {
+    match error {
+        ConnectError::PasswordMissing => "; name its secret in password-secret",
+        ConnectError::Refused { sqlstate, .. } => match sqlstate.as_str() {
+            "28000" | "28P01" => "; check the user, password-secret and the server's pg_hba.conf",
+            "3D000" => "; check the database's name in the URL",
+            "53300" => "; lower pool-size, or raise the server's max_connections",
+            _ => "",
+        },
+        _ => "",
+    }
+}
+
+impl From<ServerError> for Fault {
+    fn from(error: ServerError) -> Self {
+        match error.sqlstate.as_str() {
+            READ_ONLY => Self::ReadOnly,
+            _ => Self::Server(Box::new(error)),
+        }
+    }
+}
+
+impl Fault {
+    /// Converts the fault to the manager's error for the named database.
+    pub(crate) fn report(self, database: &DatabaseName) -> DatabaseError {
+        let text = format!("database \"{database}\": {self}");
+        match self {
+            Self::Server(error) if is_conflict(&error) => DatabaseError::Conflict(text),
+            _ => DatabaseError::Unavailable(text),
+        }
+    }
+}
+
+/// The SQLSTATE of a write in a read-only transaction.
+pub(crate) const READ_ONLY: &str = "25006";
+
+/// Returns whether the error is a serialization failure or a deadlock.
+fn is_conflict(error: &ServerError) -> bool {
+    matches!(error.sqlstate.as_str(), "40001" | "40P01")
+}
+
+/// Returns whether a statement failed because of the server's state or another transaction, so that
+/// the same statement may well succeed later. Errors that end the session are not listed, because
+/// the closed connection reveals them.
+pub(crate) fn is_transient(error: &ServerError) -> bool {
+    // These are: insufficient resources, a full disk, no memory, and system and I/O errors.
+    let of_server = ["53000", "53100", "53200", "58000", "58030"];
+    is_conflict(error) || of_server.contains(&error.sqlstate.as_str())
+}

@@ -1,0 +1,186 @@
+//! Decides whether a handler's statement may be sent, by reading its first words.
+//!
+//! The first words are enough because of two rules of PostgreSQL itself. The extended protocol
+//! rejects a text with several statements, and a procedure or `DO` block cannot commit inside a
+//! transaction block. This module does not check syntax or privileges.
+
+mod tokens;
+
+use self::tokens::{Token, Tokens};
+
+/// The longest identifier that PostgreSQL does not truncate, in bytes.
+const NAME_BYTES_MAX: usize = 63;
+
+/// What the host does with a statement that it accepts.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Statement {
+    /// The statement is sent as it is.
+    Plain,
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
+/// The reason why a statement is not sent.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "{0} is refused, because the host begins and ends the transaction together with the unit \
+         of work; use a savepoint, or the kit's transaction functions"
+    )]
+    TransactionControl(&'static str),
+    #[error(
+        "SET TRANSACTION is refused, because the transaction has already begun; to change the \
+         isolation level, set default_transaction_isolation for the database user"
+    )]
+    SetTransaction,
+    #[error("COPY is not supported; use INSERT with array parameters and unnest, or SELECT")]
+    Copy,
+    #[error("the text contains several statements; send one statement in each call")]
+    Several,
+    #[error("the statement contains a NUL character")]
+    Nul,
+    #[error(
+        "the statement is malformed; write SAVEPOINT name, RELEASE SAVEPOINT name or ROLLBACK TO \
+         SAVEPOINT name"
+    )]
+    MalformedSavepoint,
+}
+
+/// Classifies a handler's statement, or refuses it.
+pub(crate) fn check(text: &str) -> Result<Statement, Refusal> {
+    if text.contains('\0') {
+        return Err(Refusal::Nul);
+    }
+    // PostgreSQL ignores empty statements, so `;COMMIT` is a single statement.
+    let mut tokens = Tokens::new(text).skip_while(|token| *token == Token::Semicolon);
+    let Some(first) = tokens.next() else {
+        return Ok(Statement::Plain);
+    };
+    let mut rest = tokens.peekable();
+    let mut controls = ["BEGIN", "START", "COMMIT", "END", "ABORT"].into_iter();
+    if let Some(word) = controls.find(|word| first.is(word)) {
+        return Err(Refusal::TransactionControl(word));
+    }
+    let mut accept = |word: &str| rest.next_if(|token| token.is(word)).is_some();
+    if first.is("ROLLBACK") {
+        let _ = accept("WORK") || accept("TRANSACTION");
+        if !accept("TO") {
+            return Err(Refusal::TransactionControl("ROLLBACK"));
+        }
+        return savepoint_name(rest, true).map(Statement::RollbackTo);
+    } else if first.is("RELEASE") {
+        return savepoint_name(rest, true).map(Statement::Release);
+    } else if first.is("SAVEPOINT") {
+        return savepoint_name(rest, false).map(Statement::Savepoint);
+    } else if first.is("COPY") {
+        return Err(Refusal::Copy);
+    } else if first.is("PREPARE") && accept("TRANSACTION") {
+        return Err(Refusal::TransactionControl("PREPARE TRANSACTION"));
+    } else if first.is("SET") {
+        let _ = accept("LOCAL") || accept("SESSION");
+        if accept("TRANSACTION") {
+            return Err(Refusal::SetTransaction);
+        }
+    }
+    // The body of a rule or function may contain semicolons, so the server judges `CREATE`.
+    let mut after = rest.skip_while(|token| *token != Token::Semicolon);
+    if !first.is("CREATE") && text.contains(';') && after.any(|it| it != Token::Semicolon) {
+        return Err(Refusal::Several);
+    }
+    Ok(Statement::Plain)
+}
+
+/// Parses the end of a statement about a savepoint, and normalises the name as PostgreSQL does.
+fn savepoint_name<'a>(
+    mut tokens: impl Iterator<Item = Token<'a>>,
+    allows_keyword: bool,
+) -> Result<String, Refusal> {
+    let statement = tokens.by_ref().take_while(|it| *it != Token::Semicolon);
+    let words: Vec<_> = statement.take(3).collect();
+    let name = match &words[..] {
+        [name] => name,
+        [keyword, name] if allows_keyword && keyword.is("SAVEPOINT") => name,
+        _ => return Err(Refusal::MalformedSavepoint),
+    };
+    if tokens.any(|token| token != Token::Semicolon) {
+        return Err(Refusal::Several);
+    }
+    let name = match name {
+        Token::Word(word) => word.to_ascii_lowercase(),
+        Token::Quoted(quoted) if !quoted.is_empty() => quoted.replace("\"\"", "\""),
+        _ => return Err(Refusal::MalformedSavepoint),
+    };
+    Ok(name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transaction_control_is_refused_in_every_spelling() {
+        for text in [
+            "commit",
+            "COMMIT AND CHAIN",
+            "rollback and chain",
+            "ROLLBACK WORK",
+            "ROLLBACK PREPARED 'x'",
+            "eNd",
+            "abort",
+            "begin isolation level serializable",
+            "start transaction",
+            "prepare/**/transaction'x'",
+            " ;; \x0b\x0c commit",
+            "-- note\rcommit",
+            "/* a /* nested */ select */ commit",
+            "/*/ select */commit--",
+        ] {
+            let refused = matches!(check(text), Err(Refusal::TransactionControl(_)));
+            assert!(refused, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn other_statements_that_cannot_work_are_refused() {
+        for (text, refusal) in [
+            ("select 1; commit", Refusal::Several),
+            ("select 'a\\'; commit", Refusal::Several),
+            ("select a$b$; commit --$b$", Refusal::Several),
+            ("savepoint a; commit", Refusal::Several),
+            ("copy t from stdin", Refusal::Copy),
+            ("set local transaction read only", Refusal::SetTransaction),
+            ("select 1\0", Refusal::Nul),
+            ("rollback to a and chain", Refusal::MalformedSavepoint),
+            ("release u&\"a\"", Refusal::MalformedSavepoint),
+        ] {
+            assert_eq!(check(text), Err(refusal), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn keywords_and_semicolons_in_literals_and_comments_are_data() {
+        for text in [
+            "",
+            "select 1;; -- commit",
+            "select 'a'';commit', \"b;commit\", E'\\';commit', $1",
+            "do $body$ begin perform $$;$$; end $body$;",
+            "commitment",
+            "prepare p as select 1",
+            "create function f() returns int begin atomic select 1; end",
+            "select 'unterminated; é",
+        ] {
+            assert_eq!(check(text), Ok(Statement::Plain), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn savepoint_names_are_normalised() {
+        let name = str::to_owned;
+        assert_eq!(check("SAVEPOINT Ab;"), Ok(Statement::Savepoint(name("ab"))));
+        let quoted = check("release savepoint \"A\"\"b\"");
+        assert_eq!(quoted, Ok(Statement::Release(name("A\"b"))));
+        let keyword = check("rollback work to savepoint");
+        assert_eq!(keyword, Ok(Statement::RollbackTo(name("savepoint"))));
+    }
+}

@@ -1,0 +1,113 @@
+//! Splits SQL into words, skipping comments and the contents of literals by PostgreSQL's rules.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Token<'a> {
+    /// A keyword or an unquoted identifier.
+    Word(&'a str),
+    /// The text between the quotes of a quoted identifier.
+    Quoted(&'a str),
+    Semicolon,
+    /// A literal, an operator or other punctuation.
+    Other,
+}
+
+impl Token<'_> {
+    /// Returns whether the token is the given keyword.
+    pub(super) fn is(&self, keyword: &str) -> bool {
+        matches!(self, Self::Word(word) if word.eq_ignore_ascii_case(keyword))
+    }
+}
+
+pub(super) struct Tokens<'a> {
+    rest: &'a str,
+}
+
+impl<'a> Tokens<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        Self { rest: text }
+    }
+}
+
+impl<'a> Iterator for Tokens<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        loop {
+            let text = self.rest;
+            let (length, token) = match text.as_bytes() {
+                [] => return None,
+                [b' ' | b'\t'..=b'\r', ..] => (Some(1), None),
+                [b'-', b'-', ..] => (text.find(['\n', '\r']), None),
+                [b'/', b'*', ..] => (comment_length(text.as_bytes()), None),
+                [b';', ..] => (Some(1), Some(Token::Semicolon)),
+                [b'\'', ..] => (quoted_length(text, 0, false), Some(Token::Other)),
+                [b'e' | b'E', b'\'', ..] => (quoted_length(text, 1, true), Some(Token::Other)),
+                [b'"', ..] => {
+                    let length = quoted_length(text, 0, false);
+                    let name = length.map(|length| Token::Quoted(&text[1..length - 1]));
+                    (length, name.or(Some(Token::Other)))
+                }
+                [b'$', ..] => (dollar_length(text), Some(Token::Other)),
+                [first, ..] if starts_word(*first) => {
+                    let is_inside = |it: &u8| continues_tag(*it) || *it == b'$';
+                    let length = text.bytes().take_while(is_inside).count();
+                    (Some(length), Some(Token::Word(&text[..length])))
+                }
+                _ => (Some(1), Some(Token::Other)),
+            };
+            // A comment or literal without an end takes the rest of the text.
+            self.rest = &text[length.unwrap_or(text.len())..];
+            if token.is_some() {
+                return token;
+            }
+        }
+    }
+}
+
+fn starts_word(byte: u8) -> bool {
+    byte.is_ascii_alphabetic() || byte == b'_' || !byte.is_ascii()
+}
+
+fn continues_tag(byte: u8) -> bool {
+    starts_word(byte) || byte.is_ascii_digit()
+}
+
+/// Returns the length of the block comment at the start of `text`. Block comments nest.
+fn comment_length(text: &[u8]) -> Option<usize> {
+    let (mut at, mut depth) = (2, 1_usize);
+    while depth > 0 {
+        (at, depth) = match text.get(at..at + 2)? {
+            b"/*" => (at + 2, depth + 1),
+            b"*/" => (at + 2, depth - 1),
+            _ => (at + 1, depth),
+        };
+    }
+    Some(at)
+}
+
+/// Returns the position after the quote that closes the one at `start`.
+fn quoted_length(text: &str, start: usize, has_escapes: bool) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let (quote, mut at) = (bytes[start], start + 1);
+    loop {
+        match *bytes.get(at)? {
+            b'\\' if has_escapes => at += 2,
+            byte if byte == quote && bytes.get(at + 1) == Some(&quote) => at += 2,
+            byte if byte == quote => return Some(at + 1),
+            _ => at += 1,
+        }
+    }
+}
+
+/// Returns the length of the dollar-quoted string at the start of `text`, or 1 if the dollar sign
+/// begins something else, such as a parameter.
+fn dollar_length(text: &str) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let tag = bytes[1..].iter().take_while(|it| continues_tag(**it));
+    let end = 1 + tag.count();
+    if bytes.get(end) != Some(&b'$') || bytes[1].is_ascii_digit() {
+        return Some(1);
+    }
+    let (delimiter, body) = text.split_at(end + 1);
+    body.find(delimiter).map(|at| at + 2 * delimiter.len())
+}

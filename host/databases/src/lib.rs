@@ -1,0 +1,124 @@
+//! The PostgreSQL implementation of [`Databases`], through which handlers run SQL.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `pool`, `connector` | the connections of one database; logging in and checking a server |
+//! | `transaction` | the transaction of one unit of work |
+//! | `guard`, `savepoints` | which statements are sent; the savepoints that a handler may name |
+//! | `inbox`, `maintenance` | the inbox table's SQL; lookups, checks and pruning |
+//! | `connection`, `reply`, `wire` | pipelined statements with time limits; results; framing |
+//! | `values` | conversion of parameters and fields |
+//! | `fault` | which failures are not the message's fault |
+//!
+//! This crate knows nothing about the commit protocol. It relies on no session state, so it works
+//! through a pooler in transaction mode. It does not use the queries of `tokio-postgres`, which
+//! buffers a row of any size, asks for binary results and needs a round trip to infer types.
+
+#![forbid(unsafe_code)]
+
+mod connection;
+mod connector;
+mod fault;
+mod guard;
+mod inbox;
+mod maintenance;
+mod pool;
+mod reactor;
+mod reply;
+mod savepoints;
+mod transaction;
+mod values;
+mod wire;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::names::DatabaseName;
+use oncue_manager::contract::database::{
+    Begin, Begun, DatabaseFuture, Databases, InboxKey, Lookup, PoolStatus,
+};
+use parking_lot::RwLock;
+
+use self::fault::Fault;
+use self::pool::Pool;
+
+/// Returns the current value of the secret with the given name, or the reason why it has none. It
+/// is called for each new connection, so that a password can be rotated.
+pub type Passwords = Arc<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
+
+/// The connection pools of all defined databases. Its futures work on any executor.
+pub struct PostgresDatabases {
+    passwords: Passwords,
+    pools: RwLock<HashMap<DatabaseName, Arc<Pool>>>,
+}
+
+impl PostgresDatabases {
+    /// Creates the pools. No thread is started and no connection is opened before the first use.
+    #[must_use]
+    pub fn new(passwords: Passwords) -> Self {
+        Self {
+            passwords,
+            pools: RwLock::default(),
+        }
+    }
+
+    fn find(&self, name: &DatabaseName) -> Result<Arc<Pool>, Fault> {
+        self.pools.read().get(name).cloned().ok_or(Fault::Undefined)
+    }
+
+    /// Runs maintenance work in the background, so that it ends cleanly if the caller gives up.
+    fn maintain<T, F>(
+        &self,
+        name: &DatabaseName,
+        work: impl FnOnce(Arc<Pool>) -> F,
+    ) -> DatabaseFuture<'static, T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Fault>> + Send + 'static,
+    {
+        let (name, work) = (name.clone(), self.find(name).map(work));
+        Box::pin(async move {
+            let done = async { reactor::run(work?).await };
+            done.await.map_err(|fault| fault.report(&name))
+        })
+    }
+}
+
+impl Databases for PostgresDatabases {
+    fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>) {
+        let mut pools = self.pools.write();
+        let Some(attributes) = attributes else {
+            pools.remove(name);
+            return;
+        };
+        if pools.get(name).is_none_or(|it| it.attributes != attributes) {
+            let pool = Pool::new(name.clone(), attributes, self.passwords.clone());
+            pools.insert(name.clone(), Arc::new(pool));
+        }
+    }
+
+    fn begin(&self, begin: Begin) -> DatabaseFuture<'static, Begun> {
+        let pool = self.find(&begin.database);
+        Box::pin(async move {
+            let begun = async { transaction::begin(&pool?, &begin).await };
+            begun.await.map_err(|fault| fault.report(&begin.database))
+        })
+    }
+
+    fn look_up(&self, name: &DatabaseName, keys: Vec<InboxKey>) -> DatabaseFuture<'static, Lookup> {
+        self.maintain(name, |pool| maintenance::look_up(pool, keys))
+    }
+
+    fn check(&self, name: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String> {
+        self.maintain(name, |pool| maintenance::check(pool, inbox))
+    }
+
+    fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool> {
+        self.maintain(name, maintenance::prune)
+    }
+
+    fn pool(&self, name: &DatabaseName) -> PoolStatus {
+        self.find(name).map(|it| it.status()).unwrap_or_default()
+    }
+}

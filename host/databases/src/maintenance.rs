@@ -1,0 +1,86 @@
+//! The manager's own work in a database: looking up messages in doubt, checking and pruning. It
+//! uses one connection beyond the pool's size.
+
+use std::sync::Arc;
+
+use oncue_core::sql::{Scalar, Value};
+use oncue_manager::contract::database::{InboxKey, Lookup};
+
+use crate::connection::{Connection, HOST_TIMEOUT, text};
+use crate::fault::Fault;
+use crate::inbox;
+use crate::pool::{Pool, Purpose};
+
+/// Queues the start of a transaction in which each statement sees the latest commits. Its limits
+/// are shorter than the host's own, so that a wait for a lock ends on the server too.
+fn begin(connection: &mut Connection) -> Result<(), Fault> {
+    connection.command("BEGIN ISOLATION LEVEL READ COMMITTED")?;
+    connection.command("SET LOCAL statement_timeout = '8s'")?;
+    connection.command("SET LOCAL idle_in_transaction_session_timeout = '8s'")
+}
+
+/// Passes on a result. After a failure, the next call connects afresh, perhaps to a new primary.
+fn noted<T>(pool: &Pool, result: Result<T, Fault>) -> Result<T, Fault> {
+    if let Err(Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly) = &result {
+        pool.close_idle();
+    }
+    result
+}
+
+pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Lookup, Fault> {
+    let mut lease = pool.lease(Purpose::Maintenance).await?;
+    let found = read(lease.connection()?, &keys).await;
+    if found.is_err() {
+        lease.close();
+    }
+    noted(&pool, found)
+}
+
+async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
+    let table = inbox::prepare(connection).await?;
+    begin(connection)?;
+    inbox::claim(connection, &table, keys, 0)?;
+    inbox::read(connection, &table, keys)?;
+    connection.query(&format!("SELECT {}", inbox::identity(&table)), &[], 0)?;
+    connection.command("ROLLBACK")?;
+    let results = connection.run(HOST_TIMEOUT * 3).await?;
+    let [.., values, identity, _] = &results[..] else {
+        return Err(Fault::Unexpected);
+    };
+    let values = values.rows.iter().map(|row| match &row[..] {
+        [Value::Single(Scalar::Bytes(value))] => Ok(Some(value.clone())),
+        [Value::Single(Scalar::Null)] => Ok(None),
+        _ => Err(Fault::Unexpected),
+    });
+    Ok(Lookup {
+        inbox: text(Some(identity), 0)?.ok_or(Fault::Unexpected)?,
+        values: values.collect::<Result<_, _>>()?,
+    })
+}
+
+pub(crate) async fn check(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, Fault> {
+    let mut lease = pool.lease(Purpose::Maintenance).await?;
+    let connection = lease.connection()?;
+    let checked = match needs_inbox {
+        true => inbox::prepare(connection).await.map(drop),
+        false => inbox::find(connection).await.map(drop),
+    };
+    let version = checked.map(|()| connection.facts.version.clone());
+    if version.is_err() {
+        lease.close();
+    }
+    noted(&pool, version)
+}
+
+pub(crate) async fn prune(pool: Arc<Pool>) -> Result<bool, Fault> {
+    let mut lease = pool.lease(Purpose::Maintenance).await?;
+    let connection = lease.connection()?;
+    let (_, Some((table, true))) = inbox::find(connection).await? else {
+        return Ok(false);
+    };
+    begin(connection)?;
+    inbox::prune(connection, &table)?;
+    connection.command("COMMIT")?;
+    let results = connection.run(HOST_TIMEOUT).await?;
+    Ok(results.iter().any(|it| it.affected == inbox::PRUNE_ROWS))
+}

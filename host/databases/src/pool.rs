@@ -1,0 +1,226 @@
+//! The connections of one database.
+//!
+//! The pool only bounds their number and keeps clean ones for reuse. The manager shares them among
+//! processes, by starting no more tasks than the pool has connections.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::names::DatabaseName;
+use oncue_manager::contract::database::PoolStatus;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::connector::{Backend, Connector};
+use crate::fault::Fault;
+use crate::{Passwords, reactor};
+
+/// How long a connection may be idle and still be reused. Firewalls silently drop idle connections.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// How long a connection is reused, so that a changed address or certificate takes effect.
+const AGE_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// What a connection is used for. Each purpose has its own permits, so neither waits for the other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Handler,
+    Maintenance,
+}
+
+pub(crate) struct Pool {
+    pub(crate) name: DatabaseName,
+    pub(crate) attributes: Arc<DatabaseAttributes>,
+    connector: Connector,
+    handlers: Arc<Semaphore>,
+    maintenance: Arc<Semaphore>,
+    /// The idle connections with the time of their last use, the most recent last.
+    idle: Mutex<Vec<(Connection, Instant)>>,
+    in_use: AtomicU32,
+    waiting: AtomicU32,
+}
+
+impl Pool {
+    pub(crate) fn new(
+        name: DatabaseName,
+        attributes: Arc<DatabaseAttributes>,
+        passwords: Passwords,
+    ) -> Self {
+        Self {
+            name,
+            connector: Connector::new(&attributes, passwords),
+            handlers: Arc::new(Semaphore::new(attributes.pool_size as usize)),
+            maintenance: Arc::new(Semaphore::new(1)),
+            attributes,
+            idle: Mutex::default(),
+            in_use: AtomicU32::new(0),
+            waiting: AtomicU32::new(0),
+        }
+    }
+
+    pub(crate) fn status(&self) -> PoolStatus {
+        let in_use = self.in_use.load(Relaxed);
+        PoolStatus {
+            open: in_use + self.idle.lock().len() as u32,
+            in_use,
+            waiting: self.waiting.load(Relaxed),
+        }
+    }
+
+    /// Takes an idle connection or opens one, after waiting for a permit.
+    pub(crate) async fn lease(self: &Arc<Self>, purpose: Purpose) -> Result<Lease, Fault> {
+        let permits = match purpose {
+            Purpose::Handler => &self.handlers,
+            Purpose::Maintenance => &self.maintenance,
+        };
+        let permit = match permits.clone().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => reactor::run(self.clone().wait(permits.clone())).await?,
+        };
+        if let Some(connection) = self.take_idle() {
+            return Ok(Lease::new(self.clone(), permit, connection, true));
+        }
+        let pool = self.clone();
+        reactor::run(async move {
+            let connection = pool.connector.clone().connect().await?;
+            Ok(Lease::new(pool, permit, connection, false))
+        })
+        .await
+    }
+
+    async fn wait(self: Arc<Self>, permits: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Fault> {
+        self.waiting.fetch_add(1, Relaxed);
+        let permit = tokio::time::timeout(HOST_TIMEOUT * 3, permits.acquire_owned()).await;
+        self.waiting.fetch_sub(1, Relaxed);
+        let permit = permit.ok().and_then(Result::ok);
+        permit.ok_or(Fault::PoolEmpty(self.attributes.pool_size))
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        let now = Instant::now();
+        idle.retain(|(it, used)| now - *used < IDLE_MAX && now - it.opened < AGE_MAX);
+        while let Some((mut connection, _)) = idle.pop() {
+            if connection.is_usable() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    /// Closes the idle connections, because they probably share the problem of one that failed.
+    pub(crate) fn close_idle(&self) {
+        self.idle.lock().clear();
+    }
+}
+
+/// The right to use one connection, which counts as in use until this is dropped.
+struct Slot {
+    pool: Arc<Pool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Slot {
+    fn keep(self, mut connection: Connection) {
+        if connection.is_usable() {
+            self.pool.idle.lock().push((connection, Instant::now()));
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.pool.in_use.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A connection in use. Dropping the lease cleans the connection up in the background, and only
+/// then lets the next caller have it.
+pub(crate) struct Lease {
+    pub(crate) pool: Arc<Pool>,
+    held: Option<(Slot, Connection)>,
+    /// Whether the connection was idle in the pool, and so may have broken unnoticed.
+    pub(crate) is_reused: bool,
+    /// The session of the open transaction. While this is set, the connection needs a reset.
+    pub(crate) backend: Option<Backend>,
+}
+
+impl Lease {
+    fn new(
+        pool: Arc<Pool>,
+        permit: OwnedSemaphorePermit,
+        connection: Connection,
+        is_reused: bool,
+    ) -> Self {
+        pool.in_use.fetch_add(1, Relaxed);
+        let slot = Slot {
+            pool: pool.clone(),
+            _permit: permit,
+        };
+        Self {
+            pool,
+            held: Some((slot, connection)),
+            is_reused,
+            backend: None,
+        }
+    }
+
+    /// Returns the connection, unless it was closed or an exchange on it was interrupted.
+    pub(crate) fn connection(&mut self) -> Result<&mut Connection, Fault> {
+        match &mut self.held {
+            Some((_, connection)) if !connection.is_interrupted() => Ok(connection),
+            _ => Err(std::io::Error::other("an earlier statement was abandoned").into()),
+        }
+    }
+
+    /// Closes the connection without a reset.
+    pub(crate) fn close(&mut self) {
+        self.held = None;
+    }
+
+    /// Closes the connection and ends its session. Returns whether a statement was still running.
+    pub(crate) async fn terminate(&mut self) -> bool {
+        let (Some((slot, connection)), Some(backend)) = (self.held.take(), self.backend.take())
+        else {
+            return false;
+        };
+        let ended = reactor::run(terminate(slot, connection, backend));
+        ended.await.unwrap_or(false)
+    }
+}
+
+async fn terminate(slot: Slot, connection: Connection, backend: Backend) -> Result<bool, Fault> {
+    drop(connection);
+    let ended = slot.pool.connector.clone().terminate(backend).await;
+    if let Err(fault) = &ended {
+        let database = &slot.pool.name;
+        tracing::debug!(%database, "an abandoned session could not be ended: {fault}");
+    }
+    ended
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some((slot, mut connection)) = self.held.take() else {
+            return;
+        };
+        match self.backend.take() {
+            Some(backend) if connection.is_interrupted() => reactor::spawn(async move {
+                drop(terminate(slot, connection, backend).await);
+            }),
+            None if connection.is_interrupted() => {}
+            None if !connection.is_in_transaction() && connection.queued() == 0 => {
+                slot.keep(connection);
+            }
+            _ => reactor::spawn(async move {
+                if connection.reset().await.is_ok() {
+                    slot.keep(connection);
+                }
+            }),
+        }
+    }
+}

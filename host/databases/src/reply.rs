@@ -1,0 +1,162 @@
+//! Collects the server's response to a group of statements.
+
+use std::io;
+
+use bytes::{Buf as _, Bytes};
+use oncue_core::sql::{Column, Rows, ServerError};
+
+use crate::values::{Decoder, Undecodable};
+use crate::wire::{Message, malformed};
+
+/// A rule that a statement's result broke. The rest of the result is discarded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Violation {
+    Rows,
+    Bytes,
+    /// The statement changed how values are written, or a value could not be read.
+    Format,
+}
+
+pub(crate) struct Reply {
+    /// The result of each statement that completed, in order.
+    pub(crate) results: Vec<Rows>,
+    /// Whether a `COMMIT` committed. In a failed transaction it completes as a `ROLLBACK`.
+    pub(crate) has_committed: bool,
+    /// The error of the statement that failed.
+    pub(crate) error: Option<ServerError>,
+    pub(crate) violation: Option<Violation>,
+    /// Whether the statement is a handler's, which must not change how values are written.
+    pub(crate) is_handlers: bool,
+    current: Rows,
+    decoder: Decoder,
+    max_rows: usize,
+    /// The number of leading statements whose rows are discarded.
+    ignored: usize,
+}
+
+impl Reply {
+    pub(crate) fn new(max_rows: usize, max_bytes: usize) -> Self {
+        Self {
+            results: Vec::new(),
+            has_committed: false,
+            error: None,
+            violation: None,
+            is_handlers: true,
+            current: Rows::default(),
+            decoder: Decoder::new(max_bytes),
+            max_rows,
+            ignored: 0,
+        }
+    }
+
+    /// Discards the rows of the first `count` statements, so that the limits do not apply to them.
+    pub(crate) fn ignore(&mut self, count: usize) {
+        self.ignored = count;
+    }
+
+    /// Returns the size of the largest row that is worth reading.
+    pub(crate) fn row_bytes(&self) -> usize {
+        self.violation.map_or(self.decoder.left(), |_| 0)
+    }
+
+    pub(crate) fn accept(&mut self, message: Message) -> io::Result<()> {
+        let Message { kind, body, length } = message;
+        match kind {
+            b'T' => {
+                self.current.columns = columns(body).ok_or_else(malformed)?;
+                self.decoder.describe(&self.current.columns);
+            }
+            b'D' if self.violation.is_some() || self.results.len() < self.ignored => {}
+            b'D' if body.len() < length => self.violation = Some(Violation::Bytes),
+            b'D' if self.current.rows.len() >= self.max_rows => {
+                self.violation = Some(Violation::Rows);
+            }
+            b'D' => match self.decoder.row(&fields(&body).ok_or_else(malformed)?) {
+                Ok(row) => self.current.rows.push(row),
+                Err(Undecodable::TooLarge) => self.violation = Some(Violation::Bytes),
+                Err(Undecodable::Malformed) => self.violation = Some(Violation::Format),
+            },
+            // A statement has completed, or its text was empty.
+            b'C' | b'I' => self.complete(body),
+            b'E' => {
+                self.error.get_or_insert_with(|| server_error(body));
+            }
+            b'S' if self.is_handlers && changes_format(&body) => {
+                self.violation = Some(Violation::Format);
+            }
+            // Acknowledgements, notices, notifications and changes of other settings.
+            b'1' | b'2' | b'n' | b's' | b'N' | b'A' | b'S' => {}
+            _ => return Err(malformed()),
+        }
+        Ok(())
+    }
+
+    fn complete(&mut self, mut body: Bytes) {
+        let tag = string(&mut body);
+        self.has_committed |= tag == "COMMIT";
+        let mut result = std::mem::take(&mut self.current);
+        let count = tag.rsplit(' ').next().and_then(|it| it.parse().ok());
+        result.affected = count.unwrap_or(result.rows.len() as u64);
+        self.results.push(result);
+    }
+}
+
+/// Reads a string up to its NUL, or up to the end of a message that was truncated.
+fn string(body: &mut Bytes) -> String {
+    let end = body.iter().position(|byte| *byte == 0);
+    let text = String::from_utf8_lossy(&body[..end.unwrap_or(body.len())]).into_owned();
+    body.advance(end.map_or(body.len(), |end| end + 1));
+    text
+}
+
+fn changes_format(status: &[u8]) -> bool {
+    let encoding = status.strip_prefix(b"client_encoding\0");
+    let style = status.strip_prefix(b"DateStyle\0");
+    encoding.is_some_and(|it| it != b"UTF8\0") || style.is_some_and(|it| !it.starts_with(b"ISO"))
+}
+
+fn columns(mut body: Bytes) -> Option<Vec<Column>> {
+    let count = body.try_get_u16().ok()?;
+    let column = |_| {
+        let name = string(&mut body);
+        // The type's id follows the ids of the table and its column.
+        let type_oid = u32::from_be_bytes(*body.get(6..18)?.first_chunk()?);
+        body.advance(18);
+        Some(Column { name, type_oid })
+    };
+    (0..count).map(column).collect()
+}
+
+fn fields(mut body: &[u8]) -> Option<Vec<Option<&[u8]>>> {
+    let count = body.try_get_u16().ok()?;
+    let mut fields = Vec::with_capacity(count.into());
+    for _ in 0..count {
+        // A negative length means NULL.
+        let Ok(length) = usize::try_from(body.try_get_i32().ok()?) else {
+            fields.push(None);
+            continue;
+        };
+        let (field, rest) = body.split_at_checked(length)?;
+        fields.push(Some(field));
+        body = rest;
+    }
+    Some(fields)
+}
+
+fn server_error(mut body: Bytes) -> ServerError {
+    let mut error = ServerError::default();
+    while let Ok(field @ 1..) = body.try_get_u8() {
+        let text = string(&mut body);
+        match field {
+            b'C' => error.sqlstate = text,
+            b'M' => error.message = text,
+            b'D' => error.detail = Some(text),
+            b'H' => error.hint = Some(text),
+            b't' => error.table = Some(text),
+            b'c' => error.column = Some(text),
+            b'n' => error.constraint = Some(text),
+            _ => {}
+        }
+    }
+    error
+}

@@ -1,0 +1,71 @@
+//! Completes the inbox rows, commits and resets the session, in one round trip.
+//!
+//! The server skips the rest of a group after an error, so the `COMMIT` runs only if everything
+//! before it has succeeded.
+
+use oncue_core::quantity::format_bytes;
+use oncue_core::sql::SqlError;
+use oncue_manager::contract::database::Completion;
+
+use super::{Failure, OpenTransaction, host_timeout};
+use crate::connection::Connection;
+use crate::fault::Fault;
+use crate::inbox;
+
+/// The maximum total size of the inbox values of one commit. They travel as hexadecimal text, and
+/// PostgreSQL accepts at most 1 GiB in a message.
+const VALUES_BYTES_MAX: u64 = 256 << 20;
+
+impl OpenTransaction {
+    pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
+        self.refuse_if_aborted()?;
+        check_size(&completion)?;
+        let timeout = host_timeout(&self.lease.pool.attributes);
+        let connection = self.lease.connection()?;
+        // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
+        connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
+        connection.command("RESET ROLE")?;
+        let inbox_step = connection.queued();
+        if !completion.rows.is_empty() {
+            let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
+            inbox::complete(connection, table, &completion.rows, completion.keep_for)?;
+        }
+        let durability = &connection.facts.synchronous_commit;
+        connection.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
+        connection.command("COMMIT")?;
+        if connection.facts.is_serializable {
+            // The commit itself may fail, which must not skip the reset.
+            connection.end_group();
+        }
+        connection.command("DISCARD ALL")?;
+        let mut reply = Connection::host_reply();
+        let sent = connection.send(&mut reply, timeout).await;
+        if reply.has_committed {
+            if sent.is_ok() && reply.error.is_none() {
+                self.lease.backend = None;
+            }
+            return Ok(());
+        }
+        sent?;
+        let error = reply.error.ok_or(Fault::Unexpected)?;
+        if reply.results.len() == inbox_step && error.sqlstate == inbox::INCOMPLETE {
+            let text = "the transaction was rolled back, because a message's row in oncue_inbox \
+                was changed or deleted; handlers must not write to that table";
+            return Err(SqlError::Other(text.to_owned()).into());
+        }
+        Err(self.abort(error))
+    }
+}
+
+fn check_size(completion: &Completion) -> Result<(), SqlError> {
+    let values = completion.rows.iter();
+    let bytes: u64 = values.map(|(_, value)| value.len() as u64).sum();
+    if bytes <= VALUES_BYTES_MAX {
+        return Ok(());
+    }
+    Err(SqlError::TooLarge(format!(
+        "the unit of work puts {}, but a unit with a database may put {}; put less, or lower batch",
+        format_bytes(bytes),
+        format_bytes(VALUES_BYTES_MAX)
+    )))
+}

@@ -1,0 +1,217 @@
+//! The transaction of one unit of work.
+//!
+//! Statements about savepoints cannot fail, so they wait in the connection's queue and travel with
+//! the next statement. While the transaction is aborted, only a rollback is sent.
+
+mod begin;
+mod commit;
+mod statement;
+
+use std::time::Duration;
+
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::sql::{Rows, ServerError, SqlAction, SqlError};
+use oncue_manager::contract::database::{
+    CallSavepoint, Completion, DatabaseError, DatabaseFuture, InboxKey, Transaction,
+};
+
+pub(crate) use self::begin::begin;
+use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::fault::{self, Fault, READ_ONLY};
+use crate::inbox;
+use crate::pool::Lease;
+use crate::savepoints::{Owner, Savepoints};
+
+/// Returns the time limit for statements of the host that may wait for locks or run triggers. The
+/// server's own limit normally ends them first.
+fn host_timeout(attributes: &DatabaseAttributes) -> Duration {
+    Duration::from_millis(attributes.statement_timeout) + HOST_TIMEOUT
+}
+
+/// The failure of an operation, by whose fault it is.
+enum Failure {
+    Handler(SqlError),
+    Other(Fault),
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self::Other(fault)
+    }
+}
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Self::Handler(error)
+    }
+}
+
+/// Creates an error in PostgreSQL's form for a case that the host detects itself.
+fn server_error(sqlstate: &str, message: String) -> SqlError {
+    SqlError::Server(Box::new(ServerError {
+        sqlstate: sqlstate.to_owned(),
+        message,
+        ..ServerError::default()
+    }))
+}
+
+struct OpenTransaction {
+    lease: Lease,
+    /// The qualified name of the inbox table, or `None` in a plain transaction.
+    inbox: Option<String>,
+    /// Whether the server made the transaction read-only, as a standby does.
+    is_read_only: bool,
+    savepoints: Savepoints,
+    /// Whether a call has begun whose savepoint is not set yet. A call without SQL needs none.
+    owes_savepoint: bool,
+    /// The keys that were claimed inside a savepoint. A rollback undoes their claims.
+    nested_claims: Vec<InboxKey>,
+    /// The error that aborted the transaction.
+    aborted_by: Option<String>,
+}
+
+impl OpenTransaction {
+    fn new(lease: Lease) -> Self {
+        Self {
+            lease,
+            inbox: None,
+            is_read_only: false,
+            savepoints: Savepoints::default(),
+            owes_savepoint: false,
+            nested_claims: Vec::new(),
+            aborted_by: None,
+        }
+    }
+
+    fn report(&self, failure: Failure) -> DatabaseError {
+        match failure {
+            Failure::Handler(error) => DatabaseError::Statement(error),
+            Failure::Other(fault) => fault.report(&self.lease.pool.name),
+        }
+    }
+
+    /// Records that the server has aborted the transaction, and decides whose fault that is.
+    fn abort(&mut self, error: ServerError) -> Failure {
+        self.aborted_by = Some(error.to_string());
+        let is_standby = self.is_read_only && error.sqlstate == READ_ONLY;
+        match is_standby || fault::is_transient(&error) {
+            true => Failure::Other(error.into()),
+            false => Failure::Handler(SqlError::Server(Box::new(error))),
+        }
+    }
+
+    fn refuse_if_aborted(&self) -> Result<(), SqlError> {
+        let Some(cause) = &self.aborted_by else {
+            return Ok(());
+        };
+        let message = format!(
+            "the transaction is aborted until a rollback to a savepoint, because an earlier \
+             statement failed: {cause}"
+        );
+        Err(server_error("25P02", message))
+    }
+
+    /// Returns the connection for work of the current call, after setting the call's savepoint.
+    fn for_call(&mut self) -> Result<&mut Connection, Failure> {
+        self.refuse_if_aborted()?;
+        let connection = self.lease.connection()?;
+        if std::mem::take(&mut self.owes_savepoint) {
+            connection.command(&self.savepoints.set(Owner::Call))?;
+        }
+        Ok(connection)
+    }
+
+    /// Queues a rollback to the savepoint at `position`, and renews the claims that it undoes.
+    fn roll_back(&mut self, position: usize, releases: bool) -> Result<(), Fault> {
+        let retention = self.lease.pool.attributes.inbox_retention;
+        let connection = self.lease.connection()?;
+        connection.command(&self.savepoints.roll_back_to(position))?;
+        if releases {
+            connection.command(&self.savepoints.release(position))?;
+        }
+        self.aborted_by = None;
+        if let (Some(table), [_, ..]) = (&self.inbox, &self.nested_claims[..]) {
+            inbox::claim(connection, table, &self.nested_claims, retention)?;
+        }
+        if self.savepoints.depth() == 0 {
+            self.nested_claims.clear();
+        }
+        Ok(())
+    }
+
+    fn end_call(&mut self, has_succeeded: bool) -> Result<(), Fault> {
+        self.owes_savepoint = false;
+        let Some(position) = self.savepoints.find(&Owner::Call) else {
+            return Ok(());
+        };
+        if !has_succeeded {
+            // Even if the connection is gone, later calls are not to blame for this one's error.
+            self.aborted_by = None;
+            return self.roll_back(position, true);
+        }
+        let release = self.savepoints.release(position);
+        self.nested_claims.clear();
+        match self.aborted_by {
+            Some(_) => Ok(()),
+            None => self.lease.connection()?.command(&release),
+        }
+    }
+
+    async fn claim_keys(&mut self, keys: Vec<InboxKey>) -> Result<Vec<InboxKey>, Failure> {
+        if keys.is_empty() {
+            return Ok(keys);
+        }
+        self.refuse_if_aborted()?;
+        let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
+        let attributes = self.lease.pool.attributes.clone();
+        let connection = self.lease.connection()?;
+        inbox::claim(connection, table, &keys, attributes.inbox_retention)?;
+        let results = match connection.run(host_timeout(&attributes)).await {
+            Ok(results) => results,
+            // The handler has switched to a role that may not use the inbox.
+            Err(Fault::Server(error)) if error.sqlstate == "42501" => return Err(self.abort(*error)),
+            Err(fault) => {
+                self.lease.close();
+                return Err(fault.into());
+            }
+        };
+        let completed = inbox::completed(&keys, results.last())?;
+        if self.savepoints.depth() > 0 {
+            self.nested_claims.extend(keys);
+        }
+        Ok(completed)
+    }
+}
+
+impl Transaction for OpenTransaction {
+    fn claim(&mut self, keys: Vec<InboxKey>) -> DatabaseFuture<'_, Vec<InboxKey>> {
+        Box::pin(async move {
+            let claimed = self.claim_keys(keys).await;
+            claimed.map_err(|failure| self.report(failure))
+        })
+    }
+
+    fn run(&mut self, action: SqlAction) -> DatabaseFuture<'_, Rows> {
+        Box::pin(async move {
+            let result = self.perform(action).await;
+            result.map_err(|failure| self.report(failure))
+        })
+    }
+
+    fn savepoint(&mut self, change: CallSavepoint) {
+        // This fails only if the connection is unusable, which the next request reports.
+        drop(self.end_call(change != CallSavepoint::RollBack));
+        self.owes_savepoint = change == CallSavepoint::Set;
+    }
+
+    fn is_aborted(&self) -> bool {
+        self.aborted_by.is_some()
+    }
+
+    fn commit(mut self: Box<Self>, completion: Completion) -> DatabaseFuture<'static, ()> {
+        Box::pin(async move {
+            let committed = self.commit_with(completion).await;
+            committed.map_err(|failure| self.report(failure))
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! Runs a handler's statements within the database's limits.
+
+use std::time::Duration;
+
+use oncue_core::quantity::format_bytes;
+use oncue_core::sql::{Rows, SqlAction, SqlError, Value};
+
+use super::{Failure, OpenTransaction, host_timeout, server_error};
+use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::fault::Fault;
+use crate::guard::{self, Statement};
+use crate::reply::{Reply, Violation};
+use crate::savepoints::{DEPTH_MAX, Owner};
+use crate::values::encode;
+
+/// The maximum number of parameters, which every version of the protocol and pooler accepts.
+const PARAMETERS_MAX: usize = i16::MAX as usize;
+
+/// The number of queued statements about savepoints at which they are sent on their own.
+const QUEUED_MAX: usize = 32;
+
+/// How long after its time limit the host cancels a statement. The server ends it first, unless the
+/// handler has changed `statement_timeout`.
+const CANCEL_DELAY: Duration = Duration::from_millis(500);
+
+/// A statement that always fails.
+const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";
+
+impl OpenTransaction {
+    pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
+        match action {
+            SqlAction::Begin => self.set_savepoint(Owner::Nested)?,
+            SqlAction::Commit => self.release(&Owner::Nested)?,
+            SqlAction::Rollback => self.undo(&Owner::Nested).await?,
+            SqlAction::Query {
+                statement,
+                parameters,
+            } => match guard::check(&statement) {
+                Ok(Statement::Plain) => return self.query(&statement, &parameters).await,
+                Ok(Statement::Savepoint(name)) => self.set_savepoint(Owner::Named(name))?,
+                Ok(Statement::Release(name)) => self.release(&Owner::Named(name))?,
+                Ok(Statement::RollbackTo(name)) => self.undo(&Owner::Named(name)).await?,
+                Err(refusal) => return Err(SqlError::Refused(refusal.to_string()).into()),
+            },
+        }
+        if self.lease.connection()?.queued() >= QUEUED_MAX {
+            self.send_queued().await?;
+        }
+        Ok(Rows::default())
+    }
+
+    async fn send_queued(&mut self) -> Result<(), Fault> {
+        let timeout = host_timeout(&self.lease.pool.attributes);
+        let sent = self.lease.connection()?.run(timeout).await;
+        sent.map(drop).inspect_err(|_| self.lease.close())
+    }
+
+    fn set_savepoint(&mut self, owner: Owner) -> Result<(), Failure> {
+        self.for_call()?;
+        if self.savepoints.depth() >= DEPTH_MAX {
+            let text = format!("{DEPTH_MAX} savepoints are open; release those that are done");
+            return Err(SqlError::TooLarge(text).into());
+        }
+        let connection = self.lease.connection()?;
+        Ok(connection.command(&self.savepoints.set(owner))?)
+    }
+
+    fn position(&self, owner: &Owner) -> Result<usize, SqlError> {
+        self.savepoints.find(owner).ok_or_else(|| match owner {
+            Owner::Named(name) => {
+                server_error("3B001", format!("savepoint \"{name}\" does not exist"))
+            }
+            _ => SqlError::Refused("no nested transaction is open; call begin first".to_owned()),
+        })
+    }
+
+    fn release(&mut self, owner: &Owner) -> Result<(), Failure> {
+        self.refuse_if_aborted()?;
+        let position = self.position(owner)?;
+        let connection = self.lease.connection()?;
+        Ok(connection.command(&self.savepoints.release(position))?)
+    }
+
+    /// Rolls back to a savepoint at once, so that the locks taken since are released.
+    async fn undo(&mut self, owner: &Owner) -> Result<(), Failure> {
+        let position = self.position(owner)?;
+        if self.lease.connection().is_err() {
+            // If the handler's own statement cost the connection, it must not get a free retry.
+            self.refuse_if_aborted()?;
+        }
+        self.roll_back(position, *owner == Owner::Nested)?;
+        Ok(self.send_queued().await?)
+    }
+
+    async fn query(&mut self, statement: &str, parameters: &[Value]) -> Result<Rows, Failure> {
+        let attributes = self.lease.pool.attributes.clone();
+        let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);
+        self.check_size(statement, parameters, max_bytes)?;
+        let connection = self.for_call()?;
+        let earlier = connection.queued();
+        let parameters: Vec<_> = parameters.iter().map(encode).collect();
+        let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
+        connection.query(statement, &parameters, stop_after)?;
+        let mut reply = Reply::new(attributes.max_rows as usize, max_bytes);
+        reply.ignore(earlier);
+        let limit = Duration::from_millis(attributes.statement_timeout) + CANCEL_DELAY;
+        match connection.send_cancellable(&mut reply, limit).await {
+            Err(Fault::Timeout(limit)) => return Err(self.give_up(limit).await),
+            sent => sent?,
+        }
+        if !connection.is_in_transaction() {
+            // The guard should make this impossible. Nothing more may run outside a transaction.
+            self.lease.close();
+            return Err(Fault::Unexpected.into());
+        }
+        if let Some(violation) = reply.violation {
+            if reply.error.is_none() {
+                // The statement may have changed rows, which must not commit unnoticed.
+                connection.command(ABORT)?;
+                let mut ignored = Connection::host_reply();
+                connection.send(&mut ignored, HOST_TIMEOUT).await?;
+            }
+            let error = self.explain(violation);
+            self.aborted_by = Some(error.to_string());
+            return Err(error.into());
+        }
+        match reply.error {
+            Some(error) if reply.results.len() < earlier => {
+                self.lease.close();
+                Err(Fault::from(error).into())
+            }
+            Some(error) => Err(self.abort(error)),
+            None => Ok(reply.results.pop().ok_or(Fault::Unexpected)?),
+        }
+    }
+
+    fn check_size(&self, text: &str, parameters: &[Value], limit: usize) -> Result<(), SqlError> {
+        let bytes = text.len() + parameters.iter().map(Value::bytes).sum::<usize>();
+        if parameters.len() > PARAMETERS_MAX {
+            return Err(SqlError::TooLarge(format!(
+                "the statement has {} parameters, but at most {PARAMETERS_MAX} are allowed; pass \
+                 arrays instead",
+                parameters.len()
+            )));
+        } else if bytes > limit {
+            return Err(SqlError::TooLarge(format!(
+                "the statement and its parameters have {}, but database \"{}\" allows {}; send \
+                 less at once, or raise max-bytes",
+                format_bytes(bytes as u64),
+                self.lease.pool.name,
+                format_bytes(limit as u64)
+            )));
+        }
+        Ok(())
+    }
+
+    fn explain(&self, violation: Violation) -> SqlError {
+        let (name, attributes) = (&self.lease.pool.name, &self.lease.pool.attributes);
+        let too_large = |limit: String, attribute: &str| {
+            SqlError::TooLarge(format!(
+                "the result exceeds the {limit} that database \"{name}\" allows; select less, \
+                 fetch from a cursor, or raise {attribute}"
+            ))
+        };
+        match violation {
+            Violation::Rows => too_large(format!("{} rows", attributes.max_rows), "max-rows"),
+            Violation::Bytes => too_large(format_bytes(attributes.max_bytes), "max-bytes"),
+            Violation::Format => SqlError::Refused(
+                "the statement was undone, because it changed client_encoding or DateStyle, or \
+                 returned text that is not UTF-8"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Ends the session of a statement that a cancel request did not stop. That is the handler's
+    /// fault only if the statement was really running, and not lost on the network.
+    async fn give_up(&mut self, limit: Duration) -> Failure {
+        if !self.lease.terminate().await {
+            return Fault::Timeout(limit).into();
+        }
+        let message = format!(
+            "the statement exceeded the statement-timeout of database \"{}\" and ignored a cancel \
+             request, so its session was ended",
+            self.lease.pool.name
+        );
+        self.aborted_by = Some(message.clone());
+        server_error("57014", message).into()
+    }
+}

@@ -1,0 +1,190 @@
+//! Frames the messages of PostgreSQL's extended query protocol on an authenticated stream.
+//!
+//! Only the unnamed statement and portal are used, so nothing is left on a server connection that a
+//! pooler gives to another client. The size of a message is checked before its body is buffered.
+//! Every method can be cancelled and called again.
+
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use oncue_postgres::Duplex;
+use postgres_protocol::IsNull;
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// The size of a message's type and length.
+const HEADER_BYTES: usize = 5;
+
+/// The size of a read, and the capacity that an idle connection's buffers keep.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// The part of an error, notice or notification that is kept. A statement chooses their size.
+const REPORT_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum size of any other message except a row. A description of 1,664 columns, which is
+/// PostgreSQL's limit, fits.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+
+const BYTEA: u32 = 17;
+
+/// A parameter as it is sent.
+pub(crate) enum Parameter<'a> {
+    Null,
+    /// The text form of a value, whose type the server infers.
+    Text(std::borrow::Cow<'a, str>),
+    Bytea(&'a [u8]),
+}
+
+/// A message from the server: its type, and its body or the first part of it.
+pub(crate) struct Message {
+    pub(crate) kind: u8,
+    pub(crate) body: Bytes,
+    /// The size of the whole body.
+    pub(crate) length: usize,
+}
+
+pub(crate) struct Wire {
+    stream: Box<dyn Duplex>,
+    input: BytesMut,
+    output: BytesMut,
+    /// The number of bytes of a truncated message that are still to be discarded.
+    skipped: usize,
+    /// Whether a buffer has grown beyond its usual size.
+    has_grown: bool,
+}
+
+impl Wire {
+    pub(crate) fn new(stream: Box<dyn Duplex>) -> Self {
+        Self {
+            stream,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            skipped: 0,
+            has_grown: false,
+        }
+    }
+
+    /// Queues a statement. `rows` is the number of rows after which the server stops, 0 for no
+    /// limit, or `None` if the statement returns no rows.
+    pub(crate) fn queue(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        rows: Option<i32>,
+    ) -> io::Result<()> {
+        let is_binary = |parameter: &Parameter<'_>| matches!(parameter, Parameter::Bytea(_));
+        // Declaring no more types than needed lets the server report a wrong number of parameters.
+        let declared = parameters.iter().rposition(is_binary).map_or(0, |at| at + 1);
+        let types = parameters[..declared].iter();
+        let types = types.map(|it| if is_binary(it) { BYTEA } else { 0 });
+        frontend::parse("", statement, types, &mut self.output)?;
+        let formats = parameters.iter().map(|it| i16::from(is_binary(it)));
+        let write = |parameter: &Parameter<'_>, buffer: &mut BytesMut| {
+            buffer.extend_from_slice(match parameter {
+                Parameter::Null => return Ok(IsNull::Yes),
+                Parameter::Text(text) => text.as_bytes(),
+                Parameter::Bytea(bytes) => bytes,
+            });
+            Ok(IsNull::No)
+        };
+        frontend::bind("", "", formats, parameters, write, [], &mut self.output)
+            .map_err(|_| io::Error::other("the parameters cannot be encoded"))?;
+        if rows.is_some() {
+            frontend::describe(b'P', "", &mut self.output)?;
+        }
+        frontend::execute("", rows.unwrap_or(0), &mut self.output)
+    }
+
+    /// Forgets the statements that are queued. No part of them may have been sent.
+    pub(crate) fn clear(&mut self) {
+        self.output.clear();
+    }
+
+    /// Ends a group of queued statements. After an error the server skips the rest of the group.
+    pub(crate) fn sync(&mut self) {
+        frontend::sync(&mut self.output);
+        self.has_grown |= self.output.len() > BUFFER_BYTES;
+    }
+
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all_buf(&mut self.output).await?;
+        self.stream.flush().await
+    }
+
+    /// Reads the next message. The body of a row of more than `row_bytes` is discarded.
+    pub(crate) async fn next(&mut self, row_bytes: usize) -> io::Result<Message> {
+        loop {
+            if let Some(message) = self.take(row_bytes)? {
+                return Ok(message);
+            }
+            self.input.reserve(BUFFER_BYTES);
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(io::Error::other("the server closed the connection"));
+            }
+        }
+    }
+
+    fn take(&mut self, row_bytes: usize) -> io::Result<Option<Message>> {
+        let discarded = self.skipped.min(self.input.len());
+        self.input.advance(discarded);
+        self.skipped -= discarded;
+        let Some(&[kind, a, b, c, d]) = self.input.first_chunk::<HEADER_BYTES>() else {
+            return Ok(None);
+        };
+        let length = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(4);
+        let length = length.ok_or_else(malformed)?;
+        let kept = match kind {
+            b'D' if length > row_bytes => 0,
+            b'D' => length,
+            b'E' | b'N' | b'A' | b'S' => length.min(REPORT_BYTES_MAX),
+            _ if length > MESSAGE_BYTES_MAX => return Err(malformed()),
+            _ => length,
+        };
+        self.has_grown |= kept > BUFFER_BYTES;
+        if self.input.len() < HEADER_BYTES + kept {
+            self.input.reserve(HEADER_BYTES + kept - self.input.len());
+            return Ok(None);
+        }
+        self.input.advance(HEADER_BYTES);
+        // A copy, so that a small row does not keep a large buffer alive.
+        let body = match kept > BUFFER_BYTES {
+            true => self.input.split_to(kept).freeze(),
+            false => {
+                let body = Bytes::copy_from_slice(&self.input[..kept]);
+                self.input.advance(kept);
+                body
+            }
+        };
+        self.skipped = length - kept;
+        Ok(Some(Message { kind, body, length }))
+    }
+
+    /// Returns whether an idle connection still looks usable. A server that has closed it, or is
+    /// about to, has sent something.
+    pub(crate) fn is_quiet(&mut self) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        pin!(self.next(0)).poll(&mut context).is_pending()
+    }
+
+    /// Frees the memory that a large statement or result needed.
+    pub(crate) fn shrink(&mut self) {
+        if std::mem::take(&mut self.has_grown) {
+            self.input = BytesMut::from(&self.input[..]);
+            self.output = BytesMut::from(&self.output[..]);
+        }
+    }
+
+    /// Tells the server that the connection is closed on purpose, if that needs no waiting.
+    pub(crate) fn terminate(&mut self) {
+        self.clear();
+        frontend::terminate(&mut self.output);
+        let mut context = Context::from_waker(Waker::noop());
+        drop(pin!(self.flush()).poll(&mut context));
+    }
+}
+
+pub(crate) fn malformed() -> io::Error {
+    io::Error::other("the server sent a malformed message")
+}
