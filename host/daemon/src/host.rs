@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use oncue_core::admission::Demand;
 use oncue_core::code::Code;
+use oncue_databases::PostgresDatabases;
 use oncue_manager::observe::traces::TraceConfig;
 use oncue_manager::scheduler::retention::Retention;
 use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
@@ -117,12 +118,12 @@ pub(super) fn start_on(
 ) -> Result<Host, Failure> {
     let (sandbox, capacity) = (&runtime.sandbox, runtime.capacity);
     let components = Components::default();
+    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
     let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
         .context("cannot start the threads that run tasks")?
         .with_network(runtime.network.clone())
-        .with_secrets(Secrets::new(
-            config.optional("secrets-dir").map(PathBuf::from),
-        ));
+        .with_secrets(secrets.clone());
+    let passwords = move |name: &str| secrets.find(name).map_err(|error| error.0);
     let is_volatile = config.is_on("volatile");
     let manager_config = ManagerConfig {
         name: config.text("name").to_owned(),
@@ -136,6 +137,7 @@ pub(super) fn start_on(
         awaits_plugins: true,
         labels: config.labels(),
         ignores_runs_on: home.is_dev,
+        databases: Some(Arc::new(PostgresDatabases::new(Arc::new(passwords)))),
         ..given
     };
     let mut manager = QueueManager::start(

@@ -15,6 +15,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasm
     handler::types::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     handler::unit_of_work::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     keyvalue::add_to_linker(linker)?;
+    super::sql::add_to_linker(linker)?;
     super::state_expiry::add_to_linker(linker)?;
     logging::add_to_linker(linker)?;
     config::add_to_linker(linker)?;

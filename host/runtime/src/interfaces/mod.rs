@@ -35,6 +35,7 @@ mod logging;
 mod queues;
 mod random;
 mod sockets;
+mod sql;
 mod state_expiry;
 pub(crate) mod types;
 mod unit_of_work;

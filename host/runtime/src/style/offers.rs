@@ -31,6 +31,7 @@ const COMMON: &[Offer] = &[
         &["types", "queues", "unit-of-work", "budget"],
         VERSION,
     ),
+    offer("oncue:sql", &["postgres"], "0.1"),
     offer("wasi:keyvalue", KEYVALUE, "0.2.0-draft2"),
     offer("wasi:keyvalue", KEYVALUE, "0.2.0-draft"),
     offer("wasi:logging", &["logging"], "0.1.0-draft"),
