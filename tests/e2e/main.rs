@@ -18,6 +18,7 @@ mod closed_port;
 mod compound_attributes;
 mod console;
 mod damage;
+mod databases;
 mod dev;
 mod disk;
 mod document;

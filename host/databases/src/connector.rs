@@ -73,7 +73,11 @@ impl Connector {
         let login = tokio::time::timeout(HOST_TIMEOUT, login).await;
         let login = login.unwrap_or_else(|_| Err(ConnectError::Network("timed out".to_owned())));
         let login = login.map_err(|error| Fault::Connect {
-            server: endpoint.servers().nth(server).unwrap_or_default().to_owned(),
+            server: endpoint
+                .servers()
+                .nth(server)
+                .unwrap_or_default()
+                .to_owned(),
             error,
         })?;
         let mut connection = Connection::new(login, server);
@@ -101,6 +105,9 @@ impl Connector {
         let parameters = [parameter(backend.process), parameter(&backend.started)];
         connection.query(TERMINATE, &parameters, 0)?;
         let results = connection.run(HOST_TIMEOUT).await?;
-        Ok(matches!(field(results.first(), 0), Ok(Scalar::Boolean(true))))
+        Ok(matches!(
+            field(results.first(), 0),
+            Ok(Scalar::Boolean(true))
+        ))
     }
 }

@@ -18,8 +18,7 @@ const CREATE_TABLE: &str = "CREATE TABLE oncue_inbox (queue text, message text, 
     put_time bigint, value bytea, keep_until timestamptz NOT NULL, \
     PRIMARY KEY (queue, message, put_time))";
 
-const CREATE_INDEX: &str =
-    "CREATE INDEX ON oncue_inbox (keep_until)";
+const CREATE_INDEX: &str = "CREATE INDEX ON oncue_inbox (keep_until)";
 
 /// The SQLSTATEs for a table that another connection has created in the meantime.
 const ALREADY_CREATED: [&str; 3] = ["23505", "42710", "42P07"];
@@ -114,7 +113,9 @@ impl Source {
         let is_single = !needs_arrays && columns[0].len() == 1;
         let suffix = if is_single { "" } else { "[]" };
         let casts = COLUMN_TYPES.iter().zip(1..=columns.len());
-        let casts: Vec<_> = casts.map(|(it, at)| format!("${at}::{it}{suffix}")).collect();
+        let casts: Vec<_> = casts
+            .map(|(it, at)| format!("${at}::{it}{suffix}"))
+            .collect();
         let value = |mut column: Vec<Scalar>| match is_single {
             true => Value::Single(column.remove(0)),
             false => Value::Array(column),

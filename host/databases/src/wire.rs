@@ -76,7 +76,10 @@ impl Wire {
     ) -> io::Result<()> {
         let is_binary = |parameter: &Parameter<'_>| matches!(parameter, Parameter::Bytea(_));
         // Declaring no more types than needed lets the server report a wrong number of parameters.
-        let declared = parameters.iter().rposition(is_binary).map_or(0, |at| at + 1);
+        let declared = parameters
+            .iter()
+            .rposition(is_binary)
+            .map_or(0, |at| at + 1);
         let types = parameters[..declared].iter();
         let types = types.map(|it| if is_binary(it) { BYTEA } else { 0 });
         frontend::parse("", statement, types, &mut self.output)?;

@@ -22,7 +22,8 @@
 #[derive(Clone, Copy, Debug)]
 pub struct Artifact {
     /// The name of the sample's folder and plugin. The sample serves the queue of the same name,
-    /// except for `route-orders` and `route-orders-command`, which serve `orders`.
+    /// except for `route-orders` and `route-orders-command`, which serve `orders`, and
+    /// `book-payments`, which serves `payments`.
     pub name: &'static str,
     /// Whether the sample is a well-behaved example from the `polite` folder. This is false for
     /// hostile samples, command-style programs and samples written for other runtimes.

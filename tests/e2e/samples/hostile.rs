@@ -314,3 +314,15 @@ pub(super) fn unknown_import() {
         &["imports acme:secret/vault@1.0.0", "[plugin-refused]"],
     );
 }
+
+/// Checks the sample without a grant. The module `databases` runs it with PostgreSQL.
+pub(super) fn runs_sql() {
+    let (_home, host) = host_with("runs-sql");
+    host.put("runs-sql", br#"["SELECT 1", "@begin"]"#);
+    host.wait_for_depth("runs-sql.out", 1);
+    let report: Value = serde_json::from_str(&host.bodies("runs-sql.out")[0]).unwrap();
+    assert_eq!(
+        [&report[0]["error"], &report[1]["error"]],
+        ["not-granted"; 2]
+    );
+}

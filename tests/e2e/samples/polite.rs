@@ -258,3 +258,16 @@ fn fuel_of_calls(log: &str) -> Vec<(String, u64)> {
     };
     log.lines().filter_map(line).collect()
 }
+
+/// Checks the sample without PostgreSQL. The module `databases` runs it with a server.
+pub(super) fn book_payments() {
+    let (_home, host) = host_with("book-payments", &["payments.booked"]);
+    let id = host.put(
+        "payments",
+        br#"{"id":"p1","from":"a","to":"b","amount":"1"}"#,
+    );
+    until("the queue to wait for its database", || {
+        host.reason("payments") == "database-unavailable"
+    });
+    assert_eq!(host.message("payments", &id)["backout-count"], 0);
+}

@@ -158,8 +158,18 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "daemon",
         &[
-            "core", "store", "postgres", "manager", "runtime", "access", "service", "console",
-            "net", "server", "terminal", "databases",
+            "core",
+            "store",
+            "postgres",
+            "manager",
+            "runtime",
+            "access",
+            "service",
+            "console",
+            "net",
+            "server",
+            "terminal",
+            "databases",
         ],
     ),
     (

@@ -169,7 +169,9 @@ impl OpenTransaction {
         let results = match connection.run(host_timeout(&attributes)).await {
             Ok(results) => results,
             // The handler has switched to a role that may not use the inbox.
-            Err(Fault::Server(error)) if error.sqlstate == "42501" => return Err(self.abort(*error)),
+            Err(Fault::Server(error)) if error.sqlstate == "42501" => {
+                return Err(self.abort(*error));
+            }
             Err(fault) => {
                 self.lease.close();
                 return Err(fault.into());

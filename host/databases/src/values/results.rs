@@ -81,7 +81,9 @@ impl Decoder {
         let kind = |column: &Column| {
             let id = column.type_oid;
             let found = TYPES.iter().find(|it| it.0 == id || it.1 == id);
-            found.map_or((Kind::Text, false), |(_, array, kind)| (*kind, *array == id))
+            found.map_or((Kind::Text, false), |(_, array, kind)| {
+                (*kind, *array == id)
+            })
         };
         self.columns = columns.iter().map(kind).collect();
     }
@@ -146,7 +148,8 @@ fn scalar(kind: Kind, text: &str) -> Result<Scalar, Undecodable> {
 
 /// Decodes either of the formats that the setting `bytea_output` selects.
 fn bytea(mut text: &[u8]) -> Option<Vec<u8>> {
-    let number = |digits: &[u8], radix| u8::from_str_radix(str::from_utf8(digits).ok()?, radix).ok();
+    let number =
+        |digits: &[u8], radix| u8::from_str_radix(str::from_utf8(digits).ok()?, radix).ok();
     if let Some(hex) = text.strip_prefix(b"\\x") {
         return hex.chunks(2).map(|pair| number(pair, 16)).collect();
     }

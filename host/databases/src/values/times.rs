@@ -34,7 +34,11 @@ pub(super) fn timestamptz(text: &str) -> Option<String> {
     for (part, unit) in offset[1..].split(':').zip([3600, 60, 1]) {
         seconds += i64::from(part.parse::<u8>().ok()?) * unit;
     }
-    let east = TimeDelta::seconds(if offset.starts_with('+') { seconds } else { -seconds });
+    let east = TimeDelta::seconds(if offset.starts_with('+') {
+        seconds
+    } else {
+        -seconds
+    });
     let (year, rest) = whole.split_once('-')?;
     let year: i32 = year.parse().ok()?;
     let year = before_christ.map_or(year, |_| 1 - year);
@@ -52,7 +56,10 @@ mod tests {
     #[test]
     fn a_timestamp_in_any_zone_becomes_utc() {
         for (text, utc) in [
-            ("2026-01-01 02:00:00.25+05:30", Some("2025-12-31T20:30:00.25Z")),
+            (
+                "2026-01-01 02:00:00.25+05:30",
+                Some("2025-12-31T20:30:00.25Z"),
+            ),
             ("1880-01-01 00:00:00-04:56:02", Some("1880-01-01T04:56:02Z")),
             ("0001-12-31 19:00:00-05 BC", Some("0001-01-01T00:00:00Z")),
             ("10000-01-01 00:59:59+01", Some("9999-12-31T23:59:59Z")),

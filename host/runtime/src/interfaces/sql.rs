@@ -8,9 +8,7 @@ use oncue_core::quantity::format_bytes;
 use oncue_core::sql::{self, SqlAction, SqlError, SqlRequest};
 use wasmtime::component::{HasSelf, Linker};
 
-use self::bindings::oncue::sql::postgres::{
-    self, Column, Error, Host, Rows, ServerError, Value,
-};
+use self::bindings::oncue::sql::postgres::{self, Column, Error, Host, Rows, ServerError, Value};
 use super::Guest;
 use super::types::stop;
 use crate::stop::Stop;

@@ -1,0 +1,209 @@
+//! A handler cannot commit early, exceed a limit, reach another database, or leave anything on a
+//! pooled connection.
+
+use serde_json::json;
+
+use super::scene::{QUEUE, REPORTS, Scene, define, errors, succeed};
+use crate::wait::until;
+use crate::work::DEAD_LETTERS;
+use crate::workers::process::Worker;
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_handler_is_confined_to_its_transaction() {
+    let limits = ["max-rows=100", "max-bytes=64KiB", "statement-timeout=2s"];
+    let scene = Scene::start("", &[&limits[..], &["pool-size=1"]].concat());
+    it_cannot_commit_early(&scene);
+    it_cannot_commit_after_a_swallowed_error(&scene);
+    it_cannot_reach_another_database(&scene);
+    it_leaves_nothing_on_the_connection(&scene);
+    it_cannot_exceed_the_size_limits(&scene);
+    it_cannot_lift_the_time_limit(&scene);
+    its_savepoints_nest(&scene);
+}
+
+fn it_cannot_commit_early(scene: &Scene) {
+    scene
+        .server
+        .psql("CREATE PROCEDURE commits() LANGUAGE plpgsql AS $$BEGIN COMMIT; END$$");
+    let attempts = [
+        ("COMMIT", "refused"),
+        ("; /* /* */ */ -- \n eNd", "refused"),
+        ("COMMIT AND CHAIN", "refused"),
+        ("ROLLBACK AND CHAIN", "refused"),
+        ("PREPARE TRANSACTION 'early'", "refused"),
+        ("SELECT 1; COMMIT", "refused"),
+        ("COPY notes FROM STDIN", "refused"),
+        ("COPY notes TO STDOUT", "refused"),
+        ("RELEASE oncue_0", "3B001"),
+        ("ROLLBACK TO oncue_0", "3B001"),
+        ("CREATE TABLE early (); COMMIT", "42601"),
+        ("CALL commits()", "2D000"),
+        ("DO $$BEGIN COMMIT; END$$", "2D000"),
+        ("DISCARD ALL", "25001"),
+    ];
+    for (sql, error) in attempts {
+        assert_eq!(scene.try_step(json!(sql))["error"], error, "{sql}");
+    }
+    let mut steps = vec!["INSERT INTO notes VALUES (1)", "@commit"];
+    for (sql, _) in attempts {
+        steps.extend(["@begin", sql, "@rollback"]);
+    }
+    steps.push("@trap");
+    let letter = scene.attempt(json!(steps)).unwrap_err();
+    assert_eq!(letter["outcome"], "trapped");
+    assert_eq!(scene.notes(), "");
+}
+
+fn it_cannot_commit_after_a_swallowed_error(scene: &Scene) {
+    let deferred = "CREATE TABLE late (id integer UNIQUE INITIALLY DEFERRED)";
+    for (last, cause) in [
+        ("SELECT 1 / 0", "division by zero"),
+        ("INSERT INTO late VALUES (1), (1)", "late_id_key"),
+        ("SELECT generate_series(1, 101)", "max-rows"),
+        ("SET transaction_read_only = on", "read-only"),
+    ] {
+        let steps = json!([deferred, "INSERT INTO notes VALUES (1)", last]);
+        let letter = scene.attempt(steps).unwrap_err();
+        assert!(letter.to_string().contains(cause), "{letter}");
+        assert_eq!(scene.notes(), "");
+    }
+}
+
+fn it_cannot_reach_another_database(scene: &Scene) {
+    define(&scene.host, "other", scene.server.port, "other", &[]);
+    let in_database = |name| json!({ "sql": "SELECT current_database()", "database": name });
+    let report = scene.run(json!(["other", "absent", "main"].map(in_database)));
+    assert_eq!(errors(&report), ["not-granted", "not-granted", "ok"]);
+    assert_eq!(report[2]["rows"], json!([["text:postgres"]]));
+}
+
+fn it_leaves_nothing_on_the_connection(scene: &Scene) {
+    let state = "SELECT pg_backend_pid(), current_user, current_setting('search_path'),
+        current_setting('synchronous_commit'), nullif(current_setting('app.note', true), ''),
+        to_regclass('pg_temp.left_over')::text,
+        (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'),
+        (SELECT count(*) FROM pg_listening_channels()),
+        (SELECT count(*) FROM pg_cursors WHERE name <> ''),
+        (SELECT count(*) FROM pg_prepared_statements)";
+    let clean = scene.run(json!([state]));
+    let litter = [
+        "CREATE TEMPORARY TABLE left_over ()",
+        "SELECT pg_advisory_lock(7)",
+        "LISTEN gossip",
+        "DECLARE kept CURSOR WITH HOLD FOR SELECT 1",
+        "PREPARE ready AS SELECT 1",
+        "SET app.note = 'private'",
+        "SET synchronous_commit = off",
+        "SET search_path = pg_temp",
+        "SET ROLE guest",
+    ];
+    assert_eq!(errors(&scene.run(json!(litter))), ["ok"; 9]);
+    assert_eq!(scene.run(json!([state])), clean);
+    for end in ["@reject", "@trap", "SELECT 1 / 0"] {
+        scene
+            .attempt(json!([&litter[..], &[end]].concat()))
+            .unwrap_err();
+        assert_eq!(scene.run(json!([state])), clean, "{end}");
+    }
+    for sql in ["SET client_encoding = 'SJIS'", "SET DateStyle = 'German'"] {
+        assert_eq!(scene.try_step(json!(sql))["error"], "refused");
+    }
+}
+
+fn it_cannot_exceed_the_size_limits(scene: &Scene) {
+    let within = scene.try_step(json!("SELECT generate_series(1, 100)"));
+    assert_eq!(within["affected"], 100);
+    let before = scene.host.resident();
+    for sql in [
+        "SELECT generate_series(1, 1000000000)",
+        "SELECT repeat('x', 1000) FROM generate_series(1, 100)",
+        "SELECT array_fill(1, ARRAY[10000])",
+        "SELECT repeat(repeat('x', 1000), 60000)",
+    ] {
+        assert_eq!(scene.try_step(json!(sql))["error"], "too-large", "{sql}");
+    }
+    let loud = "DO $$BEGIN RAISE '%', repeat('x', 1000000); END$$";
+    let loud = scene.try_step(json!(loud));
+    assert!(loud["error"] == "P0001" && loud.to_string().len() < 20_000);
+    assert!(scene.host.resident() < before + (40 << 20));
+}
+
+fn it_cannot_lift_the_time_limit(scene: &Scene) {
+    let alter = |attribute| succeed(&scene.host, &["database", "alter", "main", attribute]);
+    alter("statement-timeout=200ms");
+    let lift = "SET statement_timeout = 0";
+    let report = scene.run(json!([lift, "@begin", "SELECT pg_sleep(600)", "@rollback"]));
+    assert_eq!(errors(&report), ["ok", "ok", "57014", "ok"]);
+    let stubborn = "DO $$BEGIN LOOP BEGIN PERFORM pg_sleep(600);
+        EXCEPTION WHEN query_canceled THEN END; END LOOP; END$$";
+    let letter = scene.attempt(json!([lift, stubborn])).unwrap_err();
+    assert!(letter.to_string().contains("statement-timeout"), "{letter}");
+    let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    until("the statement to end", || {
+        scene.server.psql(sleepers) == "0"
+    });
+    alter("statement-timeout=30s");
+}
+
+fn its_savepoints_nest(scene: &Scene) {
+    let report = scene.run(json!([
+        "INSERT INTO notes VALUES (1)",
+        "SAVEPOINT a",
+        "@begin",
+        "INSERT INTO notes VALUES (2)",
+        "@commit",
+        "INSERT INTO notes VALUES (1)",
+        "SELECT 1",
+        "ROLLBACK TO A",
+        "INSERT INTO notes VALUES (3)",
+        "RELEASE \"a\"",
+        "@rollback",
+    ]));
+    let mut wanted = ["ok"; 11];
+    (wanted[5], wanted[6], wanted[10]) = ("23505", "25P02", "refused");
+    assert_eq!(errors(&report), wanted);
+    assert_eq!(scene.notes(), "1 3");
+}
+
+/// Handles a batch in which three of six calls fail, each in another way.
+fn only_the_failed_calls_are_undone(scene: &Scene) {
+    let ends = [
+        "",
+        "@reject",
+        "@begin",
+        "SELECT 1 / 0",
+        "@trap",
+        "@rollback",
+    ];
+    let bodies = ends
+        .iter()
+        .zip(1..)
+        .map(|(end, id)| json!([format!("INSERT INTO notes VALUES ({id})"), end]).to_string());
+    let bodies: Vec<_> = bodies.collect();
+    let bodies: Vec<_> = bodies.iter().map(String::as_str).collect();
+    scene.host.put_together(QUEUE, &bodies);
+    scene.host.wait_for_depth(QUEUE, 0);
+    let depths = [REPORTS, DEAD_LETTERS].map(|queue| scene.host.depth(queue));
+    assert_eq!((scene.notes().as_str(), depths), ("1 3 6", [3, 3]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn each_call_of_a_batch_has_its_own_savepoint() {
+    only_the_failed_calls_are_undone(&Scene::start("batch = 10", &[]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_worker_runs_sql_through_its_host_and_needs_no_password() {
+    let scene = Scene::start("batch = 10\nruns-on = [\"worker\"]", &[]);
+    let _worker = Worker::start(&scene.host.url, "w", &[]);
+    let report = scene.run(json!(["SELECT 1.50, ARRAY[true]", "COMMIT"]));
+    assert_eq!(
+        report[0]["rows"],
+        json!([["numeric:1.50", ["boolean:true"]]])
+    );
+    assert_eq!(errors(&report), ["ok", "refused"]);
+    only_the_failed_calls_are_undone(&scene);
+}

@@ -1,0 +1,103 @@
+//! Values and errors on their way between a handler and PostgreSQL.
+
+use serde_json::{Value, json};
+
+use super::scene::{Scene, errors};
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
+    let scene = Scene::start("", &[]);
+    scene.server.psql(
+        "ALTER ROLE app SET DateStyle = 'German'; ALTER ROLE app SET TimeZone = 'Asia/Kolkata';
+         ALTER ROLE app SET bytea_output = 'escape'; ALTER ROLE app SET extra_float_digits = -5;
+         CREATE TYPE mood AS ENUM ('calm');
+         SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
+    );
+    every_type_makes_the_round_trip(&scene);
+    other_types_arrive_as_text(&scene);
+    results_and_errors_are_described(&scene);
+}
+
+fn every_type_makes_the_round_trip(scene: &Scene) {
+    let cases = [
+        ("boolean", "boolean:true"),
+        ("smallint", "integer:-32768"),
+        ("bigint", "integer:-9223372036854775808"),
+        ("oid", "integer:4294967295"),
+        ("real", "float:1.5"),
+        ("float8", "float:0.30000000000000004"),
+        ("float8", "float:1.7976931348623157e308"),
+        ("float8", "float:-inf"),
+        ("float8", "float:NaN"),
+        ("numeric", "numeric:-123456789012345678901234567890.50"),
+        ("numeric", "numeric:Infinity"),
+        ("text", "text:"),
+        ("varchar", "text:NULL"),
+        ("text", "text:{é, \"\\ 😀'; --"),
+        ("bytea", "bytes:[0, 92, 34, 65, 255]"),
+        ("date", "date:2026-01-31"),
+        ("date", "date:-infinity"),
+        ("time", "time:23:59:59.000001"),
+        ("timestamp", "timestamp:2026-01-31T23:59:59.5"),
+        ("timestamptz", "timestamptz:2026-01-31T23:59:59.123456Z"),
+        ("timestamptz", "timestamptz:1850-01-01T00:00:00Z"),
+        ("timestamptz", "timestamptz:infinity"),
+        ("uuid", "uuid:123e4567-e89b-12d3-a456-426614174000"),
+        ("json", "json:{\"a\" :[1.50]}"),
+        ("jsonb", "json:{\"a\": null}"),
+    ];
+    let row = |value: &str| json!([value, [value, null], null, []]);
+    let steps = cases.map(|(kind, value)| {
+        let sql = format!("SELECT $1::{kind}, $2::{kind}[], $3::{kind}, $4::{kind}[]");
+        json!({ "sql": sql, "parameters": row(value) })
+    });
+    for (step, (_, value)) in scene.run(json!(steps)).iter().zip(cases) {
+        assert_eq!(step["rows"], json!([row(value)]), "{step}");
+    }
+}
+
+fn other_types_arrive_as_text(scene: &Scene) {
+    let cases = [
+        ("interval", "1 day 02:00:00"),
+        ("inet", "192.0.2.1/24"),
+        ("mood", "calm"),
+        ("mood[]", "{calm}"),
+        ("int4range", "[1,5)"),
+        ("integer[]", "{{1,2},{3,4}}"),
+        ("date", "0044-03-15 BC"),
+    ];
+    let steps = cases.map(|(kind, text)| {
+        json!({ "sql": format!("SELECT $1::{kind}"), "parameters": [format!("text:{text}")] })
+    });
+    for (step, (_, text)) in scene.run(json!(steps)).iter().zip(cases) {
+        assert_eq!(step["rows"], json!([[format!("text:{text}")]]), "{step}");
+    }
+}
+
+fn results_and_errors_are_described(scene: &Scene) {
+    let report = scene.run(json!([
+        "INSERT INTO notes VALUES (1), (2)",
+        "SELECT id AS number FROM notes WHERE false",
+        "-- nothing",
+    ]));
+    assert_eq!(
+        report[0],
+        json!({ "columns": [], "rows": [], "affected": 2 })
+    );
+    assert_eq!(report[1]["columns"], json!([["number", 23]]));
+    assert_eq!(errors(&report), ["ok"; 3]);
+
+    let duplicate = scene.try_step(json!("INSERT INTO notes VALUES (1)"));
+    let fields = ["error", "table", "constraint", "detail"].map(|field| &duplicate[field]);
+    let detail = "Key (id)=(1) already exists.";
+    assert_eq!(fields, ["23505", "notes", "notes_pkey", detail]);
+    let with = |sql: &str, parameters: Value| {
+        scene.try_step(json!({ "sql": sql, "parameters": parameters }))["error"].take()
+    };
+    assert_eq!(with("SELECT $1::integer", json!(["text:x"])), "22P02");
+    assert_eq!(with("SELECT $1::text", json!(["text:\0"])), "22021");
+    // A wrong number of parameters is the handler's mistake, although its class is 08.
+    assert_eq!(with("SELECT $1, $2", json!([null])), "08P01");
+    assert_eq!(with("SELECT 1", json!(vec![(); 70_000])), "too-large");
+}
