@@ -1,5 +1,5 @@
-//! A loopback server with a private CA. It speaks HTTP with keep-alive, acts as a proxy that answers
-//! in place of the destination, and speaks a line protocol with `STARTTLS`.
+//! A loopback server with a private CA. It speaks HTTP with keep-alive, acts as a proxy that
+//! answers in place of the destination, and speaks a line protocol with `STARTTLS`.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;

@@ -1,7 +1,7 @@
 //! Keeps idle HTTP connections for later requests of the same process to the same origin.
 //!
-//! A request that is sent just as the server closes the connection fails, and the host never repeats
-//! it. Connections are therefore given up sooner than common servers close them.
+//! A request that is sent just as the server closes the connection fails, and the host never
+//! repeats it. Connections are therefore given up sooner than common servers close them.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
